@@ -1,1 +1,1 @@
-"""The implementation of `Consumer.run` and `AsyncConsumer.run`. Start reading in `loop.py`."""
+"""The implementation of `run` and `run_batches` of both consumers. Start reading in `loop.py`."""

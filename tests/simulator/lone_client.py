@@ -9,7 +9,9 @@ from .worlds.cluster import ClusterWorld, simulate
 
 
 def simulate_client(
-    client: Callable[[dict[str, Any], ClusterWorld], Coroutine[Any, Any, None]], brokers: int = 1
+    client: Callable[[dict[str, Any], ClusterWorld], Coroutine[Any, Any, None]],
+    brokers: int = 1,
+    timeout_s: float = 300,
 ) -> None:
     """`client` gets the settings with which it reaches the cluster, and the world."""
 
@@ -18,7 +20,7 @@ def simulate_client(
         await world.until(lambda: all(each.epoch >= 0 for each in world.brokers.values()), "the brokers register")
         work = client({"bootstrap_servers": world.bootstrap_servers}, world)
         task = world.client("operator", 251).run(lambda: world.loop.create_task(work))
-        await world.until(task.done, "the operator is done", timeout_s=300)
+        await world.until(task.done, "the operator is done", timeout_s=timeout_s)
         task.result()
 
     simulate(1, main, brokers=brokers, controllers=1)

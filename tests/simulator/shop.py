@@ -96,7 +96,7 @@ class Service:
         await self.task
 
 
-def play(story: Callable[[Shop], Awaitable[None]]) -> None:
+def play(story: Callable[[Shop], Awaitable[None]], timeout_s: float = 300) -> None:
     async def client(settings: dict[str, Any], world: ClusterWorld) -> None:
         small = {"max.message.bytes": str(RECORD_BYTES_MAX)}
         outputs = [NewTopic(name, 1, 1, topic_configs=small) for name in ("invoices", "dead")]
@@ -104,7 +104,7 @@ def play(story: Callable[[Shop], Awaitable[None]]) -> None:
         async with AsyncExitStack() as clients:
             await story(Shop(settings, world, clients))
 
-    simulate_client(client)
+    simulate_client(client, timeout_s=timeout_s)
 
 
 def fails_for(*orders: int) -> Callable[[int], Awaitable[None]]:

@@ -104,7 +104,7 @@ def _pause_copy(fault: Injection[ServiceWorkload]) -> None:
 
 
 SERVICE: Final = Campaign(
-    summary="three copies of a service bill orders exactly once while they and the brokers are killed",
+    summary="four copies of a service bill orders exactly once while they and the brokers are killed",
     cluster=ClusterSettings(),
     workload=ServiceWorkload,
     faults=(

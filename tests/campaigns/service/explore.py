@@ -1,6 +1,6 @@
 """Lets the explorer try its whole plan on a service of docs/use/service.md. Arguments go to pytest.
 
-`--asyncio` takes the service with concurrency in place of the blocking one.
+`--asyncio` takes the service with concurrency in place of the blocking one, and `--batches` the one for lists.
 """
 
 from __future__ import annotations
@@ -19,10 +19,11 @@ _MORE_THAN_THE_PLAN_S: Final = 4 * 3600
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--asyncio", action="store_true")
+    parser.set_defaults(service=sample("service-billing"))
+    parser.add_argument("--asyncio", dest="service", action="store_const", const=sample("service-asyncio"))
+    parser.add_argument("--batches", dest="service", action="store_const", const=sample("service-batches"))
     options, for_pytest = parser.parse_known_args()
-    service = sample("service-asyncio") if options.asyncio else sample("service-billing")
     with TemporaryDirectory() as folder:
-        write_files(Path(folder), service, sample("service-models"), sample("service-test"))
+        write_files(Path(folder), options.service, sample("service-models"), sample("service-test"))
         command = [sys.executable, "-m", "pytest", f"--klamm-explore-seconds={_MORE_THAN_THE_PLAN_S}", *for_pytest]
         sys.exit(subprocess.call(command, cwd=folder))

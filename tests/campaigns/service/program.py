@@ -10,10 +10,10 @@ import sys
 import time
 from typing import Any, Final
 
-from klamm.client import AsyncConsumer, AsyncProducer, Consumer, ConsumerRecord, Producer
+from klamm.client import AsyncConsumer, AsyncProducer, Consumer, ConsumerRecord, Producer, RetriableError
 from pydantic import BaseModel
 
-COPIES: Final = ("blocking", "concurrent-1", "concurrent-2")
+COPIES: Final = ("blocking", "batches", "concurrent-1", "concurrent-2")
 GROUP: Final = "billing"
 ORDERS: Final = "orders"
 INVOICES: Final = "invoices"
@@ -27,7 +27,7 @@ _CONSUMER: Final[dict[str, Any]] = {
 }
 _RUN: Final[dict[str, Any]] = {"dead_letter_topic": DEAD_LETTERS, "attempts": 4, "retry_backoff_ms": 10}
 _WAIT_S_MAX: Final = 0.03
-_SLOW_S: Final = 0.15
+_SLOW_S: Final = {"slow": 0.15, "very slow": 3.0}
 _failed_once: Final[set[int]] = set()
 
 
@@ -42,23 +42,33 @@ class Invoice(BaseModel):
 
 def _misbehave(order: Order) -> None:
     """Is called when the invoice has been sent, so that a failure must withdraw it."""
-    if order.kind == "slow":
-        time.sleep(_SLOW_S)
+    if order.kind in _SLOW_S:
+        time.sleep(_SLOW_S[order.kind])
+    elif order.kind == "refused" and order.id not in _failed_once:
+        _failed_once.add(order.id)
+        raise RetriableError("too many requests", retry_after=0.2)
     elif order.kind == "hopeless" or (order.kind == "flaky" and order.id not in _failed_once):
         _failed_once.add(order.id)
         raise ValueError(f"order {order.id} is {order.kind}")
 
 
-def _serve(connection: dict[str, Any]) -> None:
+def _serve(name: str, connection: dict[str, Any]) -> None:
     orders = Consumer(ORDERS, value_type=Order, **_CONSUMER, **connection)
-    invoices = Producer(value_type=Invoice, transactional_id="billing-blocking", **connection)
+    invoices = Producer(value_type=Invoice, transactional_id=f"billing-{name}", **connection)
 
     def bill(record: ConsumerRecord[Order]) -> None:
         invoices.send(INVOICES, Invoice(order=record.value.id), key=record.key, partition=record.partition)
         _misbehave(record.value)
 
+    def bill_all(records: list[ConsumerRecord[Order]]) -> None:
+        for record in records:
+            bill(record)
+
     with orders, invoices:
-        orders.run(bill, invoices, **_RUN)
+        if name == "batches":
+            orders.run_batches(bill_all, invoices, max_records=50, **_RUN)
+        else:
+            orders.run(bill, invoices, **_RUN)
 
 
 async def _serve_async(name: str, connection: dict[str, Any]) -> None:
@@ -76,7 +86,7 @@ async def _serve_async(name: str, connection: dict[str, Any]) -> None:
 
 if __name__ == "__main__":
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(message)s")
-    if sys.argv[1] != "blocking":
+    if sys.argv[1].startswith("concurrent"):
         asyncio.run(_serve_async(sys.argv[1], json.loads(sys.argv[2])))
     else:
-        _serve(json.loads(sys.argv[2]))
+        _serve(sys.argv[1], json.loads(sys.argv[2]))

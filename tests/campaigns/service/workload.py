@@ -1,4 +1,4 @@
-"""A steady stream of orders, some of which cannot be billed, and three copies of the service."""
+"""A steady stream of orders, some of which cannot be billed, and four copies of the service."""
 
 from __future__ import annotations
 
@@ -19,7 +19,15 @@ from campaigns.workload import Options, Report, Workload
 
 _PARTITIONS: Final = 6
 _KEYS: Final = 60
-_KIND_WEIGHTS: Final = {"plain": 960, "flaky": 15, "hopeless": 10, "unreadable": 10, "slow": 5}
+_KIND_WEIGHTS: Final = {
+    "plain": 954,
+    "flaky": 15,
+    "hopeless": 10,
+    "unreadable": 10,
+    "refused": 5,
+    "slow": 5,
+    "very slow": 1,
+}
 _BURST: Final = 3
 _WAIT_SECONDS_MAX: Final = 120
 

@@ -144,6 +144,22 @@ def database(monkeypatch: pytest.MonkeyPatch) -> Iterator[Postgres]:
         yield server
 
 
+def test_the_sink_stores_each_valid_reading_across_a_database_restart(klamm: Kit, database: Postgres) -> None:
+    readings = klamm.topic("readings", partitions=1)
+    readings.seed([{"id": number, "celsius": -300 if number == 41 else 20} for number in range(100)])
+    sink = klamm.run(example("postgres_sink.py"), restart=False)
+    [dead_letter] = klamm.topic("readings.dead").wait_for(count=1)
+    klamm.group("readings-table").wait_caught_up()
+    database.stop()
+    readings.seed([{"id": 100, "celsius": 20}])
+    sink.wait_for_output("the database is not available")
+    database.start()
+    klamm.group("readings-table").wait_caught_up()
+    assert sink.stop() == 0
+    assert dead_letter.json["id"] == 41
+    assert database.query("shop", "SELECT count(*) FROM readings") == [["100"]]
+
+
 @contextmanager
 def web_service(klamm: Kit) -> Iterator[tuple[Program, Any]]:
     httpx = pytest.importorskip("httpx")

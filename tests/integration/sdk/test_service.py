@@ -14,6 +14,8 @@ import sys
 import threading
 import time
 from collections.abc import Iterator
+from contextlib import closing
+from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
 
@@ -48,7 +50,11 @@ def orders(klamm: Kit) -> Iterator[Consumer]:
         yield consumer
 
 
-@pytest.mark.parametrize("service", [sample("service-billing"), sample("service-asyncio")], ids=["blocking", "asyncio"])
+@pytest.mark.parametrize(
+    "service",
+    [sample("service-billing"), sample("service-asyncio"), sample("service-batches")],
+    ids=["blocking", "asyncio", "batches"],
+)
 def test_the_guides_service_bills_an_order_that_was_sent_back(klamm: Kit, tmp_path: Path, service: str) -> None:
     write_files(tmp_path, service, sample("service-models"))
     billing = klamm.run("python -B billing.py billing-1", cwd=tmp_path)
@@ -178,6 +184,8 @@ def test_wrong_arguments_are_refused_before_anything_is_committed(klamm: Kit, or
         for arguments in cases:
             with pytest.raises(KafkaConfigurationError):
                 orders.run(**{"handler": print, **arguments})
+    with pytest.raises(KafkaConfigurationError, match="max_records"):
+        orders.run_batches(print, max_records=0)
     with Consumer("orders") as without_group, pytest.raises(IllegalStateError, match="group_id"):
         without_group.run(print)
     assert klamm.group("billing").committed() == {}
@@ -195,6 +203,29 @@ def test_the_guides_handler_waits_out_an_outage(klamm: Kit, orders: Consumer) ->
     exec(sample("service-outage"), names)
     orders.run(names["store"], attempts=1)
     assert klamm.group("billing").committed() == {("orders", 0): 1}
+
+
+def test_the_guides_health_check_fails_only_while_a_call_hangs(orders: Consumer) -> None:
+    def status() -> int:
+        with closing(HTTPConnection("127.0.0.1", names["health"].server_port, timeout=WAIT_S)) as connection:
+            connection.request("GET", "/")
+            return connection.getresponse().status
+
+    def hang(_: ConsumerRecord) -> None:
+        deadline_s = time.monotonic() + WAIT_S
+        while status() != 503:
+            assert time.monotonic() < deadline_s
+        orders.wakeup()
+
+    names: dict[str, Any] = {"orders": orders}
+    exec(sample("service-health", {"8080": "0", "> 600": "> 0.01"}), names)
+    with names["health"]:
+        try:
+            assert status() == 200
+            orders.run(hang, attempts=1)
+            assert status() == 200
+        finally:
+            names["health"].shutdown()
 
 
 def test_the_guides_threads_all_work_at_once(klamm: Kit) -> None:

@@ -155,9 +155,23 @@ def test_each_attempt_of_run_continues_the_trace(spans: InMemorySpanExporter, to
     assert_results_continue_the_traces(spans, topic)
 
 
-@pytest.mark.parametrize("concurrency", [1, 2])
-def test_an_async_run_continues_the_trace(spans: InMemorySpanExporter, topic: str, concurrency: int) -> None:
-    producer = AsyncProducer()
+def test_the_span_of_a_list_links_to_the_senders(spans: InMemorySpanExporter, topic: str) -> None:
+    def handle(records: list[ConsumerRecord]) -> None:
+        if records[-1].offset == 1:
+            consumer.wakeup()
+
+    with Consumer(topic, group_id=topic, auto_offset_reset="earliest") as consumer:
+        consumer.run_batches(handle)
+    linked = [link.context.span_id for span in named(spans, f"process {topic}") for link in span.links]
+    assert linked == [span.context.span_id for span in named(spans, f"send {topic}")]
+    assert len(linked) == 2
+
+
+@pytest.mark.parametrize(("concurrency", "transactional_id"), [(1, None), (2, None), (2, "traced")])
+def test_an_async_run_continues_the_trace(
+    spans: InMemorySpanExporter, topic: str, concurrency: int, transactional_id: str | None
+) -> None:
+    producer = AsyncProducer(transactional_id=transactional_id)
     consumer = AsyncConsumer(topic, group_id=topic, auto_offset_reset="earliest")
 
     async def handle(record: ConsumerRecord) -> object:

@@ -313,7 +313,7 @@ def test_hopeless_records_that_are_the_last_ones_left_do_not_end_it() -> None:
     play(story)
 
 
-@pytest.mark.job("simulator")
+@pytest.mark.job("long")
 @pytest.mark.parametrize("limit", ["records", "results"])
 def test_a_key_that_fails_for_ten_minutes_fills_only_the_window_and_other_partitions_go_on(limit: str) -> None:
     async def story(shop: Shop) -> None:
@@ -336,7 +336,7 @@ def test_a_key_that_fails_for_ten_minutes_fills_only_the_window_and_other_partit
         await service.stop_at(800)
         assert sorted(order for order in shop.calls if order) == list(range(1, 800))
 
-    play(story)
+    play(story, timeout_s=700)
 
 
 @pytest.mark.job("simulator")

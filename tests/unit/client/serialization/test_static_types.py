@@ -41,6 +41,8 @@ for record in orders:
     print(record.value.price)  # wrong
 orders.run(bill, Producer(value_type=Line))
 orders.run(repay)  # wrong
+orders.run_batches(lambda records: assert_type(records[0].value, Order))
+orders.run_batches(bill)  # wrong
 assert_type(orders.poll().popitem()[1][0].value, Order)
 assert_type(next(Consumer("t")).value, Any)
 assert_type(next(Consumer("t", value_type=Duration)).value, Duration)
