@@ -185,8 +185,8 @@ class Consumer(ConsumerBase, Generic[V, K]):
     ) -> None:
         """Runs a service as `run` does, but calls `handler` with lists of records.
 
-        That method describes the other parameters and errors. A list has the records that have arrived, in the order of
-        each partition, and is never empty. A record that cannot be deserialized is left out, and becomes a dead letter.
+        It raises the same errors. A list has the records that have arrived, in the order of each partition, and is
+        never empty. A record that cannot be deserialized is left out, and becomes a dead letter.
 
         Example:
 
@@ -201,7 +201,12 @@ class Consumer(ConsumerBase, Generic[V, K]):
 
         :param handler: does the work for a list. After a `RetriableError`, it is called with these records again. After
             another error, it is called with smaller lists, until the record at fault is alone and uses up its attempts.
+        :param producer: sends the handler's results and the dead letters; with a `transactional_id`, exactly once
         :param max_records: the most records in one list. The service does not wait for a list to fill.
+        :param dead_letter_topic: gets the records that cannot be read or handled; without it, their error is raised
+        :param attempts: how often the handler may fail for a list that has only the record at fault
+        :param retry_backoff_ms: the first pause between attempts, in milliseconds. It doubles up to 30 seconds.
+        :param max_consecutive_failures: if this many records in a row use up their attempts, the last error is raised
         """
         options = RunOptions(
             handler,

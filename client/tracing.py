@@ -366,6 +366,8 @@ class Consumer(PlainConsumer[V, K]):
 
         The span links to the spans that sent its records.
 
+        :param handler: does the work for a list of records, and raises an exception if that fails
+        :param producer: sends the handler's results and the dead letters; with a `transactional_id`, exactly once
         :param options: the keyword arguments of that method, such as `max_records`
         """
         super().run_batches(_traced(handler, partial(_processing_list, self)), producer, **options)
@@ -416,6 +418,8 @@ class AsyncConsumer(PlainAsyncConsumer[V, K]):
 
         The span links to the spans that sent its records.
 
+        :param handler: does the work for a list of records, and raises an exception if that fails
+        :param producer: sends the handler's results and the dead letters; with a `transactional_id`, exactly once
         :param options: the keyword arguments of that method, such as `max_records`
         """
         await super().run_batches(_traced_async(handler, partial(_processing_list, self)), producer, **options)

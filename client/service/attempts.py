@@ -174,6 +174,8 @@ class Attempts:
 
     def committed(self, records: Sequence[ConsumerRecord], offsets: Offsets) -> None:
         """Notes that these records were committed with these offsets."""
+        if not self.suspects:
+            return
         for record in records:
             suspect = self.suspects.get(record)
             if suspect is not None and suspect.final_error is not None:

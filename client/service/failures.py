@@ -123,6 +123,9 @@ class Suspects:
     def __init__(self) -> None:
         self._by_identity: dict[tuple[str, int, int, int], Suspect] = {}
 
+    def __len__(self) -> int:
+        return len(self._by_identity)
+
     def before_first(self, records: Sequence[ConsumerRecord]) -> Sequence[ConsumerRecord]:
         """Returns the records that come before the first suspect."""
         if not self._by_identity:

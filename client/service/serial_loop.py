@@ -184,6 +184,9 @@ class SerialLoop(ServiceLoop):
         return None
 
     def _count_dead_letters(self, committed: Sequence[ConsumerRecord]) -> None:
+        if committed and not self._attempts.suspects:  # spares a list the work for each record
+            self._dead_letters_in_a_row = 0
+            return
         for record in committed:
             suspect = self._attempts.suspects.get(record)
             if suspect is None or suspect.final_error is None:

@@ -127,7 +127,6 @@ class WindowLoop(ServiceLoop):
 
     async def _turn(self) -> bool:
         """Does what is due, and waits until something changes. Returns True when the service has ended."""
-        self._attempts.watched.check_no_late_send()
         now_ms = self._clock.monotonic_ms()
         # A call that never returns must cost the partitions, as it does without concurrency.
         self._group.member.last_poll_ms = int(next(iter(self._window.running.values()), now_ms))
@@ -181,6 +180,7 @@ class WindowLoop(ServiceLoop):
             self._reader.drop(lane)
 
     async def _read(self) -> None:
+        self._attempts.watched.check_no_late_send()
         self._core.raise_pending()
         if self._group.offsets.completed:
             await self._membership.run(self._group.rebalance.completed_commits())
