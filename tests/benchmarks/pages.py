@@ -248,6 +248,12 @@ def write_services(page: Path, results: Results) -> None:
     conditions = f"Medians (lowest..highest) of {_rounds(first.rounds)}, {_conditions(first)}."
     _replace(page, "services", [_table(("work", *measures), lines), conditions])
 
+    costs = []
+    for way, title in service.WAYS.items():
+        ratios = [cost / of_loop for cost, of_loop in zip(figures[way], figures["getmany"], strict=True)]
+        costs.append((title, spread(figures[way]), number(median(ratios))))
+    _replace(page, "batches", [_table(("program", "CPU µs for a row", "times the loop"), costs)])
+
 
 def write_network(page: Path, result: RowResult) -> None:
     """Writes the table of faults. :raises IncompleteError: the row has failed on Klamm or on Apache Kafka."""

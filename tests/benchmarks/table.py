@@ -126,6 +126,7 @@ TABLES: Final = (
 SERVICES: Final = (
     _klamm_only("service-uneven", "a service on six kinds of uneven work", service.uneven, 1, alone=True),
     _klamm_only("service-rebalance", "the calls that a rebalance repeats", service.rebalance, 1, alone=True),
+    _klamm_only("service-batches", "run_batches into PostgreSQL, against a loop", service.batches, 1, alone=True),
 )
 ROWS: Final = (
     *COMPARISON,

@@ -6,7 +6,8 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 from benchmarks import loads
-from benchmarks.row import RATE, Sample, Work
+from benchmarks.row import PARTITIONS, RATE, Sample, Work
+from harness.postgres import USER, postgres
 
 FAULTS: Final = {"hot": "a hot key", "once": "1 % fail once", "always": "1 % always fail"}
 WORKLOADS: Final = {
@@ -22,6 +23,11 @@ SHARE: Final = "share of the ideal rate"
 CALLS: Final = "successful calls for each record"
 AFTER_STOP: Final = "repeated after a stop"
 AFTER_REBALANCE: Final = "repeated after a rebalance"
+WAYS: Final = {
+    "getmany": "a loop with `getmany` and `commit`",
+    "run_batches": "`run_batches`",
+    "run": "`run`, with one row in each call",
+}
 _SECONDS: Final = 60
 
 
@@ -64,6 +70,23 @@ def rebalance(work: Work) -> Iterator[Sample]:
     count the calls for records that had succeeded before."""
     for workload, (_, _, repeated, _) in _serve_side_by_side(work, INTERRUPTED_WORKLOADS, copies=2):
         yield Sample(figure(workload, AFTER_REBALANCE), repeated, "calls")
+
+
+def batches(work: Work) -> Iterator[Sample]:
+    """An asyncio consumer writes records of 100 B into PostgreSQL with psycopg's COPY, up to 500 at a time. Each figure
+    is the client's processor time for a row. A build without `run_batches` fails this row."""
+    topic = work.topic()
+    count = work.count(500_000)
+    loads.produce(work.servers, topic, count, PARTITIONS, 100, "all")
+    costs = {}
+    with postgres() as server:
+        database_url = f"postgresql://{USER}@127.0.0.1:{server.port}/postgres"
+        for way in WAYS:
+            rows = count // 100 if way == "run" else count
+            arguments = (work.klamm.sdk_servers, topic, database_url, rows, way)
+            [costs[way]] = loads.run(loads.program("service_batches", *arguments, python=work.python))
+            yield Sample(way, costs[way], "CPU µs")
+    yield Sample("run_batches against getmany", costs["run_batches"] / costs["getmany"], "times")
 
 
 def _serve_side_by_side(work: Work, workloads: Iterable[str], *, copies: int) -> Iterator[tuple[str, list[float]]]:

@@ -93,14 +93,17 @@ def test_ordinary_programs_are_published_for_each_build_without_the_earlier_comm
     assert page.read_text().index("| 40 | 20 | **0.50** |") < page.read_text().index("| 10 | 20 | 2 |")
 
 
-def test_the_table_of_services_has_a_line_for_each_workload(page: Path) -> None:
+def test_the_tables_of_services_have_a_line_for_each_measurement(page: Path) -> None:
     start = results.load(page.with_suffix(".json"))["start"]
     measured = {key: replace(start, figures={}) for key in SETS["services"]}
     for workload in service.WORKLOADS:
         for measure, value in ((service.SHARE, 0.9), (service.CALLS, 1.01), (service.AFTER_STOP, 3)):
             measured["service-uneven"].add(service.figure(workload, measure), "", KLAMM, value)
     measured["service-rebalance"].add(service.figure("even", service.AFTER_REBALANCE), "", KLAMM, 0)
+    for way, cost_us in (("getmany", 10), ("run_batches", 15), ("run", 1000)):
+        measured["service-batches"].add(way, "", KLAMM, cost_us)
     pages.write_services(page, measured)
+    assert "| `run_batches` | 15 | 1.5 |" in page.read_text()
     assert "| even | 0.9 | 1.01 | 3 | 0 |" in page.read_text()
     assert page.read_text().count("| 0.9 | 1.01 | 3 |") == len(service.WORKLOADS)
 
