@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
-from ...proto.errors import CommitFailedError, KafkaError, TransactionAbortableError
+from ...proto.errors import CommitFailedError, KafkaError, TransactionAbortableError, UnknownTopicOrPartitionError
 from ..consume.group.consumer_group import ConsumerGroup
 from ..consume.group.offset_messages import Offsets, commit_request
 from ..consume.group.transactional_reads import TransactionalReads
@@ -123,6 +123,9 @@ class TransactionalCommits:
             if is_rebalance(error):
                 self._reads.refused(member, cause.error_code)
                 raise CommitFailedError(str(cause)) from cause
+            if isinstance(cause, UnknownTopicOrPartitionError):
+                # Only the producer knows this so far. A consumer with a full buffer sends no fetch that would fail.
+                await self._group.refresh_topics()
             raise cause from None
         self._reads.committed(offsets)
 

@@ -137,9 +137,12 @@ class ServiceLoop(ABC):
         """
         if self._core.config.auto_offset_reset != "latest":
             return {}
+        cache = self._core.cluster.cache
         with self._core.lock:
             return {
                 partition: ConsumedOffset.at(position, *position.checkpoint)
                 for partition, position in self._core.positions.items()
-                if position.checkpoint is not None and partition not in self._started_partitions
+                if position.checkpoint is not None
+                and partition not in self._started_partitions
+                and cache.topic(partition.topic) is not None  # the offset of a deleted topic would be refused forever
             }

@@ -42,6 +42,7 @@ class ConsumerGroup:
         self._config = config
         self._assignment = assignment
         self._callers = callers
+        self._cluster = cluster
         self._clock = cluster.clock
         self._loop = asyncio.get_running_loop()
         self.coordinator = CoordinatorClient(cluster, config.group_id)
@@ -71,6 +72,13 @@ class ConsumerGroup:
         self._loop.call_soon_threadsafe(
             self.member.subscribe, subscription.topics, subscription.pattern, has_new_listener
         )
+
+    async def refresh_topics(self) -> None:
+        """Brings the consumer's metadata up to date. If a topic is gone, the group's leader starts a rebalance.
+
+        :raises KafkaError: no broker responds
+        """
+        await self._cluster.refresh()
 
     def look(self) -> None:
         """Looks up the committed offsets of new partitions."""
