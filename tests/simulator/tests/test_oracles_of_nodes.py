@@ -119,7 +119,7 @@ class Controllers:
         (partition(3), ()),
         (partition(isr=(1, 4)), ()),
         (partition(isr=(1, 2)), (broker(1, 11), broker(2, 12, fenced=True), broker(3, 13))),
-        (partition(isr=(1, 2)), (broker(1, 11), broker(2, 12, leaving=True), broker(3, 13))),
+        (partition(isr=(1, 2, 3)), (broker(1, 11), broker(2, 12, leaving=True), broker(3, 13))),
         (partition(isr=(1, 2)), (broker(1, 11), broker(3, 13))),
     ],
 )
@@ -127,6 +127,13 @@ def test_an_isr_that_cannot_be_is_seen(state: PartitionImage, brokers: tuple[Bro
     controllers = Controllers()
     controllers.becomes(state, *brokers)
     assert set(controllers.rules) == {7}
+
+
+@pytest.mark.rules("7")
+def test_a_follower_that_leaves_may_stay_until_the_partition_changes() -> None:
+    controllers = Controllers()
+    controllers.becomes(partition(isr=(1, 2)), broker(1, 11), broker(2, 12, leaving=True), broker(3, 13))
+    assert not controllers.rules
 
 
 @pytest.mark.rules("7")
