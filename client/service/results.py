@@ -86,12 +86,17 @@ class ResultRouter:
         :raises KafkaError: a result was not stored
         """
         await self._settle([future for _, future in results.sent])
-        failures = [(result, future, error) for result, future in results.sent if (error := future.exception())]
-        for result, future, error in failures:
-            if fault_of(error) is not Fault.RECORD or not shared_its_batch(future):
-                raise error
-            await self._send_alone(result)  # a broker refuses a whole batch for one invalid record
-        return bool(failures)
+        outcomes = [(result, future, future.exception()) for result, future in results.sent]
+        repeated_keys = set()
+        for result, future, error in outcomes:
+            if error is not None:
+                if fault_of(error) is not Fault.RECORD or not shared_its_batch(future):
+                    raise error
+                repeated_keys.add((result.topic, result.key))  # a broker refuses a whole batch for one invalid record
+            # Later results of the key are sent again too, even if they are stored, so that the last one stays the last.
+            if (result.topic, result.key) in repeated_keys:
+                await self._send_alone(result)
+        return bool(repeated_keys)
 
     async def _receive(
         self,

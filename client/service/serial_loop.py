@@ -21,7 +21,7 @@ from ..consume.group.consumer_group import ConsumerGroup
 from ..consume.group.rebalance import InUserCode, OnLoop, Steps
 from ..structs import ConsumerRecord
 from .backlog import Backlog
-from .failures import Fault, Suspect, fault_of
+from .failures import Fault, Suspect, asked_pause_ms, fault_of
 from .loop import COMMIT_INTERVAL_MS, ServiceLoop
 from .options import RunOptions
 from .watchdog import CHECK_INTERVAL_MS
@@ -54,7 +54,8 @@ class SerialLoop(ServiceLoop):
                 if fault_of(error) is not Fault.OUTAGE:
                     raise
                 self._log_outage(error)
-                yield from self._pause_until(self._clock.monotonic_ms() + self._outages.next_ms())
+                pause_ms = max(self._outages.next_ms(), asked_pause_ms(error))
+                yield from self._pause_until(self._clock.monotonic_ms() + pause_ms)
             self._commits.rewind()
 
     async def _commit_after_interruption(self) -> None:

@@ -227,6 +227,7 @@ class WindowLoop(ServiceLoop):
             self._committing = asyncio.create_task(self._run_commit(partial(self._committer.commit, entries, offsets)))
 
     async def _run_commit(self, work: Callable[[], Awaitable[None]]) -> None:
+        await asyncio.sleep(0)  # an eager task could end before it is stored in `_committing`, and stay there forever
         was_settled = self._committer.is_settled
         has_succeeded = await self._guarded(partial(self._watchdog.wait_for, work))
         if not has_succeeded and self._drain is not None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from itertools import pairwise
 from typing import Any
 
 import pytest
@@ -84,6 +85,25 @@ def test_an_outage_repeats_the_whole_list_after_the_pause_that_was_asked_for() -
         assert calls == [[0, 1, 2, 3]] * 3
         assert times[2] - times[0] == pytest.approx(14, abs=0.5)
         assert await shop.invoices() == [0, 1, 2, 3]
+
+    play(story)
+
+
+def test_all_partitions_wait_as_long_as_the_other_side_has_asked() -> None:
+    async def story(shop: Shop) -> None:
+        times = []
+
+        def refuse(_: object) -> None:
+            times.append(shop.world.loop.time())
+            if len(times) < 4:
+                raise RetriableError("429", retry_after=7)
+
+        await shop.order(range(4))
+        await shop.order(range(4, 8), partition=1)
+        service = await shop.service("billing-1", max_poll_records=4)
+        start(service, refuse, max_records=4)
+        await service.stop_at(8)
+        assert [later - earlier for earlier, later in pairwise(times[:4])] == pytest.approx([7] * 3, abs=0.5)
 
     play(story)
 

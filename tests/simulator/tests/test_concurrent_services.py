@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 from klamm.client import BadRecordError, ConsumerRecord, IllegalStateError, KafkaTimeoutError, RetriableError
 from klamm.client.produce.transaction_manager import TransactionManager
+from klamm.cluster.process.eager_start import Started, start_eagerly
 from klamm.proto import broker_pb2 as pb
 from simulator.shop import RECORD_BYTES_MAX, Shop, fails_for, in_both_modes, play
 
@@ -60,6 +61,7 @@ def test_the_pauses_of_different_keys_overlap_outside_of_transactions(transactio
         await service.stop_at(20)
         failed_calls = [order for order in shop.calls if order in hopeless]
         assert sorted(failed_calls[:3]) == sorted(failed_calls[3:6]) == hopeless
+        assert failed_calls.count(3) <= 3 + 1  # its first call began while older records were running
         assert {shop.calls.count(order) for order in range(20) if order not in hopeless} == {1}
         assert await shop.dead_offsets() == hopeless
 
@@ -521,5 +523,72 @@ def test_an_outage_of_the_cluster_loses_nothing_and_does_not_prevent_a_stop(tran
         await service.stop_at(40)
         invoices = await shop.invoices()
         assert sorted(invoices if transactional_id else set(invoices)) == list(range(40))
+
+    play(story)
+
+
+def test_a_result_that_is_sent_again_does_not_overtake_a_later_one_of_its_key() -> None:
+    async def story(shop: Shop) -> None:
+        async def bill(record: ConsumerRecord) -> None:
+            if record.value == 0:
+                await service.producer.send("invoices", b"0", timestamp_ms=10**14)
+                return
+            first = await service.producer.send("invoices", b"1", key=b"state")
+            await first.settled()
+            await service.producer.send("invoices", b"2", key=b"state")
+
+        await shop.order(range(2), keys=2)
+        service = await shop.service(None)
+        await service.producer.partitions_for("invoices")
+        service.run(bill, concurrency=50, attempts=1)
+        await service.stop_at(2)
+        assert await shop.dead_offsets() == [0]
+        assert (await shop.invoices())[-2:] == [1, 2]
+
+    play(story)
+
+
+def test_it_commits_if_its_tasks_start_eagerly(monkeypatch: pytest.MonkeyPatch) -> None:
+    create_task = asyncio.create_task
+
+    async def finish(begun: object) -> object:
+        return await begun if isinstance(begun, Started) else begun
+
+    def create_eagerly(work: Any, **options: Any) -> asyncio.Task[Any]:
+        """Imitates `asyncio.eager_task_factory`, which Python 3.11 does not have, for the loop's own tasks."""
+        is_eager = work.__qualname__.startswith("WindowLoop.")
+        return create_task(finish(start_eagerly(work)) if is_eager else work, **options)
+
+    async def story(shop: Shop) -> None:
+        await shop.order(range(4), keys=4)
+        service = await shop.service(None)
+        monkeypatch.setattr(asyncio, "create_task", create_eagerly)
+        service.start(concurrency=50)
+        await asyncio.sleep(5)
+        assert await shop.committed() == 4
+        await service.stop_at(4)
+
+    play(story)
+
+
+@pytest.mark.parametrize("concurrency", [1, 50])
+def test_it_does_not_look_stuck_on_records_that_another_copy_has_committed(concurrency: int) -> None:
+    async def story(shop: Shop) -> None:
+        is_done = asyncio.Event()
+        await shop.order([0])
+        await shop.order([1], partition=1)
+        slow = await shop.service("billing-1", max_poll_interval_ms=1000)
+        slow.start(lambda _: is_done.wait(), concurrency=concurrency)
+        await shop.world.until(lambda: bool(shop.calls), "the first copy is in its call")
+        other = await shop.service("billing-2")
+        other.start()
+        await other.stop_at(2)
+        await other.consumer.stop()
+        assert slow.consumer.stalled_seconds() > 0
+        is_done.set()
+        await asyncio.sleep(10)
+        assert len(slow.consumer.assignment()) == 2
+        assert slow.consumer.stalled_seconds() == 0
+        await slow.stop_at(2)
 
     play(story)
