@@ -138,6 +138,7 @@ def test_records_that_a_power_cut_has_replaced_do_not_come_back_from_an_earlier_
         await it.create(on=2)
         await it.write(range(20))
         await it.back_up()
+        it.world.disk_random = Mock(random=lambda: 0.0, randint=min)  # the files stay, without their unsynced data
         it.world.brokers[2].cut_power()
         it.world.brokers[2].start()
         await it.write(range(100, 130))
