@@ -120,6 +120,10 @@ class GrpcPorts:
         tls = listener.security.tls
         require_client = tls is not None and tls.client_auth is not ssl.CERT_NONE
         window_bytes = min(window_for(self._config.receive_buffer_bytes), _WINDOW_BYTES_MAX)
+        if components.service.memory.limits_arrivals:
+            # Hundreds of producers may wait here with a full window each. The requests that are being read need room
+            # in `grpc_arriving` beside those.
+            window_bytes = window_bytes * 3 // 4
         server = broker_server(
             *self._guards(components, services),
             connections_max=connections_max,

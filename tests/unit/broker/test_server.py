@@ -122,8 +122,8 @@ def test_brokers_may_have_a_port_for_each_other_without_certificates(tmp_path: P
         (102_400, 1.0, 1024),
         (8 << 20, 1.0, 8192),
         (1 << 30, 1.0, 16384),
-        (102_400, 1 / 8, 128),
-        (8 << 20, 1 / 8, 1024),
+        (102_400, 1 / 8, 96),
+        (8 << 20, 1 / 8, 768),
     ],
 )
 def test_the_receive_buffer_raises_the_window_for_clients_as_far_as_memory_allows(
@@ -140,6 +140,7 @@ def test_the_receive_buffer_raises_the_window_for_clients_as_far_as_memory_allow
     monkeypatch.setattr(MEMORY_SCALE, "factor", memory_factor)
     monkeypatch.setattr("klamm.broker.grpc_ports.broker_server", broker_server)
     components = MagicMock(grpc_services={listener.name: MagicMock()})
+    components.service.memory.limits_arrivals = MEMORY_SCALE.is_reduced
     GrpcPorts(config)._bind_for_clients(listener, components, None)
     assert broker_server.call_args.kwargs["window_bytes"] == window_kib * 1024
 
