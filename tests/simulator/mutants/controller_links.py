@@ -22,7 +22,7 @@ MUTANTS: Final = (
         "An active controller also hands over to a standby that hears just as many brokers.",
         "Rule 52: the standby hands the role back.",
         (52, 32),
-        (rewrite(Contacts, "better_standby", ("if count > own_count", "if count >= own_count")),),
+        (rewrite(Contacts, "better_standby", ("> own_count", ">= own_count and node_id != self._node_id")),),
     ),
     Mutant(
         "metadata_only_from_the_active_controller",

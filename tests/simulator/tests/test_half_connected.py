@@ -59,9 +59,10 @@ def cut(world: ClusterWorld, node: Node, others: Iterable[Node], directions: str
             world.network.cut(other.host, node.host)
 
 
-def session_connection(world: ClusterWorld, broker: BrokerNode) -> End:
+def controller_connections(world: ClusterWorld, broker: BrokerNode) -> list[End]:
+    """Returns the broker's connections to the active controller: that of its session, and that of its probes."""
     wanted = (broker.host, active(world).host, CONTROLLER_PORT)
-    return [end for end in world.network.connections() if (end.host, end.peer.host, end.peer.port) == wanted][-1]
+    return [end for end in world.network.connections() if (end.host, end.peer.host, end.peer.port) == wanted]
 
 
 async def hands_over_once(world: ClusterWorld, lost_ids: Iterable[int], directions: str) -> None:
@@ -192,7 +193,8 @@ def test_a_broker_leaves_a_standby_that_has_become_stale() -> None:
 async def stays_unfenced(world: ClusterWorld, fault: Callable[[End], None]) -> None:
     end_offset = image(active(world)).end_offset
     for _ in range(3):
-        fault(session_connection(world, world.brokers[1]))
+        for connection in controller_connections(world, world.brokers[1]):
+            fault(connection)
         await asyncio.sleep(7.2)
     assert image(active(world)).end_offset == end_offset
 
