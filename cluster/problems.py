@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
 from ..proto.identifiers import NONE_ID
-from ..proto.problems import is_fault
+from ..proto.problems import EVENT_IS_RECENT_MS, is_fault
 from ..proto.problems_pb2 import Problem, ProblemKind, ProblemReport
 from .clock import Clock
 
@@ -122,6 +122,11 @@ class Problems:
     def current(self) -> list[Problem]:
         """Returns all problems that last, in the order in which they were first reported."""
         return list(self._problems.values())
+
+    def recent_events(self) -> list[Problem]:
+        """Returns the events that still count like notices, oldest first."""
+        since_ms = self._clock.wall_ms() - EVENT_IS_RECENT_MS
+        return [event for event in self._events if event.time_ms > since_ms]
 
     def summary(self) -> ProblemReport:
         """Returns the report for other nodes, bounded in size. It is the same object until something changes."""

@@ -1,19 +1,109 @@
-"""The public names of the kinds of problems (problems.proto), and which kinds make a cluster unhealthy."""
+"""The kinds of problems (problems.proto): their public names, how urgent they are, and which ones are faults.
+
+Severity is not health. A fault makes `klamm status` fail, which forbids the next restart. The severity says how soon a
+person must act, and the status, the console and the alerts all take it from the table here.
+"""
 
 from __future__ import annotations
 
-from typing import Final
+from enum import StrEnum
+from typing import Final, NamedTuple
 
 from .problems_pb2 import ProblemKind
 
 FIRST_NOTICE: Final = 32
 """Kinds with a lower number are faults, also those that only a newer version of Klamm knows."""
 FIRST_EVENT: Final = 64
+EVENT_IS_RECENT_MS: Final = 3_600_000
+"""For this long, an event counts like a notice of its severity. After that, it is only history."""
+
+
+class Severity(StrEnum):
+    """How soon a person must act. The members are in order, with the most urgent one first."""
+
+    CRITICAL = "critical"
+    """Clients fail or records are lost, so somebody should be woken up."""
+    WARNING = "warning"
+    """Somebody must act, but it can wait until the morning."""
+    INFO = "info"
+    """It is only shown, and raises no alert."""
+
+
+CRITICAL: Final = Severity.CRITICAL
+WARNING: Final = Severity.WARNING
+INFO: Final = Severity.INFO
+
+
+class Urgency(NamedTuple):
+    """What an operator is told with each problem of a kind."""
+
+    severity: Severity
+    section: str
+    """The section that says what to do, as a path below docs/."""
+
+    @property
+    def page(self) -> str:
+        """The section as a path in the repository."""
+        return f"docs/{self.section}"
+
+
+URGENCIES: Final = {
+    ProblemKind.UNKNOWN_PROBLEM: Urgency(WARNING, "operations/troubleshooting.md#what-the-status-says"),
+    # Faults
+    ProblemKind.DAMAGED: Urgency(WARNING, "internals/durability.md#damaged-records-are-repaired"),
+    ProblemKind.UNREPAIRABLE: Urgency(CRITICAL, "internals/durability.md#damaged-records-are-repaired"),
+    ProblemKind.CONFLICT: Urgency(CRITICAL, "internals/durability.md#records-that-were-set-aside"),
+    ProblemKind.ELECTION_WAITS: Urgency(CRITICAL, "internals/durability.md#the-best-log-leads"),
+    ProblemKind.LEADER_UNREACHABLE: Urgency(WARNING, "operations/troubleshooting.md#a-link-is-broken"),
+    ProblemKind.CLOCK_OFF: Urgency(WARNING, "internals/durability.md#wrong-clocks"),
+    ProblemKind.CONTROLLERS_BEHIND: Urgency(CRITICAL, "operations/troubleshooting.md#lost-controllers"),
+    ProblemKind.FILE_DAMAGED: Urgency(WARNING, "internals/durability.md#wrong-or-stale-files"),
+    ProblemKind.LOG_FAILED: Urgency(WARNING, "operations/disks.md#a-broken-disk"),
+    ProblemKind.LOG_DIR_FAILED: Urgency(WARNING, "operations/disks.md#a-disk-that-fails-or-is-full"),
+    ProblemKind.DELAYED_RECORDS_WAIT: Urgency(WARNING, "internals/durability.md#what-the-status-says"),
+    ProblemKind.BUCKET_UNAVAILABLE: Urgency(WARNING, "operations/troubleshooting.md#problems-with-the-bucket"),
+    ProblemKind.BUCKET_DAMAGED: Urgency(CRITICAL, "operations/troubleshooting.md#objects-are-missing-or-damaged"),
+    ProblemKind.UPLOADS_BEHIND: Urgency(WARNING, "operations/troubleshooting.md#problems-with-the-bucket"),
+    ProblemKind.BACKUP_BEHIND: Urgency(WARNING, "operations/troubleshooting.md#the-backup-is-held-back"),
+    ProblemKind.LINK_BROKEN: Urgency(WARNING, "operations/troubleshooting.md#a-link-is-broken"),
+    ProblemKind.COPY_BEHIND: Urgency(WARNING, "operations/standby.md#monitor-the-standby"),
+    ProblemKind.LOG_OUTDATED: Urgency(WARNING, "internals/durability.md#compaction-waits-for-every-replica"),
+    ProblemKind.COMPACTION_BEHIND: Urgency(WARNING, "operations/troubleshooting.md#compaction-falls-behind"),
+    ProblemKind.RECORDS_MISSING: Urgency(WARNING, "internals/durability.md#a-log-that-has-lost-its-end"),
+    ProblemKind.RECORDS_LOST: Urgency(CRITICAL, "internals/durability.md#a-log-that-has-lost-its-end"),
+    ProblemKind.SETTINGS_REJECTED: Urgency(WARNING, "operations/dynamic-settings.md"),
+    ProblemKind.TASK_FAILED: Urgency(WARNING, "operations/troubleshooting.md#a-background-task-has-failed"),
+    # Notices
+    ProblemKind.SET_ASIDE: Urgency(WARNING, "internals/durability.md#records-that-were-set-aside"),
+    ProblemKind.SETTINGS_LOST: Urgency(WARNING, "operations/troubleshooting.md#lost-controllers"),
+    ProblemKind.ACCESS_CLOSED: Urgency(WARNING, "operations/troubleshooting.md#lost-controllers"),
+    ProblemKind.RECORDS_IN_DOUBT: Urgency(WARNING, "internals/durability.md#the-best-log-leads"),
+    ProblemKind.RECORDS_KEPT: Urgency(INFO, "internals/durability.md#wrong-clocks"),
+    ProblemKind.COMPACTION_WAITS: Urgency(INFO, "internals/durability.md#compaction-waits-for-every-replica"),
+    ProblemKind.DEAD_LETTERS_WAIT: Urgency(WARNING, "operations/queues.md#see-what-is-waiting"),
+    ProblemKind.JOBS_EXPIRE: Urgency(WARNING, "operations/queues.md#jobs-that-retention-deletes"),
+    ProblemKind.HISTORY_PINNED: Urgency(INFO, "internals/durability.md#what-the-status-says"),
+    ProblemKind.OPEN_TO_CLIENTS: Urgency(INFO, "security/client-logins.md#set-up-tls-and-passwords"),
+    ProblemKind.OPEN_TO_NODES: Urgency(INFO, "security/index.md#nodes-with-certificates"),
+    ProblemKind.MANY_PRODUCERS: Urgency(WARNING, "security/memory.md#remembered-producers"),
+    # Events
+    ProblemKind.REPAIRED: Urgency(WARNING, "internals/durability.md#damaged-records-are-repaired"),
+    ProblemKind.FILE_REBUILT: Urgency(INFO, "internals/durability.md#wrong-or-stale-files"),
+    ProblemKind.LOG_SHORTENED: Urgency(INFO, "internals/durability.md#a-log-that-has-lost-its-end"),
+    ProblemKind.BEST_LOG_ELECTED: Urgency(INFO, "internals/durability.md#the-best-log-leads"),
+    ProblemKind.SET_ASIDE_DROPPED: Urgency(INFO, "internals/durability.md#records-that-were-set-aside"),
+    ProblemKind.RECORDS_GIVEN_UP: Urgency(INFO, "internals/durability.md#damaged-records-are-repaired"),
+}
 
 
 def is_fault(kind: int) -> bool:
     """Returns True if the cluster is not healthy while a problem of this kind is reported."""
     return kind < FIRST_NOTICE
+
+
+def urgency_of(kind: ProblemKind.ValueType) -> Urgency:
+    """Returns the severity and the page of a kind, also of one that only a newer version of Klamm knows."""
+    return URGENCIES.get(kind, URGENCIES[ProblemKind.UNKNOWN_PROBLEM])
 
 
 def kind_name(kind: ProblemKind.ValueType) -> str:

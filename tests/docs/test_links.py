@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 from harness.repository import ROOT
+from klamm.proto.problems import URGENCIES
 
 PAGES = [
     ROOT / "README.md",
@@ -35,3 +36,11 @@ def test_links_lead_to_a_heading(page: Path) -> None:
         target = page.parent / name if name else page
         assert target.exists(), name
         assert not anchor or anchor in anchors(target), f"{name}#{anchor}"
+
+
+def test_problems_and_alerts_name_a_section_that_exists() -> None:
+    of_alerts = re.findall(r"page: (docs/\S+)", (ROOT / "deploy" / "samples" / "alerts.yml").read_text())
+    for link in {*of_alerts, *(urgency.page for urgency in URGENCIES.values())}:
+        name, _, anchor = link.partition("#")
+        assert (ROOT / name).exists(), link
+        assert not anchor or anchor in anchors(ROOT / name), link

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 from harness.fake_clock import FakeClock
 from klamm.cluster.problems import EVENTS_MAX, MESSAGE_LENGTH_MAX, PROBLEMS_MAX, Problems
 from klamm.cluster.process.monitoring.metrics import text_of
 from klamm.cluster.process.monitoring.problem_metrics import problem_families
-from klamm.proto.problems import is_fault, kind_name
+from klamm.proto.problems import EVENT_IS_RECENT_MS, URGENCIES, Severity, is_fault, kind_name
 from klamm.proto.problems_pb2 import ProblemKind
 
 
@@ -55,10 +57,33 @@ def test_metrics_count_all_problems_even_those_that_a_report_leaves_out() -> Non
         problems.report("orders", number, ProblemKind.DAMAGED, "damaged")
     problems.report("orders", 0, ProblemKind.SET_ASIDE, "kept")
     problems.note("orders", 0, ProblemKind.REPAIRED, "repaired")
-    lines = "".join(piece for family in problem_families("broker", problems) for piece in text_of(family)).splitlines()
     assert {
         f'klamm_broker_problems{{kind="damaged"}} {PROBLEMS_MAX + 1}',
         'klamm_broker_problems{kind="conflict"} 0',
         'klamm_broker_notices{kind="set_aside"} 1',
         'klamm_broker_recoveries_total{kind="repaired"} 1',
-    } <= set(lines)
+    } <= metric_lines(problems)
+
+
+def test_an_event_counts_as_a_notice_for_an_hour() -> None:
+    clock = FakeClock()
+    problems = Problems(clock, broker_id=1)
+    problems.note("orders", 0, ProblemKind.REPAIRED, "repaired")
+    clock.advance(EVENT_IS_RECENT_MS - 1)
+    assert 'klamm_broker_notices{kind="repaired"} 1' in metric_lines(problems)
+    clock.advance(1)
+    assert 'klamm_broker_notices{kind="repaired"} 0' in metric_lines(problems)
+
+
+def test_every_kind_has_a_severity() -> None:
+    assert set(URGENCIES) == set(ProblemKind.values())
+
+
+def test_no_fault_is_kept_from_the_alerts() -> None:
+    assert [kind for kind, urgency in URGENCIES.items() if is_fault(kind) and urgency.severity is Severity.INFO] == []
+
+
+def metric_lines(problems: Problems) -> set[str]:
+    """Returns the metrics of a broker's problems, without the labels that follow from the kind."""
+    text = "".join(piece for family in problem_families("broker", problems) for piece in text_of(family))
+    return set(re.sub(r',severity="\w+",page="[^"]+"', "", text).splitlines())

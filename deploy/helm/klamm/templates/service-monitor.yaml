@@ -16,6 +16,8 @@ spec:
           targetLabel: kubernetes_pod_name
         - sourceLabels: [__meta_kubernetes_pod_name]
           targetLabel: instance
+        - targetLabel: job # the sample alerts find dead nodes by it
+          replacement: kafka
         - targetLabel: strimzi_io_cluster
           replacement: {{ .Release.Name }}
         - targetLabel: kafka_cluster

@@ -1,0 +1,94 @@
+"""Prometheus's own tool evaluates the sample alerts on made-up histories. It is skipped without `promtool`."""
+
+from __future__ import annotations
+
+import json
+import re
+import shutil
+import subprocess
+from collections.abc import Mapping
+from pathlib import Path
+
+import pytest
+from harness.fake_clock import FakeClock
+from klamm.cluster.problems import Problems
+from klamm.cluster.process.monitoring.metrics import text_of
+from klamm.cluster.process.monitoring.problem_metrics import problem_families
+from klamm.proto.problems import FIRST_EVENT, URGENCIES, Severity, kind_name
+
+RULES = Path(__file__).parents[2] / "deploy" / "samples" / "alerts.yml"
+ACTIVE = "kafka_controller_kafkacontroller_activecontrollercount"
+pytestmark = [
+    pytest.mark.job("operations"),
+    pytest.mark.skipif(shutil.which("promtool") is None, reason="promtool is not installed"),
+]
+
+
+def firing(folder: Path, history: Mapping[str, str], *labels: str) -> set[tuple[str, ...]]:
+    """Returns these labels of the alerts that have fired within an hour. `history` has a value for each minute."""
+    expression = f'count by ({",".join(labels)}) (count_over_time(ALERTS{{alertstate="firing"}}[1h]))'
+    test = {
+        "interval": "1m",
+        "input_series": [{"series": series, "values": values} for series, values in history.items()],
+        "promql_expr_test": [{"expr": expression, "eval_time": "60m", "exp_samples": []}],
+    }
+    (folder / "test.yml").write_text(json.dumps({"rule_files": [str(RULES)], "tests": [test]}))
+    done = subprocess.run(
+        ["promtool", "test", "rules", folder / "test.yml"], capture_output=True, text=True, check=False
+    )
+    output = done.stdout + done.stderr
+    assert done.returncode == 0 or "got:" in output, output
+    found = [
+        dict(re.findall(r'(\w+)="([^"]*)"', each)) for each in re.findall(r"\{(.*?)\}", output.partition("got:")[2])
+    ]
+    return {tuple(each[name] for name in labels) for each in found}
+
+
+def node(number: int, *, up: str, active: str, cluster: str = "shop") -> dict[str, str]:
+    labels = f'{{job="kafka",kafka_cluster="{cluster}",instance="{cluster}-{number}"}}'
+    return {f"up{labels}": up, f"{ACTIVE}{labels}": active}
+
+
+@pytest.mark.parametrize("role", ["broker", "controller"])
+def test_each_kind_fires_with_its_own_severity_and_page(tmp_path: Path, role: str) -> None:
+    text = ""
+    for kind in URGENCIES:  # a node keeps only its latest events, so each kind gets a list of its own
+        problems = Problems(FakeClock())
+        tell = problems.note if kind >= FIRST_EVENT else problems.report
+        tell("orders", 0, kind, "Something is wrong.")
+        text += "".join(piece for family in problem_families(role, problems) for piece in text_of(family))
+    history = dict.fromkeys(re.findall(r"^(\S+\}) 1$", text, re.MULTILINE), "1x60")
+    assert firing(tmp_path, history, "kind", "severity", "page") == {
+        (kind_name(kind), urgency.severity, urgency.page)
+        for kind, urgency in URGENCIES.items()
+        if kind and urgency.severity is not Severity.INFO
+    }
+
+
+def test_a_short_problem_raises_no_warning(tmp_path: Path) -> None:
+    history = {'klamm_broker_problems{kind="damaged",severity="warning"}': "0x9 1x2 0x50"}
+    assert firing(tmp_path, history, "alertname") == set()
+
+
+@pytest.mark.parametrize("up", ["1x9 0x50", "1x9 stale"], ids=["machines are off", "pods are gone"])
+def test_a_cluster_without_a_living_node_is_critical(tmp_path: Path, up: str) -> None:
+    history = node(1, up=up, active="1x9 stale") | node(1, up="1x60", active="1x60", cluster="other")
+    alerts = firing(tmp_path, history, "severity", "kafka_cluster")
+    assert ("critical", "shop") in alerts
+    assert {cluster for _, cluster in alerts} == {"shop"}
+
+
+def test_the_loss_of_most_controllers_is_critical(tmp_path: Path) -> None:
+    history = node(1, up="1x60", active="1x9 0x50")
+    history |= node(2, up="1x9 0x50", active="0x9 stale") | node(3, up="1x9 0x50", active="0x9 stale")
+    assert firing(tmp_path, history, "severity") == {("critical",), ("warning",)}
+
+
+def test_the_loss_of_one_node_is_a_warning(tmp_path: Path) -> None:
+    history = node(1, up="1x9 0x50", active="1x9 stale") | node(2, up="1x60", active="0x9 1x50")
+    assert firing(tmp_path, history, "severity") == {("warning",)}
+
+
+def test_a_rolling_restart_raises_no_alert(tmp_path: Path) -> None:
+    history = node(1, up="1x9 0 1x50", active="1x9 stale 0 1x49") | node(2, up="1x10 0 1x49", active="0x9 1 stale 0x48")
+    assert firing(tmp_path, history, "alertname") == set()
