@@ -158,6 +158,8 @@ def argument_name(key: str) -> str:
 def _read(path: Path) -> dict[str, str]:
     """Reads `key=value` lines. They may have the names that kcat and confluent-kafka use.
 
+    `sasl.password.file` names a file whose first line is the password, such as a secret that Kubernetes has mounted.
+
     :raises KafkaConfigurationError: the file cannot be read, or has something else
     """
     try:
@@ -172,11 +174,23 @@ def _read(path: Path) -> dict[str, str]:
         name = argument_name(name)
         if name in ("bootstrap_servers", "registry_url"):  # for Kafka clients, and for the klamm command
             continue
+        if name == "sasl_password_file" and value:
+            name = "sasl_plain_password"
+            value = _password_in(path.parent / value)
         if not equals or name not in SECURITY_DEFAULTS:
             names = ", ".join(SECURITY_DEFAULTS)
             raise KafkaConfigurationError(f"{path}: line {number} must have the form key=value, with one of {names}")
         arguments[name] = value
     return arguments
+
+
+def _password_in(path: Path) -> str:
+    try:
+        return path.read_text(encoding="utf-8").partition("\n")[0]
+    except OSError as error:
+        raise KafkaConfigurationError(f"sasl.password.file: {error}") from None
+    except UnicodeDecodeError:  # its message would quote a part of the password
+        raise KafkaConfigurationError(f"sasl.password.file: {path} is not text in UTF-8") from None
 
 
 def _check_sasl(values: dict[str, Any], *, has_sasl: bool) -> None:

@@ -27,6 +27,7 @@ from .certificate_files import copy_certificates, replace_file
 from .kubernetes_api import KubernetesObject
 
 AUTHORITY_KEY: Final = "ca-key.pem"
+AUTHORITY_CERTIFICATE: Final = "ca.pem"
 _NODE_USER: Final = 1000  # as in the Dockerfile
 
 
@@ -98,6 +99,8 @@ def _fill_pod(given: argparse.Namespace) -> None:
     while (stored := secret.read().get(AUTHORITY_KEY)) is None:
         secret.add({AUTHORITY_KEY: base64.b64encode(_new_authority(given)).decode()}, writer=given.pod)
     authority = CertificateAuthority(base64.b64decode(stored), time.time())
+    # Clients mount this key alone. It needs its own writer, because a write replaces all that its writer has stored.
+    secret.add({AUTHORITY_CERTIFICATE: base64.b64encode(authority.certificate).decode()}, writer="certificate")
     hosts = [
         *_dns_names(f"{given.pod}.{given.service}", secret.namespace, given.domain),
         *_dns_names(given.bootstrap_service, secret.namespace, given.domain),
@@ -126,7 +129,7 @@ def _fill(
     roles = tuple(NodeRole) if node_id in given.controllers else (NodeRole.BROKER,)
     # It is valid for as long as the authority, because nothing renews it while a node is up, which can be years.
     key_store = issue_to_node(authority, node_id, hosts, roles, workers=given.workers, days=AUTHORITY_DAYS)
-    replace_file(folder / "ca.pem", authority.certificate, owner)
+    replace_file(folder / AUTHORITY_CERTIFICATE, authority.certificate, owner)
     replace_file(folder / "node.pem", key_store, owner)
     print(f"Node {node_id} has a new certificate as {' and '.join(roles)}, for {', '.join(hosts)}")
 

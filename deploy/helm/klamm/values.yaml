@@ -17,6 +17,14 @@ imagePullSecrets: []
 # The name of the cluster. Nodes refuse messages from another one.
 clusterId: klamm
 
+security:
+  # A secret with the key `password`. It turns on TLS, logins and ACLs at all ports for clients, and a new cluster gets
+  # the super user admin with that password. docs/operations/kubernetes.md has the steps, also for a running cluster.
+  # Without it, every pod can read and delete everything.
+  adminSecretName: ""
+# Confirms that you want `external` without TLS, logins or ACLs, or that an upgrade may turn them off.
+allowInsecure: false
+
 # Settings of the nodes, by the names in docs/reference/configuration.md. They go into a ConfigMap, so passwords and
 # private keys are refused. Keep those in `extraSecretName`, and refer to its files as the last three lines do.
 # A value can be a list or have several lines. Write a backslash as two, as in a properties file.
@@ -59,18 +67,19 @@ certificates:
 # A secret whose files every node gets in /etc/kafka/secrets, such as a key store that `settings` name for clients.
 extraSecretName: ""
 
-# The login of `helm test`, if `settings` give the listener GRPC TLS or logins. The secret is mounted in /etc/kafka/secrets,
-# and its client.properties is a file for KLAMM_CLIENT_CONFIG (docs/security/client-logins.md). The user must be allowed
-# to create, write, read and delete topics whose names begin with helm-test-.
+# The login of `helm test`, if `settings` give the listener GRPC TLS or logins. With `security`, the default is admin.
+# The secret is mounted in /etc/kafka/secrets, and its client.properties is a file for KLAMM_CLIENT_CONFIG
+# (docs/security/client-logins.md). The user must be allowed to create, write, read and delete topics whose names begin
+# with helm-test-.
 testSecretName: ""
 
-# Addresses for clients outside of Kubernetes: one service for each node.
+# Addresses for clients outside of Kubernetes: one service for each node. They need `security`, or `allowInsecure`.
 external:
   type: "" # NodePort or LoadBalancer
   # Annotations for these services, such as the one with which your cloud makes a load balancer private.
   annotations: {}
-  # With SASL_SSL, clients need TLS and a password. With PLAINTEXT, or SSL without ssl.client.auth in `settings`, whoever
-  # reaches these addresses can read and delete everything.
+  # With SASL_SSL, clients need TLS and a password. With SSL, they need a certificate if `settings` have
+  # listener.name.external.ssl.client.auth=required. Anything else needs `allowInsecure`.
   protocol: SASL_SSL
   # What clients are told for each node, in order, as host:port. With NodePort, the ports are those of the services.
   addresses: []
@@ -88,10 +97,10 @@ external:
 registry:
   enabled: false
   replicas: 2 # each can write
-  # A secret that turns on HTTPS. It is required if `settings` give the listener GRPC TLS or logins. Its keys:
+  # A secret that turns on HTTPS. It is required with `security`, or if `settings` protect the listener GRPC. Its keys:
   #   registry.pem         the registry's private key and certificate, from `klamm certs server registry HOST`, never a
   #                        node's. With SSL at GRPC, add --client, because it is the registry's login, too
-  #   ca.pem               with TLS at GRPC: the authority of the brokers' certificates
+  #   ca.pem               with TLS at GRPC: the authority of the brokers' certificates. Not needed with `security`
   #   username, password   with SASL at GRPC: the registry's own login, by default with SCRAM-SHA-512
   secretName: ""
   # Further names by which clients without a login reach the registry, such as that of an ingress.

@@ -226,6 +226,9 @@ OF_KLAMM: Final = (
     ),
     Hole("56-aborted-original", "client/operations/dead_letters.py", '"read_committed"', '"read_uncommitted"'),
     Hole("57-copier-state", "proto/copy_notes.py", "name.startswith(NOTES)", "False"),
+    Hole(
+        "58-chart-without-acls", "deploy/helm/klamm/templates/_security.tpl", "toString .Values.allowInsecure", '"true"'
+    ),
 )
 
 HOLES: Final = (*OF_APACHE_KAFKA, *OF_KLAMM)

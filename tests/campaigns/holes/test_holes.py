@@ -22,6 +22,8 @@ README = Path(__file__).with_name("README.md")
 def test_a_hole_changes_one_place_and_leaves_valid_code(hole: Hole) -> None:
     source = (ROOT / hole.file).read_text()
     assert source.count(hole.closed) == 1
+    if hole.file.endswith(".tpl"):  # only Helm can parse a template
+        return
     parse = yaml.safe_load if hole.file.endswith(".yaml") else ast.parse
     parse(source.replace(hole.closed, hole.opened))
 

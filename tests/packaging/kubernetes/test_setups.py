@@ -124,7 +124,9 @@ def test_a_cluster_that_has_lost_all_volumes_is_restored_from_its_bucket(namespa
 def test_a_corrected_install_starts_and_asks_outsiders_for_a_password(namespace: Namespace) -> None:
     addresses = ",".join(f"events-{node}-external:9094" for node in range(3))
     external = f"--set 'external.type=LoadBalancer,external.addresses={{{addresses}}}'"
-    namespace.run(f"helm install events {CHART} {TEST_VALUES} {external} --set allowSharedMachines=false")
+    namespace.run(
+        f"helm install events {CHART} {TEST_VALUES} {external} --set allowSharedMachines=false,allowInsecure=true"
+    )
     eventually(lambda: [pod["status"]["phase"] for pod in namespace.pods().values()].count("Running") == 1)
 
     namespace.upgrade("allowSharedMachines=true")

@@ -52,6 +52,16 @@ def test_scram_is_the_default_and_the_password_is_not_shown() -> None:
     assert "hidden" not in repr(config)
 
 
+def test_the_password_may_be_in_a_file_of_its_own(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    path = tmp_path / "client.properties"
+    path.write_text("security.protocol=SASL_SSL\nsasl.username=ann\nsasl.password.file=password\n")
+    monkeypatch.setenv("KLAMM_CLIENT_CONFIG", str(path))
+    with pytest.raises(KafkaConfigurationError, match=r"sasl\.password\.file"):
+        admin_config({})
+    (tmp_path / "password").write_bytes(b" a=b \r\n")
+    assert admin_config({}).sasl_plain_password == " a=b "
+
+
 def test_arguments_may_come_from_a_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     path = tmp_path / "client.properties"
     path.write_text(

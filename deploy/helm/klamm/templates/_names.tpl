@@ -107,7 +107,7 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- end -}}
 {{- range $key, $value := .Values.settings -}}
 {{- if has $key (list "node.id" "process.roles" "listeners" "advertised.listeners" "controller.quorum.voters") -}}
-{{- fail (printf "settings: the chart sets %s for each node; use nodes, controllers and external" $key) -}}
+{{- fail (printf "settings: the chart sets %s for each node; use nodes, controllers and external. For TLS and logins, set security.adminSecretName" $key) -}}
 {{- end -}}
 {{- /* Without the placeholders of config providers, which only say where a secret is. */ -}}
 {{- $text := regexReplaceAll `\$\{[^}:]*:[^}]*\}` (toString $value) "" | trim -}}
@@ -124,6 +124,9 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- if and (gt (int (get $own "num.workers")) 1) (or .Values.networkPolicy .Values.external.type) -}}
 {{- fail "settings: num.workers must be 1, because the chart opens only the first worker's ports to clients; raise nodes instead" -}}
 {{- end -}}
+{{- if (.Values.security).adminSecretName -}}
+{{- include "klamm.addSecurity" $own -}}
+{{- end -}}
 {{- if .Values.external.type -}}
 {{- $protocol := include "klamm.externalProtocol" . -}}
 {{- $protocols := get $own "listener.security.protocol.map" | default "KAFKA:PLAINTEXT,GRPC:PLAINTEXT" -}}
@@ -131,7 +134,7 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- fail "settings: take EXTERNAL and GRPC_EXTERNAL out of listener.security.protocol.map, and set external.protocol" -}}
 {{- end -}}
 {{- $_ := set $own "listener.security.protocol.map" (printf "%s,EXTERNAL:%s" $protocols $protocol) -}}
-{{- $hasKey := regexMatch "(^| )(listener.name.external.)?ssl.keystore.(location|key)( |$)" (keys $own | join " ") -}}
+{{- $hasKey := include "klamm.hasKeyStore" (dict "settings" $own "listener" "external") -}}
 {{- if and (hasSuffix "SSL" $protocol) (not $hasKey) -}}
 {{- $_ := set $own "listener.name.external.ssl.keystore.location" "/etc/kafka/node/node.pem" -}}
 {{- end -}}

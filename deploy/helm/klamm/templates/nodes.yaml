@@ -1,7 +1,9 @@
 {{- $name := include "klamm.name" . }}
 {{- $ownSecret := .Values.certificates.secretName }}
+{{- $isSecure := (.Values.security).adminSecretName }}
 {{- include "klamm.refuseFewerNodes" . }}
 {{- include "klamm.refuseOtherStorage" . }}
+{{- include "klamm.refuseInsecure" . }}
 {{- if gt (int .Values.nodes) 1 }}
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -135,6 +137,16 @@ spec:
               value: /run/sidecar/socket
             - name: CLUSTER_ID
               value: {{ .Values.clusterId | quote }}
+            {{- if $isSecure }}
+            # Only the first start of a cluster creates this user.
+            - name: KLAMM_ADD_SCRAM
+              value: SCRAM-SHA-512=[name=admin,password-file=/etc/kafka/admin/password]
+            # These two are for `kubectl exec POD -- klamm`. The node's certificate is not valid for localhost.
+            - name: KLAMM_BOOTSTRAP_SERVERS
+              value: $(POD_NAME).{{ $name }}-nodes.{{ .Release.Namespace }}.svc:9192
+            - name: KLAMM_CLIENT_CONFIG
+              value: /etc/kafka/admin/client.properties
+            {{- end }}
             {{- with .Values.extraEnv }}{{ toYaml . | nindent 12 }}{{ end }}
           ports:
             - name: kafka
@@ -193,6 +205,11 @@ spec:
             - name: certificate
               mountPath: /etc/kafka/node
               readOnly: true
+            {{- if $isSecure }}
+            - name: admin
+              mountPath: /etc/kafka/admin
+              readOnly: true
+            {{- end }}
             {{- if .Values.extraSecretName }}
             - name: secrets
               mountPath: /etc/kafka/secrets
@@ -237,6 +254,7 @@ spec:
         - name: settings
           configMap:
             name: {{ $name }}-settings
+        {{- if $isSecure }}{{ include "klamm.adminVolume" . | nindent 8 }}{{ end }}
         {{- with .Values.extraSecretName }}
         - name: secrets
           secret:

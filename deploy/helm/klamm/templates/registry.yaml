@@ -2,6 +2,7 @@
 {{- $cluster := include "klamm.name" . }}
 {{- $name := printf "%s-registry" $cluster }}
 {{- $secret := .Values.registry.secretName }}
+{{- $isSecure := (.Values.security).adminSecretName }}
 {{- $protocol := include "klamm.grpcProtocol" . }}
 {{- if and (ne $protocol "PLAINTEXT") (not $secret) }}
 {{- fail (printf "the listener GRPC has %s, so the registry needs a certificate and a login: set registry.secretName" $protocol) }}
@@ -60,7 +61,7 @@ spec:
             {{- end }}
             {{- if hasSuffix "SSL" $protocol }}
             - name: SCHEMA_REGISTRY_KAFKASTORE_SSL_CAFILE
-              value: /etc/kafka/secrets/ca.pem
+              value: /etc/kafka/{{ if $isSecure }}node{{ else }}secrets{{ end }}/ca.pem
             {{- end }}
             {{- if eq $protocol "SSL" }}
             # The brokers know the registry by its certificate, and so it knows its clients by theirs.
@@ -110,7 +111,12 @@ spec:
           volumeMounts:
             - name: secrets
               mountPath: /etc/kafka/secrets
+            {{- if $isSecure }}
+            - name: authority
+              mountPath: /etc/kafka/node
+            {{- end }}
       volumes:
+        {{- if $isSecure }}{{ include "klamm.authorityVolume" . | nindent 8 }}{{ end }}
         - name: secrets
           secret:
             secretName: {{ $secret }}

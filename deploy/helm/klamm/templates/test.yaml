@@ -1,5 +1,6 @@
 {{- $name := include "klamm.name" . }}
 {{- $secret := .Values.testSecretName }}
+{{- $isSecure := (.Values.security).adminSecretName }}
 # `helm test` writes a record to a temporary topic and reads it back, through the address that clients use.
 apiVersion: v1
 kind: Pod
@@ -28,7 +29,7 @@ spec:
         - sh
         - -ec
         - |
-          {{- if and (ne (include "klamm.grpcProtocol" .) "PLAINTEXT") (not $secret) }}
+          {{- if and (ne (include "klamm.grpcProtocol" .) "PLAINTEXT") (not $secret) (not $isSecure) }}
           echo "The listener GRPC needs TLS or a login. Set testSecretName, as values.yaml explains."
           exit 1
           {{- else }}
@@ -54,6 +55,9 @@ spec:
         {{- if $secret }}
         - name: KLAMM_CLIENT_CONFIG
           value: /etc/kafka/secrets/client.properties
+        {{- else if $isSecure }}
+        - name: KLAMM_CLIENT_CONFIG
+          value: /etc/kafka/admin/client.properties
         {{- end }}
       {{- include "klamm.containerLimits" .Values.smallResources | nindent 6 }}
   {{- if $secret }}
@@ -65,4 +69,13 @@ spec:
       secret:
         secretName: {{ $secret }}
         defaultMode: 0440
+  {{- else if $isSecure }}
+      volumeMounts:
+        - name: admin
+          mountPath: /etc/kafka/admin
+        - name: authority
+          mountPath: /etc/kafka/node
+  volumes:
+    {{- include "klamm.adminVolume" . | nindent 4 }}
+    {{- include "klamm.authorityVolume" . | nindent 4 }}
   {{- end }}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import os
 from pathlib import Path
 
@@ -56,7 +57,8 @@ def test_a_pod_that_comes_later_gets_a_certificate_of_the_same_authority(secret:
     stored = secret.read()
     assert start_pod(tmp_path / "later", *also, "events-3") == 0
     assert secret.read() == stored
-    assert list(stored) == ["ca-key.pem"], "the key of a node never leaves its pod"
+    assert list(stored) == ["ca-key.pem", "ca.pem"], "the key of a node never leaves its pod"
+    assert base64.b64decode(stored["ca.pem"]) == (tmp_path / "first" / "ca.pem").read_bytes()
     assert (tmp_path / "first" / "ca.pem").read_bytes() == (tmp_path / "later" / "ca.pem").read_bytes()
     assert names_in(tmp_path / "later") == {
         *("events-3.nodes", "events-3.nodes.default", "events-3.nodes.default.svc"),

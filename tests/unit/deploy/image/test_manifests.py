@@ -17,6 +17,7 @@ from harness.manifests import (
     the_one,
     variables_of,
 )
+from harness.samples import sample
 from harness.stored_object import StoredObject
 from klamm.broker.config import BrokerConfig
 from klamm.cluster.settings.node_config import parse_properties
@@ -27,12 +28,13 @@ from klamm.deploy.node.config import CombinedConfig
 pytestmark = pytest.mark.job("operations")
 
 EXTERNAL = {"type": "LoadBalancer", "addresses": [f"kafka-{node}.example.org:9094" for node in range(4)]}
+SECURITY = {"adminSecretName": "ours"}
 Start = Callable[[list[Manifest], str], BrokerConfig | CombinedConfig]
 
 
 @cache
 def four_pods_of_the_chart() -> list[Manifest]:
-    return chart_manifests(nodes=4, external=EXTERNAL)
+    return chart_manifests(nodes=4, allowInsecure=True, external=EXTERNAL)
 
 
 both = pytest.mark.parametrize("make", [cache(plain_manifests), four_pods_of_the_chart], ids=["plain", "chart"])
@@ -117,9 +119,78 @@ def test_clients_outside_need_tls_and_a_password_by_default(start: Start) -> Non
     assert outside.security.tls is not None and outside.security.sasl is not None
 
 
+def test_one_value_gives_every_port_for_clients_tls_logins_and_acls(start: Start) -> None:
+    config = start(chart_manifests(nodes=4, security=SECURITY, external=EXTERNAL), "events-3")
+    assert isinstance(config, BrokerConfig)
+    listeners = config.client_listeners
+    protected = {listener.name for listener in listeners if listener.security.tls and listener.security.sasl}
+    assert protected == {listener.name for listener in listeners} == {"KAFKA", "GRPC", "EXTERNAL", "GRPC_EXTERNAL"}
+    assert config.properties["authorizer.class.name"].endswith("StandardAuthorizer")
+    assert config.properties["super.users"] == "User:admin"
+
+
+def test_a_secure_chart_takes_the_settings_of_the_security_guides() -> None:
+    settings = parse_properties(sample("logins-listener") + sample("acls-settings"))
+    for of_each_node in ("listeners", "advertised.listeners"):
+        with pytest.raises(ValueError, match=r"security\.adminSecretName"):
+            chart_manifests(settings={of_each_node: settings.pop(of_each_node)})
+    manifests = chart_manifests(security=SECURITY, settings=settings | {"super.users": ["User:ann"]})
+    read = parse_properties(config_map(manifests, "events-settings")["events-0"])
+    assert read["listener.security.protocol.map"].startswith("KAFKA:SASL_SSL,GRPC:SASL_SSL,")
+    assert read["super.users"] == "User:admin;User:ann"
+    assert "listener.name.kafka.ssl.keystore.location" not in read
+    assert read["listener.name.grpc.ssl.keystore.location"] == "/etc/kafka/node/node.pem"
+
+
+@pytest.mark.parametrize(
+    "settings", [{"listener.security.protocol.map": "GRPC: plaintext"}, {"sasl.enabled.mechanisms": "OAUTHBEARER"}]
+)
+def test_settings_can_neither_open_a_secure_chart_nor_lock_out_its_administrator(settings: dict[str, str]) -> None:
+    with pytest.raises(ValueError, match="settings: "):
+        chart_manifests(security=SECURITY, settings=settings)
+
+
+@pytest.mark.hole("58-chart-without-acls")
+@pytest.mark.parametrize(
+    ("security", "protocol"),
+    [({}, "SASL_SSL"), (SECURITY, "PLAINTEXT"), (SECURITY, "SASL_PLAINTEXT"), (SECURITY, "SSL")],
+)
+def test_an_insecure_port_for_clients_outside_must_be_confirmed(security: dict[str, str], protocol: str) -> None:
+    values = {"nodes": 4, "security": security, "external": EXTERNAL | {"protocol": protocol}}
+    with pytest.raises(ValueError, match="allowInsecure=true"):
+        chart_manifests(**values)
+    assert "OUTSIDE" in chart_notes(allowInsecure=True, **values)
+
+
+def test_clients_outside_may_log_in_with_certificates() -> None:
+    settings = {"listener.name.external.ssl.client.auth": "required"}
+    assert chart_manifests(nodes=4, security=SECURITY, external=EXTERNAL | {"protocol": "SSL"}, settings=settings)
+
+
+def test_the_notes_warn_of_a_cluster_without_logins() -> None:
+    assert "DELETE EVERYTHING" in chart_notes()
+    assert "DELETE EVERYTHING" not in chart_notes(security=SECURITY)
+
+
+@pytest.mark.parametrize("own_secret", ["", "own"])
+def test_the_clients_of_a_secure_chart_get_no_private_key_of_the_nodes(own_secret: str) -> None:
+    registry = {"enabled": True, "secretName": "registry"}
+    manifests = chart_manifests(security=SECURITY, registry=registry, certificates={"secretName": own_secret})
+    for pod in (the_one(manifests, "Pod")["spec"], the_one(manifests, "Deployment")["spec"]["template"]["spec"]):
+        volumes = {volume["name"]: volume for volume in pod["volumes"]}
+        assert volumes.keys() == {mount["name"] for mount in pod["containers"][0]["volumeMounts"]}
+        assert volumes["authority"]["secret"] == {
+            "secretName": own_secret or "events-authority",
+            "items": [{"key": "ca.pem", "path": "ca.pem"}],
+        }
+
+
 def test_the_sdk_outside_has_a_port_that_is_protected_like_that_for_kafka_clients(start: Start) -> None:
     manifests = chart_manifests(
-        nodes=4, external=EXTERNAL, settings={"listener.name.external.sasl.enabled.mechanisms": "SCRAM-SHA-512"}
+        nodes=4,
+        allowInsecure=True,
+        external=EXTERNAL,
+        settings={"listener.name.external.sasl.enabled.mechanisms": "SCRAM-SHA-512"},
     )
     config = start(manifests, "events-3")
     assert isinstance(config, BrokerConfig)
@@ -132,13 +203,17 @@ def test_the_sdk_outside_has_a_port_that_is_protected_like_that_for_kafka_client
     targets = {port["port"]: port["targetPort"] for port in service["spec"]["ports"]}
     assert {"name": targets[9194], "containerPort": grpc.listen.port} in pod_of(manifests)["containers"][0]["ports"]
     assert {"port": grpc.listen.port} in the_one(manifests, "NetworkPolicy")["spec"]["ingress"][0]["ports"]
-    assert "9194" not in str(chart_manifests(nodes=4, external=EXTERNAL | {"grpc": False}))
+    assert "9194" not in str(chart_manifests(nodes=4, allowInsecure=True, external=EXTERNAL | {"grpc": False}))
 
 
 def test_the_sdk_gets_no_listener_that_lacks_a_protection_from_a_variable() -> None:
     variables = [{"name": "KAFKA_LISTENER_NAME_EXTERNAL_SSL_CLIENT_AUTH", "value": "required"}]
-    assert "GRPC_EXTERNAL" not in str(chart_manifests(nodes=4, external=EXTERNAL, extraEnv=variables))
-    assert "GRPC_EXTERNAL" in str(chart_manifests(nodes=4, external=EXTERNAL | {"grpc": True}, extraEnv=variables))
+    assert "GRPC_EXTERNAL" not in str(
+        chart_manifests(nodes=4, allowInsecure=True, external=EXTERNAL, extraEnv=variables)
+    )
+    assert "GRPC_EXTERNAL" in str(
+        chart_manifests(nodes=4, allowInsecure=True, external=EXTERNAL | {"grpc": True}, extraEnv=variables)
+    )
 
 
 @pytest.mark.parametrize(
@@ -154,6 +229,7 @@ def test_the_notes_warn_of_a_single_controller(values: dict[str, int], is_warned
 def test_values_replace_what_the_chart_would_do() -> None:
     manifests = chart_manifests(
         nodes=4,
+        allowInsecure=True,
         external=EXTERNAL | {"protocol": "SSL"},
         monitoringFrom=[],
         settings={"ssl.keystore.location": "/ours.pem", "listener.security.protocol.map": "KAFKA:SSL"},
@@ -215,7 +291,7 @@ def test_an_image_that_was_loaded_into_the_machine_is_used(make: Callable[[], li
 
 def test_annotations_reach_the_external_services_and_restart_no_node() -> None:
     annotations = {"example.org/private": "true"}
-    manifests = chart_manifests(nodes=4, external=EXTERNAL | {"annotations": annotations})
+    manifests = chart_manifests(nodes=4, allowInsecure=True, external=EXTERNAL | {"annotations": annotations})
     services = [manifest["metadata"] for manifest in manifests if manifest["metadata"]["name"].endswith("-external")]
     assert [service["annotations"] for service in services] == [annotations] * 4
     assert the_one(manifests, "StatefulSet") == the_one(four_pods_of_the_chart(), "StatefulSet")
