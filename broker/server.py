@@ -32,6 +32,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from ..cluster.confirmed_clock import ConfirmedClock
 from ..cluster.image import Endpoint
+from ..cluster.problems import Problems
 from ..cluster.process.file_system import FileSystem, RealFileSystem
 from ..cluster.process.monitoring.metrics import Family
 from ..cluster.process.open_files import raise_open_files_limit
@@ -262,10 +263,15 @@ class BrokerServer:
         if self._components is not None and self._components.lifecycle.is_registered:
             yield from self._components.metrics.families()
 
+    @property
+    def problems(self) -> Problems | None:
+        """The broker's list of problems, or None early in its start."""
+        return None if self._components is None else self._components.replica_manager.partitions.problems
+
     def show_failed_tasks(self, names: Sequence[str]) -> None:
         """Reports the background tasks that have failed lately as a problem of this broker."""
-        if self._components is not None:
-            self._components.replica_manager.partitions.problems.show_failed_tasks(names)
+        if self.problems is not None:
+            self.problems.show_failed_tasks(names)
 
     @property
     def _is_serving(self) -> bool:

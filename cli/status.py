@@ -12,9 +12,11 @@ from typing import Annotated
 import typer
 
 from ..client.operations.status.cluster_status import ClusterStatus, wait_until_healthy
+from ..client.operations.status.problems import Finding
 from ..deploy.machine.errors import DeployError
 from ..deploy.machine.local_status import REGISTRY_TIMEOUT_S
 from ..deploy.machine.standing_cluster import StandingCluster, exists, no_cluster
+from ..proto.severity import Severity
 from ..schemas.registry_client import RegistryClient
 from .chosen_cluster import remote_servers
 from .chosen_registry import known_registry
@@ -29,6 +31,9 @@ def status(
     timeout: Annotated[
         float, typer.Option("--timeout", min=0, metavar="SECONDS", help="With --wait: give up after this time.")
     ] = 60,
+    strict: Annotated[
+        bool, typer.Option("--strict", help="Also fail if a note is a warning or is critical. Use this for monitoring.")
+    ] = False,
     folder: Folder = FOLDER,
     as_json: Json = False,
 ) -> None:
@@ -42,9 +47,9 @@ def status(
         ask = _local(folder)
     else:
         ask = _with_registry(_remote(servers), known_registry(context, None, REGISTRY_TIMEOUT_S))
-    with client_errors():
+    with client_errors(suggests_status=False):
         cluster_status = wait_until_healthy(ask, timeout, _say_waiting) if wait else ask()
-        _show(cluster_status, as_json)
+        _show(cluster_status, as_json, strict=strict)
 
 
 def _local(folder: Path) -> Callable[[], ClusterStatus]:
@@ -54,7 +59,7 @@ def _local(folder: Path) -> Callable[[], ClusterStatus]:
 
 
 def _with_registry(ask: Callable[[], ClusterStatus], registry: RegistryClient | None) -> Callable[[], ClusterStatus]:
-    return ask if registry is None else lambda: replace(ask(), registry_problems=tuple(registry.problems()))
+    return ask if registry is None else lambda: replace(ask(), registry_problems=registry.problems())
 
 
 def _remote(bootstrap_servers: str) -> Callable[[], ClusterStatus]:
@@ -74,10 +79,10 @@ def _say_waiting(problems: list[str]) -> None:
     say(f"Waiting: {', '.join(problem.rstrip('.') for problem in problems)}", sys.stderr)
 
 
-def _show(cluster_status: ClusterStatus, as_json: bool) -> None:
+def _show(cluster_status: ClusterStatus, as_json: bool, *, strict: bool) -> None:
     """Prints the state.
 
-    :raises DeployError: the cluster is not healthy
+    :raises DeployError: the cluster is not healthy, or `strict` is set and a note needs a person
     """
     from .terminal.tables import print_status
 
@@ -88,11 +93,14 @@ def _show(cluster_status: ClusterStatus, as_json: bool) -> None:
     if len(cluster_status.nodes_down) == len(cluster_status.nodes):
         raise DeployError("the cluster is not running; start it with `klamm up`")
     if not cluster_status.healthy:
-        raise DeployError(f"the cluster is not healthy:{_listed(cluster_status.problems)}")
+        raise DeployError(f"the cluster is not healthy:{_listed(cluster_status.faults)}")
+    urgent = [notice for notice in cluster_status.notices if notice.severity is not Severity.INFO]
+    if strict and urgent:
+        raise DeployError(f"the cluster is healthy, but needs attention:{_listed(urgent)}")
     if not as_json:
         print("The cluster is healthy.")
 
 
-def _listed(problems: list[str]) -> str:
+def _listed(findings: list[Finding]) -> str:
     """Returns one problem on the same line, and several on lines of their own."""
-    return f" {problems[0]}" if len(problems) == 1 else "".join(f"\n  {problem}" for problem in problems)
+    return f" {findings[0].line}" if len(findings) == 1 else "".join(f"\n  {finding.line}" for finding in findings)

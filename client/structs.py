@@ -12,6 +12,7 @@ from uuid import UUID
 from ..proto.errors import KafkaError
 from ..proto.identifiers import TopicPartition
 from ..proto.restores import Restore
+from ..proto.severity import Severity
 from .consumer_record import ConsumerRecord as ConsumerRecord
 
 Headers = Sequence[tuple[str, bytes | None]]
@@ -391,6 +392,8 @@ class Problem:
     first_offset: int | None = None
     end_offset: int | None = None  # the first offset after those concerned
     time_ms: int = 0  # since when, by the clock of the node
+    severity: Severity = Severity.WARNING  # how soon a person must act
+    page: str = ""  # the section of the documentation that says what to do
 
 
 @dataclass(frozen=True, slots=True)

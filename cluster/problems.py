@@ -12,8 +12,9 @@ from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
 from ..proto.identifiers import NONE_ID
-from ..proto.problems import EVENT_IS_RECENT_MS, is_fault
+from ..proto.problems import is_fault, urgency_of
 from ..proto.problems_pb2 import Problem, ProblemKind, ProblemReport
+from ..proto.severity import EVENT_IS_RECENT_MS
 from .clock import Clock
 
 PROBLEMS_MAX: Final = 100
@@ -42,6 +43,7 @@ class Problems:
         self._controller_id = controller_id
         self._problems: dict[_Key, Problem] = {}
         self._events: deque[Problem] = deque(maxlen=EVENTS_MAX)
+        self._last_events: dict[ProblemKind.ValueType, Problem] = {}  # of each kind, oldest first
         self._summary: ProblemReport | None = None
         self.event_counts: Final[Counter[ProblemKind.ValueType]] = Counter()
         """How many events of each kind were noted since the start."""
@@ -99,7 +101,10 @@ class Problems:
         size_bytes: int = 0,
     ) -> None:
         """Records an event that is over, such as a repair that copied `size_bytes`. See `report`."""
-        self._events.append(self._problem(topic, partition, kind, message, first_offset, end_offset, broker_id))
+        event = self._problem(topic, partition, kind, message, first_offset, end_offset, broker_id)
+        self._events.append(event)
+        self._last_events.pop(kind, None)
+        self._last_events[kind] = event
         self.event_counts[kind] += 1
         self.event_bytes[kind] += size_bytes
         self._changed()
@@ -126,22 +131,27 @@ class Problems:
     def recent_events(self) -> list[Problem]:
         """Returns the events that still count like notices, oldest first."""
         since_ms = self._clock.wall_ms() - EVENT_IS_RECENT_MS
-        return [event for event in self._events if event.time_ms > since_ms]
+        return [event for event in self._kept_events() if event.time_ms > since_ms]
 
     def summary(self) -> ProblemReport:
         """Returns the report for other nodes, bounded in size. It is the same object until something changes."""
         if self._summary is None:
             problems = self._problems.values()
-            shown = heapq.nsmallest(PROBLEMS_MAX, problems, key=lambda problem: not is_fault(problem.kind))
+            shown = heapq.nsmallest(PROBLEMS_MAX, problems, key=_importance)
             faults = sum(is_fault(problem.kind) for problem in problems)
             faults_left_out = max(0, faults - PROBLEMS_MAX)
             self._summary = ProblemReport(
                 problems=shown,
-                events=self._events,
+                events=self._kept_events(),
                 faults_left_out=faults_left_out,
                 notices_left_out=len(problems) - len(shown) - faults_left_out,
             )
         return self._summary
+
+    def _kept_events(self) -> list[Problem]:
+        """Returns the latest events, and the last one of each other kind, so that no flood hides an urgent one."""
+        kinds = {event.kind for event in self._events}
+        return [*(event for kind, event in self._last_events.items() if kind not in kinds), *self._events]
 
     def _problem(
         self,
@@ -167,3 +177,8 @@ class Problems:
 
     def _changed(self) -> None:
         self._summary = None
+
+
+def _importance(problem: Problem) -> tuple[bool, int]:
+    """Sorts faults before notices, and the most urgent of each first."""
+    return not is_fault(problem.kind), urgency_of(problem.kind).severity.rank

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from ..cluster.problems import Problems
 from ..proto.operating_system import USE_WSL
 
 if sys.platform == "win32":  # before the other imports, which fail there
@@ -93,9 +94,14 @@ class _Controller:
     def metrics(self) -> Iterable[Family]:
         return () if self._server is None else self._server.metrics()
 
+    @property
+    def problems(self) -> Problems | None:
+        """The controller's list of problems, or None early in its start."""
+        return None if self._server is None else self._server.problems
+
     def show_failed_tasks(self, names: Sequence[str]) -> None:
         if self._server is not None:
-            self._server.show_failed_tasks(names)
+            self._server.problems.show_failed_tasks(names)
 
     def not_ready(self) -> str | None:
         return "the controller is starting" if self._server is None else self._server.not_ready()

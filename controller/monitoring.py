@@ -12,6 +12,7 @@ from typing import Final
 from ..cluster.process.monitoring.metrics import Family, Kind, Sample, counter, gauge, label
 from ..cluster.process.monitoring.problem_metrics import problem_families
 from ..proto.identifiers import GRPC_LISTENER, KAFKA_LISTENER, NONE_ID
+from ..proto.problems_pb2 import ProblemKind
 from .active_controller import ActiveController
 from .problems import forget_removed
 from .raft.contract import RaftRole
@@ -51,9 +52,15 @@ class ControllerMetrics:
         self._measured_index = 0
 
     def elected_uncleanly(self, partitions: int) -> None:
-        """Counts them, if this is the active controller."""
-        if self._controller.is_active:
-            self._unclean_elections += partitions
+        """Counts and reports them, if this is the active controller."""
+        if not self._controller.is_active:
+            return
+        self._unclean_elections += partitions
+        message = (
+            "An unclean election has chosen leaders that may lack acknowledged records. Check what your programs have "
+            f"lost, and look for records that were set aside. Partitions: {partitions}."
+        )
+        self._controller.problems.note("", NONE_ID, ProblemKind.UNCLEAN_ELECTION, message)
 
     def families(self) -> Iterator[Family]:
         yield gauge(

@@ -225,9 +225,10 @@ class ControllerServer:
     def metrics(self) -> Iterator[Family]:
         return self._metrics.families()
 
-    def show_failed_tasks(self, names: Sequence[str]) -> None:
-        """Reports the background tasks that have failed lately as a problem of this controller."""
-        self._problems.show_failed_tasks(names)
+    @property
+    def problems(self) -> Problems:
+        """The list of this controller's own problems."""
+        return self._problems
 
     def not_ready(self) -> str | None:
         """Returns what is missing before this controller takes part in a quorum with a leader, or None.

@@ -6,28 +6,14 @@ person must act, and the status, the console and the alerts all take it from the
 
 from __future__ import annotations
 
-from enum import StrEnum
 from typing import Final, NamedTuple
 
 from .problems_pb2 import ProblemKind
+from .severity import Severity as Severity
 
 FIRST_NOTICE: Final = 32
 """Kinds with a lower number are faults, also those that only a newer version of Klamm knows."""
 FIRST_EVENT: Final = 64
-EVENT_IS_RECENT_MS: Final = 3_600_000
-"""For this long, an event counts like a notice of its severity. After that, it is only history."""
-
-
-class Severity(StrEnum):
-    """How soon a person must act. The members are in order, with the most urgent one first."""
-
-    CRITICAL = "critical"
-    """Clients fail or records are lost, so somebody should be woken up."""
-    WARNING = "warning"
-    """Somebody must act, but it can wait until the morning."""
-    INFO = "info"
-    """It is only shown, and raises no alert."""
-
 
 CRITICAL: Final = Severity.CRITICAL
 WARNING: Final = Severity.WARNING
@@ -69,6 +55,7 @@ URGENCIES: Final = {
     ProblemKind.COPY_BEHIND: Urgency(WARNING, "operations/standby.md#monitor-the-standby"),
     ProblemKind.LOG_OUTDATED: Urgency(WARNING, "internals/durability.md#compaction-waits-for-every-replica"),
     ProblemKind.COMPACTION_BEHIND: Urgency(WARNING, "operations/troubleshooting.md#compaction-falls-behind"),
+    ProblemKind.DISK_IS_FULL: Urgency(CRITICAL, "operations/disks.md#a-full-disk"),
     ProblemKind.RECORDS_MISSING: Urgency(WARNING, "internals/durability.md#a-log-that-has-lost-its-end"),
     ProblemKind.RECORDS_LOST: Urgency(CRITICAL, "internals/durability.md#a-log-that-has-lost-its-end"),
     ProblemKind.SETTINGS_REJECTED: Urgency(WARNING, "operations/dynamic-settings.md"),
@@ -78,6 +65,10 @@ URGENCIES: Final = {
     ProblemKind.SETTINGS_LOST: Urgency(WARNING, "operations/troubleshooting.md#lost-controllers"),
     ProblemKind.ACCESS_CLOSED: Urgency(WARNING, "operations/troubleshooting.md#lost-controllers"),
     ProblemKind.RECORDS_IN_DOUBT: Urgency(WARNING, "internals/durability.md#the-best-log-leads"),
+    ProblemKind.DISK_FILLS_UP: Urgency(WARNING, "operations/disks.md#a-full-disk"),
+    ProblemKind.NODE_STALLS: Urgency(WARNING, "operations/disks.md#a-slow-disk"),
+    ProblemKind.FEW_DESCRIPTORS: Urgency(WARNING, "operations/troubleshooting.md#a-node-runs-out-of-file-descriptors"),
+    ProblemKind.ISR_UNSTABLE: Urgency(WARNING, "operations/troubleshooting.md#followers-fall-out-of-sync"),
     ProblemKind.RECORDS_KEPT: Urgency(INFO, "internals/durability.md#wrong-clocks"),
     ProblemKind.COMPACTION_WAITS: Urgency(INFO, "internals/durability.md#compaction-waits-for-every-replica"),
     ProblemKind.DEAD_LETTERS_WAIT: Urgency(WARNING, "operations/queues.md#see-what-is-waiting"),
@@ -91,6 +82,7 @@ URGENCIES: Final = {
     ProblemKind.FILE_REBUILT: Urgency(INFO, "internals/durability.md#wrong-or-stale-files"),
     ProblemKind.LOG_SHORTENED: Urgency(INFO, "internals/durability.md#a-log-that-has-lost-its-end"),
     ProblemKind.BEST_LOG_ELECTED: Urgency(INFO, "internals/durability.md#the-best-log-leads"),
+    ProblemKind.UNCLEAN_ELECTION: Urgency(CRITICAL, "internals/durability.md#the-best-log-leads"),
     ProblemKind.SET_ASIDE_DROPPED: Urgency(INFO, "internals/durability.md#records-that-were-set-aside"),
     ProblemKind.RECORDS_GIVEN_UP: Urgency(INFO, "internals/durability.md#damaged-records-are-repaired"),
 }

@@ -47,7 +47,7 @@ class _ProblemKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ProblemKi
     LOG_FAILED: _ProblemKind.ValueType  # 9
     """a replica takes no records, because its disk has failed a write or a sync"""
     LOG_DIR_FAILED: _ProblemKind.ValueType  # 10
-    """one of several log directories of a broker has failed, or is full"""
+    """one of several log directories of a broker has failed"""
     DELAYED_RECORDS_WAIT: _ProblemKind.ValueType  # 11
     """an inbox or a ladder keeps records that it cannot move on"""
     BUCKET_UNAVAILABLE: _ProblemKind.ValueType  # 12
@@ -66,6 +66,8 @@ class _ProblemKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ProblemKi
     """a replica must copy its log again, mostly because it has missed tombstones or markers"""
     COMPACTION_BEHIND: _ProblemKind.ValueType  # 21
     """a replica has waited long for its compaction, or the cleaner has given up on it"""
+    DISK_IS_FULL: _ProblemKind.ValueType  # 22
+    """a broker refuses writes, because a disk is down to its reserve"""
     RECORDS_MISSING: _ProblemKind.ValueType  # 24
     """a replica's log ends below what it knows to be committed, and waits for a leader"""
     RECORDS_LOST: _ProblemKind.ValueType  # 25
@@ -84,6 +86,14 @@ class _ProblemKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ProblemKi
     """a recovered cluster denies everything until its ACLs are checked"""
     RECORDS_IN_DOUBT: _ProblemKind.ValueType  # 44
     """a leader was elected without a replica that may have more committed records"""
+    DISK_FILLS_UP: _ProblemKind.ValueType  # 45
+    """less than a tenth of a broker's disk is free"""
+    NODE_STALLS: _ProblemKind.ValueType  # 46
+    """a node's event loop is blocked for seconds, again and again"""
+    FEW_DESCRIPTORS: _ProblemKind.ValueType  # 47
+    """a node has used all or nearly all of its file descriptors"""
+    ISR_UNSTABLE: _ProblemKind.ValueType  # 48
+    """followers of a broker leave the ISRs and come back, again and again"""
     RECORDS_KEPT: _ProblemKind.ValueType  # 50
     """a follower keeps records that a leader has deleted too early by the follower's clock"""
     COMPACTION_WAITS: _ProblemKind.ValueType  # 55
@@ -110,13 +120,17 @@ class _ProblemKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ProblemKi
     """a log was found shorter than it had been; the other replicas fill it up"""
     BEST_LOG_ELECTED: _ProblemKind.ValueType  # 67
     """a leader was chosen by comparing the logs"""
+    UNCLEAN_ELECTION: _ProblemKind.ValueType  # 68
+    """a leader was elected that may lack committed records"""
     SET_ASIDE_DROPPED: _ProblemKind.ValueType  # 80
     """records that were set aside as a precaution have made room for newer ones"""
     RECORDS_GIVEN_UP: _ProblemKind.ValueType  # 96
     """an operator has discarded damaged offsets that no replica had"""
 
 class ProblemKind(_ProblemKind, metaclass=_ProblemKindEnumTypeWrapper):
-    """A number belongs to one kind for good. A reader that does not know a kind takes it for a fault."""
+    """problems.py gives each kind a severity.
+    A number belongs to one kind for good. A reader that does not know a kind takes it for a fault.
+    """
 
 UNKNOWN_PROBLEM: ProblemKind.ValueType  # 0
 DAMAGED: ProblemKind.ValueType  # 1
@@ -140,7 +154,7 @@ FILE_DAMAGED: ProblemKind.ValueType  # 8
 LOG_FAILED: ProblemKind.ValueType  # 9
 """a replica takes no records, because its disk has failed a write or a sync"""
 LOG_DIR_FAILED: ProblemKind.ValueType  # 10
-"""one of several log directories of a broker has failed, or is full"""
+"""one of several log directories of a broker has failed"""
 DELAYED_RECORDS_WAIT: ProblemKind.ValueType  # 11
 """an inbox or a ladder keeps records that it cannot move on"""
 BUCKET_UNAVAILABLE: ProblemKind.ValueType  # 12
@@ -159,6 +173,8 @@ LOG_OUTDATED: ProblemKind.ValueType  # 20
 """a replica must copy its log again, mostly because it has missed tombstones or markers"""
 COMPACTION_BEHIND: ProblemKind.ValueType  # 21
 """a replica has waited long for its compaction, or the cleaner has given up on it"""
+DISK_IS_FULL: ProblemKind.ValueType  # 22
+"""a broker refuses writes, because a disk is down to its reserve"""
 RECORDS_MISSING: ProblemKind.ValueType  # 24
 """a replica's log ends below what it knows to be committed, and waits for a leader"""
 RECORDS_LOST: ProblemKind.ValueType  # 25
@@ -177,6 +193,14 @@ ACCESS_CLOSED: ProblemKind.ValueType  # 43
 """a recovered cluster denies everything until its ACLs are checked"""
 RECORDS_IN_DOUBT: ProblemKind.ValueType  # 44
 """a leader was elected without a replica that may have more committed records"""
+DISK_FILLS_UP: ProblemKind.ValueType  # 45
+"""less than a tenth of a broker's disk is free"""
+NODE_STALLS: ProblemKind.ValueType  # 46
+"""a node's event loop is blocked for seconds, again and again"""
+FEW_DESCRIPTORS: ProblemKind.ValueType  # 47
+"""a node has used all or nearly all of its file descriptors"""
+ISR_UNSTABLE: ProblemKind.ValueType  # 48
+"""followers of a broker leave the ISRs and come back, again and again"""
 RECORDS_KEPT: ProblemKind.ValueType  # 50
 """a follower keeps records that a leader has deleted too early by the follower's clock"""
 COMPACTION_WAITS: ProblemKind.ValueType  # 55
@@ -203,6 +227,8 @@ LOG_SHORTENED: ProblemKind.ValueType  # 66
 """a log was found shorter than it had been; the other replicas fill it up"""
 BEST_LOG_ELECTED: ProblemKind.ValueType  # 67
 """a leader was chosen by comparing the logs"""
+UNCLEAN_ELECTION: ProblemKind.ValueType  # 68
+"""a leader was elected that may lack committed records"""
 SET_ASIDE_DROPPED: ProblemKind.ValueType  # 80
 """records that were set aside as a precaution have made room for newer ones"""
 RECORDS_GIVEN_UP: ProblemKind.ValueType  # 96

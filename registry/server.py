@@ -131,6 +131,11 @@ class RegistryServer:
         await self._listeners.stop()
         await asyncio.gather(self._store.close(), self._sandbox.close(), self._brokers.close())
 
+    @property
+    def problems(self) -> None:
+        """A registry has no list of problems. It says at /readyz why it cannot serve."""
+        return None
+
     def show_failed_tasks(self, names: Sequence[str]) -> None:
         """Counts them for the metrics. The registry stays ready, or one bug could take all instances out of service."""
         self._failed_task_count = len(names)

@@ -18,6 +18,8 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 from urllib.parse import quote, urlencode, urlsplit
 
+from ..proto.severity import Severity
+
 READY_PATH: Final = "/readyz"
 """Klamm's registry says here, without a login, whether it can serve."""
 _CONTENT_TYPE: Final = "application/vnd.schemaregistry.v1+json"
@@ -176,16 +178,20 @@ class RegistryClient:
                     raise
         raise AssertionError("there is always a URL")
 
-    def problems(self) -> list[str]:
-        """Asks every instance whether it can serve. Returns a reason for each that cannot."""
-        problems = []
+    def problems(self) -> dict[str, Severity]:
+        """Asks every instance whether it can serve. Returns a reason and its severity for each that cannot.
+
+        As in the sample alerts, a dead instance is a warning. One that runs and is not ready is critical, because the
+        cause is usually the topic that all instances share.
+        """
+        problems = {}
         for url in self._urls:
             try:
                 self._check_ready(url)
             except RegistryUnavailableError as error:
-                problems.append(str(error))
+                problems[str(error)] = Severity.CRITICAL if error.status else Severity.WARNING
             except RegistryError as error:
-                problems.append(f"it is not known whether the schema registry can serve: {error}")
+                problems[f"it is not known whether the schema registry can serve: {error}"] = Severity.WARNING
         return problems
 
     def _check_ready(self, url: str) -> None:

@@ -50,6 +50,7 @@ from .streams.service import ReplicationStreams
 from .streams.transport import GrpcReplicaTransport, ReplicaTransport
 from .topic_id_conflicts import WrongTopicIdError, check_topic_id_conflict, correct_topic_id, has_wrong_topic_id
 from .traffic import Traffic
+from .unstable_followers import UnstableFollowers
 
 T = TypeVar("T")
 
@@ -121,6 +122,7 @@ class Partitions:
         self.traffic: Final = Traffic()
         self.leaderless: Final = LeaderlessLogs(self.by_key, send_heartbeat)
         self.problems: Final = ReplicaProblems(broker_id, clock)
+        self._unstable_followers = UnstableFollowers(self.problems)
         self._missing_records = MissingRecords(log_dirs, self.problems, clock)
         self._leader_quota = ReplicationQuota(clock)
         self._follower_quota = ReplicationQuota(clock)
@@ -375,9 +377,10 @@ class Partitions:
                 partition.go_offline()
 
     def _report_log_dirs(self) -> None:
-        if self._log_dirs.has_several:
-            full = [log_dir.folder for log_dir in self._log_dirs.working if log_dir.disk.gauge.is_full]
-            self.problems.log_dirs(self._log_dirs.failures, full)
+        log_dirs = self._log_dirs
+        self.problems.disks_measured({log_dir.folder: log_dir.disk.gauge.state for log_dir in log_dirs.working})
+        if log_dirs.has_several:
+            self.problems.log_dirs_failed(log_dirs.failures)
 
     def _registered_epoch(self, broker_id: BrokerId) -> BrokerEpoch | None:
         broker = self._image.brokers.get(broker_id)
@@ -396,6 +399,7 @@ class Partitions:
             self._log_dirs.hurry_retention(bool(self._full_brokers() - {self.broker_id}))
             self.problems.check_failed_logs()
             self._missing_records.tick()
+            self._unstable_followers.tick(now_ms)
             self.leaderless.tick()
             if self._leaders_waiting_for_space:
                 self._begin_leaderships(now_ms)
@@ -538,10 +542,12 @@ class Partitions:
         return partition is not None and partition.leader_epoch == image.leader_epoch
 
     def _count_isr_changes(self, old: MetadataImage, led: Iterable[LocalPartition]) -> None:
+        now_ms = self.clock.monotonic_ms()
         for topic, partition in led:
             before = old.partition(topic.topic_id, partition.partition)
             if before is not None:
                 self.traffic.isr_changed(len(before.isr), len(partition.isr))
+                self._unstable_followers.isr_changed(before, partition, self._image, now_ms)
 
     async def _one_by_one(self, do: Callable[[T], None], items: Iterable[T]) -> None:
         began_ms = self.clock.monotonic_ms()

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from typing import Final
 
 from ...cluster.clock import Clock
 from ...cluster.image import MetadataImage
 from ...cluster.problems import Problems
+from ...proto.controller_pb2 import DISK_FULL, DISK_NEARLY_FULL, DiskState
 from ...proto.errors import KafkaStorageError
 from ...proto.identifiers import NONE_ID
 from ...proto.problems_pb2 import ProblemKind
@@ -16,6 +17,11 @@ from ..log.partition_log import PartitionLog
 __all__ = ["ProblemKind", "ReplicaProblems"]
 
 _REASON_LENGTH_MAX: Final = 150
+_DISK_PROBLEMS: Final = (
+    (DISK_FULL, ProblemKind.DISK_IS_FULL, "is full, so clients cannot write to its replicas."),
+    (DISK_NEARLY_FULL, ProblemKind.DISK_FILLS_UP, "has only about a tenth of its space left, or less."),
+)
+_MAKE_SPACE: Final = "Enlarge it, move replicas away, delete topics, or shorten their retention."
 
 
 class ReplicaProblems(Problems):
@@ -36,26 +42,25 @@ class ReplicaProblems(Problems):
         message = f"The log cannot be created ({error}). Check the disk; the broker tries again every few seconds."
         self.report(topic, partition, ProblemKind.LOG_FAILED, message)
 
-    def log_dirs(self, failures: Mapping[str, str], full: Sequence[str]) -> None:
-        """Reports the log directories that have failed, each with the reason, and those that are full."""
-        sentences = []
-        if failures:
-            reasons = "; ".join(
-                f"{path} has failed ({reason[:_REASON_LENGTH_MAX]})" for path, reason in failures.items()
-            )
-            sentences.append(
-                f"The log directory {reasons}. Its replicas are offline; the others go on. Repair or replace the disk, "
-                "or take it out of log.dirs, and restart the broker."
-            )
-        if full:
-            sentences.append(
-                f"The disk of {' and of '.join(full)} is full, so its replicas take no records. Make space, or move "
-                "replicas to another disk: klamm partitions move-to-disk."
-            )
-        if sentences:
-            self.report("", NONE_ID, ProblemKind.LOG_DIR_FAILED, " ".join(sentences))
-        else:
+    def log_dirs_failed(self, failures: Mapping[str, str]) -> None:
+        """Reports the log directories that have failed, each with the reason."""
+        if not failures:
             self.clear("", NONE_ID, ProblemKind.LOG_DIR_FAILED)
+            return
+        reasons = "; ".join(f"{path} has failed ({reason[:_REASON_LENGTH_MAX]})" for path, reason in failures.items())
+        message = (
+            f"The log directory {reasons}. Its replicas are offline; the others go on. Repair or replace the disk, "
+            "or take it out of log.dirs, and restart the broker."
+        )
+        self.report("", NONE_ID, ProblemKind.LOG_DIR_FAILED, message)
+
+    def disks_measured(self, states: Mapping[str, DiskState.ValueType]) -> None:
+        """Reports the disks that are full or nearly full. `states` has the log directories that work."""
+        for state, kind, consequence in _DISK_PROBLEMS:
+            if folders := [folder for folder in states if states[folder] == state]:
+                self.report("", NONE_ID, kind, f"The disk of {' and of '.join(folders)} {consequence} {_MAKE_SPACE}")
+            else:
+                self.clear("", NONE_ID, kind)
 
     def check_failed_logs(self) -> None:
         """Ends the problems of failed logs that work again, because they were emptied. Call it now and then."""

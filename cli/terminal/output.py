@@ -105,8 +105,11 @@ def explained_waits() -> Iterator[None]:
 
 
 @contextmanager
-def client_errors() -> Iterator[None]:
-    """Turns errors into one line and an exit code, without a stack trace: 1 for a failure, 2 for wrong usage."""
+def client_errors(*, suggests_status: bool = True) -> Iterator[None]:
+    """Turns errors into one line and an exit code, without a stack trace: 1 for a failure, 2 for wrong usage.
+
+    :param suggests_status: whether the message of a timeout ends with the advice to run `klamm status`
+    """
     logging.getLogger("klamm").addHandler(logging.NullHandler())  # the command prints the error itself
     logging.getLogger("klamm").propagate = False
     logging.getLogger("klamm.schemas.rules").addHandler(_WARNINGS)  # no error tells of rules that a reader skips
@@ -115,8 +118,8 @@ def client_errors() -> Iterator[None]:
     except KafkaConfigurationError as error:
         fail(str(error), code=2)
     except KafkaError as error:
-        is_late = error.error_code is ErrorCode.REQUEST_TIMED_OUT
-        fail(f"{error}. To check the cluster's health, run: klamm status" if is_late else str(error))
+        has_advice = suggests_status and error.error_code is ErrorCode.REQUEST_TIMED_OUT
+        fail(f"{error}. To check the cluster's health, run: klamm status" if has_advice else str(error))
     except UnicodeError:  # its message would show a part of the text, which may be a password
         fail("an argument, a file or the input is not UTF-8; save or convert it with this encoding", code=2)
     except ValueError as error:

@@ -34,8 +34,8 @@ def print_status(status: ClusterStatus) -> None:
         _print_topics(status.topics, status.hidden_topics.total)
     if status.bucket is not None:
         print(f"bucket: {bucket_line(status.bucket)}")
-    for note in status.notes:
-        say(f"Note: {note}")
+    for notice in status.notices:
+        say(f"Note: {notice.line}")
 
 
 def shown_path(path: str | Path) -> str:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from ...proto import problems_pb2 as pb
 from ...proto.identifiers import NONE_ID
 from ...proto.links import LinkMap, broken_links_message
-from ...proto.problems import is_fault, kind_name
+from ...proto.problems import is_fault, kind_name, urgency_of
 from ..structs import HiddenTopics, Problem, ProblemList
 
 if TYPE_CHECKING:
@@ -83,6 +83,7 @@ def _link_problems(links: LinkMap) -> list[pb.Problem]:
 
 
 def _problem(problem: pb.Problem) -> Problem:
+    urgency = urgency_of(problem.kind)
     return Problem(
         kind=kind_name(problem.kind),
         message=problem.message,
@@ -93,6 +94,8 @@ def _problem(problem: pb.Problem) -> Problem:
         first_offset=_known(problem.first_offset),
         end_offset=_known(problem.end_offset),
         time_ms=problem.time_ms,
+        severity=urgency.severity,
+        page=urgency.page,
     )
 
 

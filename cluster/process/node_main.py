@@ -29,6 +29,7 @@ from ...transport.background import keep_running, start_task, watch_failures
 from ...transport.local_sockets import cut_self_off
 from ...transport.node_network import NodeNetwork
 from ...transport.tls.certificates import look_at_all, watch_all
+from ..problems import Problems
 from ..settings.config_errors import PROTECTS_NOTHING
 from .allocator import return_freed_memory
 from .census import log_census
@@ -38,6 +39,7 @@ from .log_format import log_to_stderr, report_to_starter
 from .monitoring.config import MonitoringConfig
 from .monitoring.http_listener import Monitored
 from .monitoring.monitor import Monitor
+from .process_watch import ProcessWatch
 
 logger = logging.getLogger(__name__)
 
@@ -72,6 +74,10 @@ class Node(Monitored, Protocol):
 
     def show_failed_tasks(self, names: Sequence[str]) -> None:
         """Reports the background tasks of this process that have failed lately, in place of those reported before."""
+
+    @property
+    def problems(self) -> Problems | None:
+        """The list in which the problems of the whole process are reported, or None if there is none."""
 
     @property
     def failure(self) -> Exception | None:
@@ -204,6 +210,7 @@ async def _serve(
         addresses = await node.start_or_stop()
         if addresses is not None:
             node.show_failed_tasks(failed_tasks.names)  # early in its start, a node has no list of problems yet
+            tasks.append(keep_running(ProcessWatch(lambda: node.problems).run, name="process-watch"))
             http = f" http={monitor.address}" if monitor.address else ""
             report_to_starter(f"READY node={role}-{node_id} pid={os.getpid()} {addresses}{http} {_VERSION_FIELDS}")
             if on_ready is not None:

@@ -97,7 +97,7 @@ async def topic_page(request: Request) -> Response:
         "topic.html",
         faults=fault_lines(reported),
         repairs=[(fault, repair_of(fault)) for fault in reported.faults if repair_of(fault)],
-        notes=note_lines(reported),
+        notes=note_lines(reported, now_ms=time.time_ns() // 1_000_000),
         topic=topic,
         state=_state(request, topic),
         partitions=partitions,

@@ -57,11 +57,23 @@ _STORIES: Final = {
     ),
     "log_dir_failed": _Story(
         "bad",
-        "a disk of {who} has failed or is full",
+        "a disk of {who} has failed",
         "Only the replicas on that disk are affected. Those on the broker's other disks go on.",
         "damage",
         "all disks of {who} work again",
     ),
+    "disk_is_full": _Story(
+        "bad",
+        "a disk of {who} is full",
+        "The broker refuses records while a reserve is left, because it needs space to make room again.",
+        "waiting",
+        "{who} has space again",
+    ),
+    "disk_fills_up": _Story("info", "a disk of {who} is nearly full", "", "waiting"),
+    "node_stalls": _Story("info", "{who} stalls again and again", "", "waiting"),
+    "few_descriptors": _Story("info", "{who} runs out of file descriptors", "", "waiting"),
+    "isr_unstable": _Story("info", "followers of {who} keep falling out of sync", "", "waiting"),
+    "unclean_election": _Story("bad", "leaders were elected that may lack records", "", "waiting"),
     "file_rebuilt": _Story(
         "good",
         "{who} has rebuilt a file",
@@ -263,6 +275,7 @@ _STORIES: Final = {
         "the controllers are no longer behind",
     ),
 }
+_OF_ONE_CONTROLLER: Final = {"link_broken", "node_stalls", "few_descriptors"}
 _OTHER: Final = _Story("info", "{who} has reported something", "", "damage")
 
 
@@ -317,7 +330,7 @@ def _node_of(problem: Problem) -> str:
     """Returns the node that a problem is about, or "" if any controller may report it."""
     if problem.broker_id is not None:
         return f"broker {problem.broker_id}"
-    return f"controller {problem.controller_id}" if problem.kind == "link_broken" else ""
+    return f"controller {problem.controller_id}" if problem.kind in _OF_ONE_CONTROLLER else ""
 
 
 def _grouped(problems: Iterable[Problem]) -> Iterable[list[Problem]]:

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field, replace
 from typing import Any, Final
 
-from ...client.operations.status.problems import fault_lines, note_lines
+from ...client.operations.status.problems import fault_lines, note_findings
 from ...client.structs import ProblemList
 
 CUT_OFF: Final = "cut off"
@@ -86,4 +86,5 @@ class ClusterView:
     def to_json(self) -> dict[str, Any]:
         plain = asdict(replace(self, reported=ProblemList()))
         del plain["reported"]
-        return {**plain, "faults": fault_lines(self.reported), "notes": note_lines(replace(self.reported, events=()))}
+        notes = note_findings(self.reported, self.time_ms, events_shown=0)  # the page has a list of events already
+        return {**plain, "faults": fault_lines(self.reported), "notes": [note.line for note in notes]}

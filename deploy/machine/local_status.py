@@ -7,6 +7,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from ...client.operations.status.cluster_status import RUNNING, ClusterStatus, NodeStatus, cluster_status, newest_quorum
+from ...proto.severity import Severity
 from .cluster_processes import ClusterProcesses
 from .layout import CONTROLLER, ClusterLayout, NodeSpec
 from .security_files import authority_path
@@ -73,14 +74,14 @@ def local_status(layout: ClusterLayout, processes: ClusterProcesses, observer: C
     return replace(status, registries=registries, registry_problems=_registry_problems(layout, registries))
 
 
-def _registry_problems(layout: ClusterLayout, registries: tuple[NodeStatus, ...]) -> tuple[str, ...]:
+def _registry_problems(layout: ClusterLayout, registries: tuple[NodeStatus, ...]) -> dict[str, Severity]:
     """Asks the running instances whether they are ready. The others are reported by the state of their processes."""
     if not (urls := ",".join(registry.address for registry in registries if registry.process == RUNNING)):
-        return ()
+        return {}
     from ...schemas.registry_client import RegistryClient, RegistrySettings  # most clusters need no HTTP client
 
     ca_file = str(authority_path(layout.folder)) if layout.is_secure else None
-    return tuple(RegistryClient(RegistrySettings(url=urls, ca_file=ca_file, timeout_s=REGISTRY_TIMEOUT_S)).problems())
+    return RegistryClient(RegistrySettings(url=urls, ca_file=ca_file, timeout_s=REGISTRY_TIMEOUT_S)).problems()
 
 
 def _controller(

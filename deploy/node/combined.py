@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from ...broker.server import BrokerServer, ServingAt
+from ...cluster.problems import Problems
 from ...cluster.process.file_system import FileSystem
 from ...cluster.process.log_format import report_logs_loaded, report_waiting
 from ...cluster.process.long_lived import LongLivedReplicas
@@ -116,6 +117,11 @@ class CombinedNode:
         if self._controller is not None:
             yield from self._controller.metrics()
         yield from self._broker.metrics()
+
+    @property
+    def problems(self) -> Problems | None:
+        """The broker's list, so that the status shows a problem of the whole process once."""
+        return self._broker.problems
 
     def show_failed_tasks(self, names: Sequence[str]) -> None:
         """Lets the broker report the failed tasks of the whole process, so that the status shows them once."""

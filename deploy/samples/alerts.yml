@@ -32,11 +32,15 @@ groups:
 
       # A dead node reports nothing, so the next rules look for it, and for what it leaves behind.
       - alert: KafkaNodeDown
-        expr: up{job="kafka"} == 0 or klamm_controller_silence_seconds > 30
+        expr: >-
+          up{job="kafka"} == 0
+          or klamm_controller_silence_seconds > 30
+          or kafka_server_raftmetrics_current_leader < 0
+          or klamm_controller_catching_up == 1
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} does not answer, or is cut off from the controllers"
+          summary: "{{ $labels.instance }} does not answer, or takes no part in the cluster"
           description: "Check its machine, its network and its log. Until it is back, another failure may stop producers."
           page: docs/operations/troubleshooting.md#what-the-status-says
 
@@ -78,32 +82,6 @@ groups:
           summary: "{{ $value }} partitions lack a replica"
           description: "A broker is down, or too slow to follow. Another failure may stop producers."
           page: docs/operations/troubleshooting.md#what-the-status-says
-
-      - alert: KafkaUncleanElection
-        expr: sum by (kafka_cluster) (increase(kafka_controller_controllerstats_uncleanleaderelections_total[5m])) > 0
-        labels: {severity: critical}
-        annotations:
-          summary: "A replica that was not in sync became leader"
-          description: "Acknowledged records may be lost."
-          page: docs/internals/durability.md#the-best-log-leads
-
-      - alert: KafkaIsrUnstable
-        expr: sum by (kafka_cluster) (increase(kafka_server_replicamanager_isrshrinks_total[15m])) > 20 and sum by (kafka_cluster) (increase(kafka_server_replicamanager_isrexpands_total[15m])) > 20
-        for: 15m
-        labels: {severity: warning}
-        annotations:
-          summary: "Replicas leave the ISRs and come back again and again"
-          description: "A broker is overloaded, or its network or disk is slow."
-          page: docs/operations/disks.md#a-slow-disk
-
-      - alert: KafkaDiskNearlyFull
-        expr: klamm_disk_free_bytes / klamm_disk_total_bytes < 0.15
-        for: 5m
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} free space"
-          description: "When the reserve is reached, producers are refused. Shorten retention, or add space."
-          page: docs/operations/disks.md#a-full-disk
 
       - alert: KafkaLagGrows
         expr: sum by (kafka_cluster, consumergroup, topic) (delta(kafka_consumergroup_lag[5m])) > 0 and sum by (kafka_cluster, consumergroup, topic) (kafka_consumergroup_lag) > 1000

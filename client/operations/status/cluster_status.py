@@ -7,16 +7,17 @@ processes are known too. Both build it from the nodes' responses with the functi
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterable, Sequence
-from dataclasses import asdict, dataclass, replace
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import asdict, dataclass, field, replace
 from typing import TYPE_CHECKING, Any, Final, Self
 
-from ....proto.errors import NodeNotReadyError
+from ....proto.errors import KafkaError
+from ....proto.severity import Severity
 from ...structs import DISK_STATES, BucketInfo, HiddenTopics, ProblemList
 from ..units import size_text
 from ..wording import time_span
 from .health import is_under_replicated
-from .problems import fault_lines, note_lines
+from .problems import Finding, fault_findings, note_findings, subject_of
 
 if TYPE_CHECKING:
     from ....proto.broker_pb2 import BrokerDescription, DescribeClusterResponse, MetadataResponse, TopicDescription
@@ -30,6 +31,8 @@ UNREACHABLE: Final = "unreachable"
 SHUTTING_DOWN: Final = "shutting down"
 _TEST_CLUSTER: Final = "this is a test cluster: tests may inject faults and move time. Keep no real data in it"
 _NO_PERMISSION: Final = "you need Describe on the cluster to see its controllers and what its nodes report"
+_DOWN_PAGE: Final = "docs/operations/troubleshooting.md#the-whole-cluster-is-down"
+_WHY_UNREACHABLE: Final = {"node_stalls": "it stalls", "few_descriptors": "it lacks file descriptors"}
 _POLL_SECONDS: Final = 0.5
 _NOTHING_REPORTED: Final = ProblemList()
 _NOTHING_HIDDEN: Final = HiddenTopics()
@@ -125,6 +128,7 @@ class TopicStatus:
     under_replicated: tuple[int, ...]
     offline: tuple[int, ...]
     is_copy: bool = False
+    under_min_isr: tuple[int, ...] = ()  # they have a leader, which refuses writes with acks=all
 
 
 @dataclass(frozen=True, slots=True)
@@ -141,7 +145,7 @@ class ClusterStatus:
     reported: ProblemList = _NOTHING_REPORTED
     is_test_cluster: bool = False
     registries: tuple[NodeStatus, ...] = ()  # the schema registry of a cluster on this machine; `address` is a URL
-    registry_problems: tuple[str, ...] = ()  # why instances that should be running cannot serve
+    registry_problems: Mapping[str, Severity] = field(default_factory=dict)  # why instances cannot serve
     bucket: BucketInfo | None = None
     observers: tuple[int, ...] = ()  # the controllers that run, but were not added to the quorum or were removed
     may_describe_cluster: bool = True  # if not, the controllers and the reported problems are unknown
@@ -162,17 +166,35 @@ class ClusterStatus:
     @property
     def problems(self) -> list[str]:
         """The reasons why the cluster is not healthy."""
-        problems = [self._absence(node) for node in (*self.nodes, *self.registries) if node.process != RUNNING]
-        problems += self.registry_problems
+        return [fault.message for fault in self.faults]
+
+    @property
+    def faults(self) -> list[Finding]:
+        """The same reasons, each with its severity.
+
+        No node can report that it is dead. So those faults get their severities here, and deploy/samples/alerts.yml
+        has a rule with the same severity for each.
+        """
+        nodes = (*self.nodes, *self.registries)
+        faults = [Finding(self._absence(node)) for node in nodes if node.process != RUNNING]
+        faults += [Finding(problem, severity) for problem, severity in self.registry_problems.items()]
         reported = self.reported
         if self.active_controller is None:
-            problems.append("there is no active controller" if self.may_describe_cluster else _NO_PERMISSION)
+            no_controller = Finding("there is no active controller", Severity.CRITICAL, _DOWN_PAGE)
+            faults.append(no_controller if self.may_describe_cluster else Finding(_NO_PERMISSION))
             reported = replace(reported, unheard_brokers=())  # to wait for them would not help
         if self.topics is None:
-            return [*problems, "no broker responds", *fault_lines(reported)]
+            faults.append(Finding("no broker responds", Severity.CRITICAL, _DOWN_PAGE))
+        else:
+            faults += map(Finding, self._problems_of_running_nodes())
+            faults += self._unreported_full_disks()
+            faults += self._faults_of_topics(self.topics)
+        return [*faults, *fault_findings(reported)]
+
+    def _problems_of_running_nodes(self) -> list[str]:
         running = [node for node in self.nodes if node.process == RUNNING]
         controllers = [node for node in running if node.role == CONTROLLER]
-        problems += [f"{node.node} does not respond" for node in controllers if node.voter is None]
+        problems = [f"{node.node} does not respond" for node in controllers if node.voter is None]
         problems += [
             f"{node.node} does not vote: it is still catching up, or it lost its data (see `{_readmit_command(node)}`)"
             for node in controllers
@@ -190,22 +212,35 @@ class ClusterStatus:
             ]
         problems += [f"{node.node} is fenced" for node in running if node.fenced]
         problems += [
-            f"the disk of {node.node} is full, so that clients cannot write" for node in running if node.disk == "full"
-        ]
-        problems += [
             f"{node.node} is not registered with the controllers"
             for node in running
             if node.fenced is None and node.role != CONTROLLER
         ]
+        return problems
+
+    def _unreported_full_disks(self) -> list[Finding]:
+        """Brokers of version 0.1 describe their disks, but do not report a full one as a problem."""
+        reporting = {fault.broker_id for fault in self.reported.faults if fault.kind == "disk_is_full"}
+        return [
+            Finding(f"the disk of {node.node} is full, so that clients cannot write", Severity.CRITICAL)
+            for node in self.nodes
+            if node.process == RUNNING and node.disk == "full" and node.node_id not in reporting
+        ]
+
+    def _faults_of_topics(self, topics: Sequence[TopicStatus]) -> list[Finding]:
         hidden = self.hidden_topics
-        total = hidden.total + len(self.topics)
-        offline = hidden.offline + sum(bool(topic.offline) for topic in self.topics)
-        under_replicated = hidden.under_replicated + sum(bool(topic.under_replicated) for topic in self.topics)
-        if offline:
-            problems.append(f"{offline} of {total} topics have partitions without a leader")
-        if under_replicated:
-            problems.append(f"{under_replicated} of {total} topics have under-replicated partitions")
-        return [*problems, *fault_lines(reported)]
+        total = hidden.total + len(topics)
+        offline = hidden.offline + sum(bool(topic.offline) for topic in topics)
+        under_min_isr = sum(bool(topic.under_min_isr) for topic in topics)
+        under_replicated = hidden.under_replicated + sum(bool(topic.under_replicated) for topic in topics)
+        counts = (
+            (offline, "partitions without a leader", Severity.CRITICAL),
+            (under_min_isr, "partitions that refuse writes with acks=all", Severity.CRITICAL),
+            (under_replicated, "under-replicated partitions", Severity.WARNING),
+        )
+        return [
+            Finding(f"{count} of {total} topics have {what}", severity) for count, what, severity in counts if count
+        ]
 
     def _absence(self, node: NodeStatus) -> str:
         """Describes a node that does not seem to run.
@@ -214,6 +249,10 @@ class ClusterStatus:
         number is gone as well, their common process has probably stopped.
         """
         problem = f"{node.node} is {node.process}"
+        if node.process == UNREACHABLE:
+            for notice in self.reported.notices:
+                if notice.kind in _WHY_UNREACHABLE and subject_of(notice) == node.node:
+                    return f"{problem}, because {_WHY_UNREACHABLE[notice.kind]}"
         is_broker_gone = any(
             other.role == BROKER and other.node_id == node.node_id and other.process != RUNNING for other in self.nodes
         )
@@ -224,20 +263,38 @@ class ClusterStatus:
     @property
     def notes(self) -> list[str]:
         """Returns remarks that are not faults, such as records that were set aside, and the latest repairs."""
+        return [notice.message for notice in self.notices]
+
+    @property
+    def notices(self) -> list[Finding]:
+        """The same remarks, each with its severity."""
         notes = [_TEST_CLUSTER] if self.is_test_cluster else []
         if copies := [topic.topic for topic in self.topics or () if topic.is_copy]:
             names = ", ".join(copies[:10]) + (f" and {len(copies) - 10} more" if copies[10:] else "")
             notes.append(f"these topics are copies, and read-only until `klamm migrate promote`: {names}")
-        return [*notes, *note_lines(self.reported)]
+        now_ms = time.time_ns() // 1_000_000
+        return [*(Finding(note, Severity.INFO) for note in notes), *note_findings(self.reported, now_ms)]
+
+    @property
+    def severity(self) -> Severity | None:
+        """The severity of the most urgent fault or notice, or None if there is none."""
+        severities = (finding.severity for finding in (*self.faults, *self.notices))
+        return min(severities, key=lambda severity: severity.rank, default=None)
 
     def to_json(self) -> dict[str, Any]:
         """Returns plain values for JSON."""
         return {
             **asdict(self),
             "hidden_topics": self.hidden_topics._asdict(),
+            "registry_problems": list(self.registry_problems),
             "healthy": self.healthy,
             "problems": self.problems,
             "notes": self.notes,
+            "severity": self.severity,
+            "findings": [
+                *({**fault._asdict(), "is_fault": True} for fault in self.faults),
+                *({**notice._asdict(), "is_fault": False} for notice in self.notices),
+            ],
         }
 
 
@@ -312,15 +369,15 @@ def wait_until_healthy(
     """Returns the first healthy status, or the last one when the time is over.
 
     :param on_waiting: called with the problems whenever they change
-    :raises NodeNotReadyError: no broker responds, and the time is over
+    :raises KafkaError: the status cannot be read, and the time is over or waiting cannot help
     """
     deadline = time.monotonic() + timeout_s
     reported: list[str] = []
     while True:
         try:
             status = read_status()
-        except NodeNotReadyError as error:
-            if time.monotonic() + _POLL_SECONDS > deadline:
+        except KafkaError as error:
+            if not error.retriable or time.monotonic() + _POLL_SECONDS > deadline:
                 raise
             problems = [str(error)]
         else:
@@ -348,4 +405,5 @@ def _topic(topic: TopicDescription) -> TopicStatus:
         under_replicated=tuple(p.partition for p in topic.partitions if is_under_replicated(p)),
         offline=tuple(p.partition for p in topic.partitions if p.leader_id < 0),
         is_copy=topic.is_copy,
+        under_min_isr=tuple(p.partition for p in topic.partitions if p.leader_id >= 0 and p.eligible_leader_replicas),
     )

@@ -5,13 +5,15 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Sequence
 from datetime import UTC, datetime
-from typing import Final
+from typing import Final, NamedTuple
 
+from ....proto.severity import EVENT_IS_RECENT_MS, Severity
 from ...structs import Problem, ProblemList
 from ..wording import count_of
 
 SHOWN_MAX: Final = 20
 EVENTS_SHOWN: Final = 5
+STATUS_PAGE: Final = "docs/operations/troubleshooting.md#what-the-status-says"
 _SUBJECTS_SHOWN: Final = 5
 _STATES: Final = {
     "damaged": "damaged",
@@ -24,6 +26,19 @@ _STATES: Final = {
     "conflict": "in conflict",
     "election_waits": "waiting for an election",
 }
+
+
+class Finding(NamedTuple):
+    """One line of the status: what is wrong, how urgent it is, and where the documentation says what to do."""
+
+    message: str
+    severity: Severity = Severity.WARNING
+    page: str = STATUS_PAGE
+
+    @property
+    def line(self) -> str:
+        """The message, after its severity if it needs a person."""
+        return self.message if self.severity is Severity.INFO else f"[{self.severity}] {self.message}"
 
 
 def subject_of(problem: Problem) -> str:
@@ -47,15 +62,22 @@ def of_topic(topic: str, reported: ProblemList) -> ProblemList:
     return ProblemList(faults, notices, events)
 
 
-def fault_lines(reported: ProblemList) -> list[str]:
+def fault_findings(reported: ProblemList) -> list[Finding]:
     """Returns why the cluster is not healthy, or cannot be known to be."""
-    lines = _lines(reported.faults, reported.faults_left_out, "more problem")
-    lines += [
-        f"the active controller has not heard from broker-{broker_id} yet, so it is not known if its replicas are "
-        "intact"
+    findings = _findings(reported.faults, reported.faults_left_out, "more problem", Severity.WARNING)
+    findings += [
+        Finding(
+            f"the active controller has not heard from broker-{broker_id} yet, so it is not known if its replicas are "
+            "intact"
+        )
         for broker_id in reported.unheard_brokers
     ]
-    return lines
+    return findings
+
+
+def fault_lines(reported: ProblemList) -> list[str]:
+    """Returns the faults as lines for a page."""
+    return [finding.line for finding in fault_findings(reported)]
 
 
 def state_of(fault: Problem) -> str:
@@ -74,23 +96,47 @@ def fault_counts(topic: str, reported: ProblemList) -> list[str]:
     return [f"{len(numbers)} {state}" for state, numbers in partitions.items()]
 
 
-def note_lines(reported: ProblemList) -> list[str]:
-    """Returns the remarks that are not faults: lasting conditions first, and then the latest repairs."""
+def note_findings(reported: ProblemList, now_ms: int, *, events_shown: int = EVENTS_SHOWN) -> list[Finding]:
+    """Returns the remarks that are not faults: lasting conditions first, and then events such as repairs.
+
+    Besides the latest `events_shown` events, it has the last one of each kind that still needs a person.
+    """
+    events = reported.events
+    urgent = {event.kind: event for event in events if _severity_at(event, now_ms) is not Severity.INFO}
+    shown = [
+        event
+        for index, event in enumerate(events)
+        if index >= len(events) - events_shown or event is urgent.get(event.kind)
+    ]
     return [
-        *_lines(reported.notices, reported.notices_left_out, "more note"),
-        *(f"{_time(event)}, {line_of(event)}" for event in reported.events[-EVENTS_SHOWN:]),
+        *_findings(reported.notices, reported.notices_left_out, "more note", Severity.INFO),
+        *(Finding(f"{_time(event)}, {line_of(event)}", _severity_at(event, now_ms), event.page) for event in shown),
     ]
 
 
-def _lines(problems: Sequence[Problem], left_out: int, what: str) -> list[str]:
-    """Returns one line for each message, because one cause often hits many partitions or all controllers see it."""
-    subjects: dict[str, dict[str, None]] = defaultdict(dict)
-    for problem in problems:
-        subjects[problem.message][subject_of(problem)] = None
+def note_lines(reported: ProblemList, now_ms: int) -> list[str]:
+    """Returns the notices and the latest events as lines for a page."""
+    return [finding.line for finding in note_findings(reported, now_ms)]
+
+
+def _severity_at(event: Problem, now_ms: int) -> Severity:
+    return event.severity if now_ms - event.time_ms < EVENT_IS_RECENT_MS else Severity.INFO
+
+
+def _findings(problems: Sequence[Problem], left_out: int, what: str, of_the_rest: Severity) -> list[Finding]:
+    """Returns one finding for each message, because one cause often hits many partitions or all controllers see it.
+
+    The most urgent ones come first, so that the limit does not hide them.
+    """
+    subjects: dict[Finding, dict[str, None]] = defaultdict(dict)
+    for problem in sorted(problems, key=lambda problem: problem.severity.rank):
+        subjects[Finding(problem.message, problem.severity, problem.page)][subject_of(problem)] = None
     groups = list(subjects.items())
-    lines = [f"{_some_of(list(named))}: {message}" for message, named in groups[:SHOWN_MAX]]
+    findings = [
+        finding._replace(message=f"{_some_of(list(named))}: {finding.message}") for finding, named in groups[:SHOWN_MAX]
+    ]
     left_out += sum(len(named) for _, named in groups[SHOWN_MAX:])
-    return [*lines, f"and {count_of(left_out, what)}"] if left_out else lines
+    return [*findings, Finding(f"and {count_of(left_out, what)}", of_the_rest)] if left_out else findings
 
 
 def _some_of(subjects: Sequence[str]) -> str:

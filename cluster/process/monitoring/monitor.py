@@ -11,9 +11,9 @@ from typing import Final
 
 from .... import __version__
 from ....proto.build_info import BUILD
-from ....transport.local_sockets import open_descriptors
 from ....transport.tls.certificates import expiry_times
 from ...memory_scale import MEMORY_SCALE
+from ..process_watch import count_descriptors
 from .config import MonitoringConfig
 from .dialect import translated
 from .http_listener import HttpListener, HttpListenerError, Monitored
@@ -98,7 +98,7 @@ class ProcessMetrics:
             yield gauge("klamm_memory_limit_bytes", "The memory limit at the node's start.", MEMORY_SCALE.limit_bytes)
         yield gauge("klamm_memory_buffer_factor", "Below 1 if the memory limit shrinks buffers.", MEMORY_SCALE.factor)
         yield gauge("process_start_time_seconds", "When the node started, in Unix time.", self._started_at)
-        yield gauge("process_open_fds", "Open file descriptors.", len(open_descriptors()))
+        yield gauge("process_open_fds", "Open file descriptors.", count_descriptors())
         yield gauge(
             "process_max_fds", "The limit on open file descriptors.", resource.getrlimit(resource.RLIMIT_NOFILE)[0]
         )

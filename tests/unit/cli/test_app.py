@@ -8,8 +8,9 @@ import socket
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 import typer
@@ -21,6 +22,7 @@ from klamm.cli.terminal import output as terminal
 from klamm.cli.terminal.output import client_errors
 from klamm.client.network.loop_thread import loop_thread
 from klamm.client.operations.status.cluster_status import ClusterStatus, NodeStatus, TopicStatus
+from klamm.client.structs import Problem, ProblemList
 from klamm.controller.format import main as format_command
 from klamm.controller.raft.contract import WAY_OUT
 from klamm.deploy.machine.cluster_processes import ClusterProcesses
@@ -29,6 +31,8 @@ from klamm.deploy.machine.node_process import ProcessState
 from klamm.deploy.machine.standing_cluster import ClusterPlan, StandingCluster, state_path
 from klamm.proto.broker_pb2 import ProducerHeartbeat
 from klamm.proto.build_info import VERSION_LINE
+from klamm.proto.errors import KafkaTimeoutError
+from klamm.proto.severity import Severity
 
 
 @dataclass(frozen=True)
@@ -315,18 +319,18 @@ def _status(process: str = "running", offline: tuple[int, ...] = ()) -> ClusterS
     ("status", "code", "errors"),
     [
         (_status(), 0, ""),
-        (_status(process="paused"), 1, "klamm: the cluster is not healthy: broker-1 is paused\n"),
+        (_status(process="paused"), 1, "klamm: the cluster is not healthy: [warning] broker-1 is paused\n"),
         (
             _status(offline=(2,)),
             1,
-            "klamm: the cluster is not healthy: 1 of 1 topics have partitions without a leader\n",
+            "klamm: the cluster is not healthy: [critical] 1 of 1 topics have partitions without a leader\n",
         ),
         (
             _status(process="paused", offline=(2,)),
             1,
             "klamm: the cluster is not healthy:\n"
-            "  broker-1 is paused\n"
-            "  1 of 1 topics have partitions without a leader\n",
+            "  [warning] broker-1 is paused\n"
+            "  [critical] 1 of 1 topics have partitions without a leader\n",
         ),
     ],
 )
@@ -347,6 +351,28 @@ def test_status_tells_scripts_whether_the_cluster_is_healthy(
         assert json.loads(done.output)["healthy"] is (code == 0)
     else:
         assert done.output.endswith("\nThe cluster is healthy.\n") is (code == 0)
+
+
+@pytest.mark.parametrize(("severity", "code"), [(Severity.INFO, 0), (Severity.WARNING, 1), (Severity.CRITICAL, 1)])
+def test_a_strict_status_fails_for_notes_that_need_a_person(
+    klamm: Klamm, monkeypatch: pytest.MonkeyPatch, severity: Severity, code: int
+) -> None:
+    notice = Problem("set_aside", "Look at this.", broker_id=1, severity=severity)
+    status = replace(_status(), reported=ProblemList(notices=(notice,)))
+    StandingCluster.create(Path(".klamm"), ClusterPlan(1, 1))
+    monkeypatch.setattr(StandingCluster, "status", lambda _: status)
+    lenient = klamm("status")
+    assert (lenient.code, f"[{severity}]" in lenient.output) == (0, bool(code))
+    strict = klamm("status", "--strict", "--json")
+    assert (strict.code, json.loads(strict.output)["severity"]) == (code, severity)
+    assert (notice.message in strict.errors) is bool(code)
+
+
+def test_a_status_that_times_out_does_not_suggest_itself(klamm: Klamm, monkeypatch: pytest.MonkeyPatch) -> None:
+    StandingCluster.create(Path(".klamm"), ClusterPlan(1, 1))
+    monkeypatch.setattr(StandingCluster, "status", Mock(side_effect=KafkaTimeoutError("no answer in time")))
+    done = klamm("status")
+    assert (done.code, done.errors) == (1, "klamm: no answer in time\n")
 
 
 def test_status_of_any_cluster(klamm: Klamm) -> None:

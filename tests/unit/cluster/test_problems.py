@@ -9,8 +9,9 @@ from harness.fake_clock import FakeClock
 from klamm.cluster.problems import EVENTS_MAX, MESSAGE_LENGTH_MAX, PROBLEMS_MAX, Problems
 from klamm.cluster.process.monitoring.metrics import text_of
 from klamm.cluster.process.monitoring.problem_metrics import problem_families
-from klamm.proto.problems import EVENT_IS_RECENT_MS, URGENCIES, Severity, is_fault, kind_name
+from klamm.proto.problems import URGENCIES, is_fault, kind_name
 from klamm.proto.problems_pb2 import ProblemKind
+from klamm.proto.severity import EVENT_IS_RECENT_MS, Severity
 
 
 def test_a_repeated_report_replaces_the_first_and_keeps_its_time() -> None:
@@ -73,6 +74,15 @@ def test_an_event_counts_as_a_notice_for_an_hour() -> None:
     assert 'klamm_broker_notices{kind="repaired"} 1' in metric_lines(problems)
     clock.advance(1)
     assert 'klamm_broker_notices{kind="repaired"} 0' in metric_lines(problems)
+
+
+def test_a_flood_of_events_does_not_push_out_the_last_one_of_another_kind() -> None:
+    problems = Problems(FakeClock(), controller_id=1)
+    problems.note("", -1, ProblemKind.UNCLEAN_ELECTION, "lost")
+    for number in range(2 * EVENTS_MAX):
+        problems.note("orders", number, ProblemKind.BEST_LOG_ELECTED, "elected")
+    assert problems.summary().events[0].kind == ProblemKind.UNCLEAN_ELECTION
+    assert 'klamm_broker_notices{kind="unclean_election"} 1' in metric_lines(problems)
 
 
 def test_every_kind_has_a_severity() -> None:

@@ -11,6 +11,7 @@ from klamm.console.watch.problem_events import _STORIES, problem_events, with_la
 from klamm.console.watch.view import ClusterView
 from klamm.proto.problems import kind_name
 from klamm.proto.problems_pb2 import ProblemKind
+from klamm.proto.severity import Severity
 
 NOTHING = ProblemList()
 DAMAGED = Problem("damaged", "Offsets 5 to 9 are damaged.", "orders", 0, broker_id=2)
@@ -53,8 +54,10 @@ def test_the_silence_of_a_node_is_no_good_news() -> None:
 
 
 def test_the_page_gets_sentences() -> None:
-    sent = ClusterView(0, 1, 1, (), (), reported=ProblemList(faults=(DAMAGED,), events=(REPAIRED,))).to_json()
-    assert (sent["faults"], sent["notes"]) == (["orders-0 on broker-2: Offsets 5 to 9 are damaged."], [])
+    sent = ClusterView(
+        0, 1, 1, (), (), reported=ProblemList(faults=(DAMAGED,), events=(replace(REPAIRED, severity=Severity.INFO),))
+    ).to_json()
+    assert (sent["faults"], sent["notes"]) == (["[warning] orders-0 on broker-2: Offsets 5 to 9 are damaged."], [])
 
 
 @pytest.mark.parametrize("kind", [kind_name(kind) for kind in ProblemKind.values() if kind])

@@ -41,4 +41,4 @@ def test_problems_end_with_their_topic_and_their_broker() -> None:
     own.report("", -1, ProblemKind.CLOCK_OFF, "stays", broker_id=1)
     own.report("", -1, ProblemKind.CONTROLLERS_BEHIND, "stays, too", broker_id=9)
     report = cluster_report(own, {BrokerId(1): ProblemReport(), BrokerId(9): report_of(9, 1)}, cluster_of(1).image)
-    assert [problem.message for problem in report.problems] == ["stays", "stays, too"]
+    assert sorted(problem.message for problem in report.problems) == ["stays", "stays, too"]

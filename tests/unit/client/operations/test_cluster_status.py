@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import time
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -17,9 +18,17 @@ from klamm.client.operations.status.cluster_status import (
     newest_quorum,
     wait_until_healthy,
 )
-from klamm.proto.broker_pb2 import BrokerDescription, DescribeClusterResponse, MetadataResponse
+from klamm.client.structs import Problem, ProblemList
+from klamm.proto.broker_pb2 import (
+    BrokerDescription,
+    DescribeClusterResponse,
+    MetadataResponse,
+    PartitionDescription,
+    TopicDescription,
+)
 from klamm.proto.controller_pb2 import DescribeQuorumResponse, QuorumNode
-from klamm.proto.errors import NodeNotReadyError
+from klamm.proto.errors import KafkaTimeoutError, NodeNotReadyError, RequestTimedOutError, SaslAuthenticationFailedError
+from klamm.proto.severity import EVENT_IS_RECENT_MS, Severity
 
 
 def test_healthy() -> None:
@@ -189,6 +198,54 @@ def test_waiting_reports_each_change_once(monkeypatch: pytest.MonkeyPatch) -> No
     read = Mock(side_effect=[NodeNotReadyError("no broker responds"), fenced, fenced, status_with()])
     assert wait_until_healthy(read, 3600, reported.append).healthy
     assert reported == [["no broker responds"], ["broker-1 is fenced"]]
+
+
+def test_waiting_outlasts_a_timeout_but_not_a_refused_login(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(module, "_POLL_SECONDS", 0)
+    slow = Mock(side_effect=[KafkaTimeoutError("no answer"), RequestTimedOutError("too late"), status_with()])
+    assert wait_until_healthy(slow, 3600, Mock()).healthy
+    with pytest.raises(SaslAuthenticationFailedError):
+        wait_until_healthy(Mock(side_effect=[SaslAuthenticationFailedError("wrong password")]), 3600, Mock())
+
+
+def test_the_status_is_critical_only_if_clients_fail() -> None:
+    def severity(partition: PartitionDescription, *, active: int = 1) -> Severity | None:
+        metadata = MetadataResponse(topics=[TopicDescription(name="orders", partitions=[partition])])
+        quorum = DescribeQuorumResponse(active_controller_id=active)
+        status = cluster_status((), quorum, metadata, cluster_id="", bootstrap_servers="", kafka_bootstrap_servers="")
+        return status.severity
+
+    replicas = [1, 2, 3]
+    complete = PartitionDescription(leader_id=1, replicas=replicas, isr=replicas)
+    assert severity(complete) is None
+    assert severity(PartitionDescription(leader_id=1, replicas=replicas, isr=[1, 2])) is Severity.WARNING
+    too_few = PartitionDescription(leader_id=1, replicas=replicas, isr=[1], eligible_leader_replicas=[2])
+    assert severity(too_few) is Severity.CRITICAL
+    assert severity(PartitionDescription(leader_id=-1, replicas=replicas)) is Severity.CRITICAL
+    assert severity(complete, active=-1) is Severity.CRITICAL
+
+
+def test_a_broker_that_has_told_why_it_does_not_answer_is_not_just_unreachable() -> None:
+    reported = ProblemList(notices=(Problem("node_stalls", "It stalls.", broker_id=1),))
+    nodes = (broker_status(process="unreachable"), broker_status(node="broker-2", process="unreachable"))
+    assert status_with(*nodes, reported=reported).problems == [
+        "broker-1 is unreachable, because it stalls",
+        "broker-2 is unreachable",
+    ]
+
+
+def test_an_event_needs_a_person_for_an_hour_and_no_later_ones_hide_it() -> None:
+    def severity(age_ms: int) -> Severity | None:
+        now_ms = time.time_ns() // 1_000_000
+        lost = Problem("unclean_election", "Lost.", time_ms=now_ms - age_ms, severity=Severity.CRITICAL)
+        harmless = Problem("file_rebuilt", "Rebuilt.", time_ms=now_ms, severity=Severity.INFO)
+        status = status_with(reported=ProblemList(events=(lost, *[harmless] * 10)))
+        assert status.healthy
+        assert status.to_json()["findings"][0]["severity"] == status.severity
+        return status.severity
+
+    assert severity(EVENT_IS_RECENT_MS // 2) is Severity.CRITICAL
+    assert severity(EVENT_IS_RECENT_MS) is Severity.INFO
 
 
 def test_waiting_ends_with_the_last_status_or_error() -> None:

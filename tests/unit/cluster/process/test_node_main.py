@@ -20,7 +20,7 @@ from klamm.cluster.process.node_main import argument_parser, run_process, serve
 from klamm.transport.node_network import TCP
 
 class Node:
-    failure, left_logs_open = None, False
+    failure, left_logs_open, problems = None, False, None
     async def start_or_stop(self): return "grpc=127.0.0.1:9192"
     def request_stop(self): pass
     async def wait_for_stop(self): pass

@@ -1,0 +1,55 @@
+"""Finds followers that leave the ISRs and come back again and again, and reports them. Pure.
+
+A broker that fails leaves thousands of ISRs at once, so the changes are not counted by partition. A follower has
+*dropped out* when it leaves an ISR for the first time since it last joined one. A clean stop does not count, and
+neither does a replica that is moved away.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import Final
+
+from ...cluster.image import MetadataImage, PartitionImage
+from ...cluster.problems import Problems
+from ...proto.identifiers import NONE_ID, BrokerId
+from ...proto.problems_pb2 import ProblemKind
+
+DROPOUTS_MIN: Final = 5
+WINDOW_MS: Final = 15 * 60_000
+
+
+class UnstableFollowers:
+    """One per broker, for the partitions that it leads."""
+
+    def __init__(self, problems: Problems) -> None:
+        self._problems = problems
+        self._dropouts_ms: dict[BrokerId, deque[int]] = {}  # the latest ones of each follower
+        self._outside: set[BrokerId] = set()  # they have joined no ISR since they dropped out
+
+    def isr_changed(self, before: PartitionImage, after: PartitionImage, image: MetadataImage, now_ms: int) -> None:
+        """Takes a change of a partition that this broker leads. `image` is the metadata after that change."""
+        self._outside.difference_update(follower for follower in after.isr if follower not in before.isr)
+        for follower in before.isr:
+            if follower in after.isr or follower not in after.replicas or follower in self._outside:
+                continue
+            broker = image.brokers.get(follower)
+            if broker is not None and not broker.in_controlled_shutdown:
+                self._outside.add(follower)
+                self._dropouts_ms.setdefault(follower, deque(maxlen=DROPOUTS_MIN)).append(now_ms)
+
+    def tick(self, now_ms: int) -> None:
+        """Reports or ends the problem. Call this regularly."""
+        unstable = [
+            f"broker-{follower}"
+            for follower, times_ms in sorted(self._dropouts_ms.items())
+            if len(times_ms) == DROPOUTS_MIN and now_ms - times_ms[0] < WINDOW_MS
+        ]
+        if not unstable:
+            self._problems.clear("", NONE_ID, ProblemKind.ISR_UNSTABLE)
+            return
+        message = (
+            f"Some of its followers fall out of sync again and again: {', '.join(unstable)}. Check whether they "
+            "restart or are overloaded, and whether their disks or the network are slow."
+        )
+        self._problems.report("", NONE_ID, ProblemKind.ISR_UNSTABLE, message)
