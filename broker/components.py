@@ -138,6 +138,10 @@ class BrokerComponents:
         """Returns the metadata that this broker has applied."""
         return self.metadata.image
 
+    def published_settings(self) -> Mapping[str, str]:
+        """Returns what the metadata should say about this broker's settings."""
+        return self._dynamic.published
+
     def is_connected(self, connection_id: int) -> bool:
         """Returns True if this connection to the Kafka listener is still open."""
         return self._kafka is not None and self._kafka.is_connected(connection_id)

@@ -20,12 +20,14 @@ from ..cluster.dynamic_keys import STORE_KEYS, is_dynamic, is_of_security, split
 from ..cluster.image import MetadataImage
 from ..cluster.problems import Problems
 from ..cluster.records import CLUSTER_RESOURCE_NAME, CONFIG_RESOURCE_BROKER
+from ..cluster.settings.deleting import PRODUCER_ID_EXPIRATION
 from ..cluster.topic_config import CLUSTER_CONFIG_KEYS
 from ..proto.errors import KafkaConfigurationError
 from ..proto.identifiers import NONE_ID
 from ..proto.problems_pb2 import ProblemKind
 from ..transport.tls.certificates import look_at_all
 from .config import BROKER_DEFINITION, BrokerConfig
+from .published_settings import published_settings
 
 logger = logging.getLogger(__name__)
 
@@ -55,10 +57,13 @@ class DynamicConfig:
         self._prepare = prepare
         self._problems = problems
         self._stored: list[Mapping[str, str] | None] = [None] * 3
+        self._producer_id_expiration: str | None = None
         self._applied: dict[str, str] = {}
         self._ignored: dict[str, str] = {}
         self.rejected: frozenset[str] = frozenset()
         """The names of the stored settings that are not in force."""
+        self.published: Mapping[str, str] = published_settings(config, config.client_listeners)
+        """What the other nodes must know about the settings in force."""
 
     async def check(self, settings: Mapping[str, str]) -> None:
         """Checks dynamic settings without applying them.
@@ -72,15 +77,21 @@ class DynamicConfig:
         node_id = self._static.node_id
         names = (CLUSTER_RESOURCE_NAME, str(image.node_of(node_id)), str(node_id))
         stored = [image.configs.get((CONFIG_RESOURCE_BROKER, name)) for name in names]
+        expiration = image.deleting_settings().get(PRODUCER_ID_EXPIRATION)
         # Not by value: a key store that is set to the same file again must be read again.
-        if all(new is old for new, old in zip(stored, self._stored, strict=True)):
+        is_same = all(new is old for new, old in zip(stored, self._stored, strict=True))
+        if is_same and expiration == self._producer_id_expiration:
             return
         self._stored = stored
+        self._producer_id_expiration = expiration
         settings = {
             name: value
             for name, value in image.broker_config(node_id).items()
             if is_dynamic(name) and name not in CLUSTER_CONFIG_KEYS
         }
+        own_expiration = settings.get(PRODUCER_ID_EXPIRATION, str(self._static.producer_id_expiration_ms))
+        if expiration is not None and expiration != own_expiration:  # another broker remembers producers for longer
+            settings[PRODUCER_ID_EXPIRATION] = expiration
         wanted = self._honoured(settings)
         self._log_ignored({name: value for name, value in settings.items() if name not in wanted})
         errors = await self._apply_what_works(wanted)
@@ -133,6 +144,7 @@ class DynamicConfig:
             return str(error)
         commit()
         self._report_openings(config)
+        self.published = published_settings(self._static, config.client_listeners)
         logger.info("settings_applied names=%s", ",".join(_differing(settings, self._applied)))
         self._applied = settings
         return None

@@ -27,7 +27,7 @@ def open_to_clients(listeners: Sequence[ListenerConfig], *, has_authorizer: bool
     names = sorted(
         listener.name
         for listener in listeners
-        if not (_requires_login(listener.security) or listener.listen.is_loopback)
+        if not (requires_login(listener.security) or listener.listen.is_loopback)
     )
     if not names:
         return None
@@ -42,7 +42,7 @@ def open_to_clients(listeners: Sequence[ListenerConfig], *, has_authorizer: bool
 def _forgotten_ports(listeners: Sequence[ListenerConfig], protocols: str) -> Iterator[str]:
     """Yields a warning for each listener with a default name that was left open although others require a login."""
     named = {part.partition(":")[0].strip() for part in protocols.split(",")}
-    protected = [listener.name for listener in listeners if _requires_login(listener.security)]
+    protected = [listener.name for listener in listeners if requires_login(listener.security)]
     for listener in listeners if protected else ():
         if listener.name in DEFAULT_LISTENERS and listener.name not in named and not listener.listen.is_loopback:
             yield (
@@ -52,7 +52,8 @@ def _forgotten_ports(listeners: Sequence[ListenerConfig], protocols: str) -> Ite
             )
 
 
-def _requires_login(security: ListenerSecurity) -> bool:
+def requires_login(security: ListenerSecurity) -> bool:
+    """Returns True if a client must show a password, a token or a certificate."""
     return security.sasl is not None or (security.tls is not None and security.tls.client_auth is ssl.CERT_REQUIRED)
 
 

@@ -470,13 +470,13 @@ class BrokerServer:
         components = self.components
         file_settings = FileSettings(
             config.node_id,
-            config.cluster_wide,
+            components.published_settings,
             lambda: components.lifecycle.broker_epoch,
             components.controller,
             components.metadata,
         )
         await file_settings.publish()
-        if file_settings.settings:
+        if config.worker_of is None:
             self._tasks.append(keep_running(file_settings.keep_published, name="file-settings"))
 
     async def _serve(self) -> None:

@@ -132,9 +132,12 @@ def _partition_changes(before: TopicImage | None, topic: TopicImage) -> list[Par
 
 
 def _configs_changed(old: MetadataImage, new: MetadataImage) -> tuple[str, ...]:
-    if old.configs is new.configs:
+    if old.configs is new.configs and old.brokers is new.brokers:
         return ()
-    all_changed = _broker_settings(old) != _broker_settings(new) or old.file_settings() != new.file_settings()
+    all_changed = old.deleting_settings() != new.deleting_settings()  # these also depend on who is registered
+    if old.configs is new.configs and not all_changed:
+        return ()
+    all_changed |= _broker_settings(old) != _broker_settings(new) or old.file_settings() != new.file_settings()
 
     def changed(topic: TopicImage) -> bool:
         key = (CONFIG_RESOURCE_TOPIC, topic.name)

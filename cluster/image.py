@@ -60,6 +60,7 @@ from .security.access_rules import AccessRules
 from .security.acls import AccessControlEntry
 from .security.quotas import QuotaEntity, Quotas, entity_of
 from .security.scram_credential import ScramCredential, ScramMechanism
+from .settings.deleting import DELETING_SETTINGS, safest
 from .topic_config import TopicConfig
 
 __all__ = [
@@ -244,6 +245,40 @@ class MetadataImage:
         """Returns the cluster-wide dynamic defaults, and those from files where there is none."""
         return {**self.file_settings(), **self.cluster_config()}
 
+    def deleting_values(self, name: str) -> dict[BrokerId, str]:
+        """Returns each broker's own value of one of `DELETING_SETTINGS`, as far as it is known.
+
+        That is its dynamic value, or else the cluster's, or else that of its file. A worker is listed only if it has a
+        dynamic value that was set for it alone.
+        """
+        values = {}
+        for broker_id, broker in self.brokers.items():
+            own = self.configs.get((CONFIG_RESOURCE_BROKER, str(broker_id)), {})
+            sources = (own, self.cluster_config(), self.file_settings(str(broker_id)), self.file_settings())
+            for source in sources if broker.worker_of is None else (own,):
+                if name in source and (value := safest(name, [source[name]])) is not None:
+                    values[broker_id] = value
+                    break
+        return values
+
+    def deleting_settings(self) -> dict[str, str]:
+        """Returns the values of `DELETING_SETTINGS` on which all brokers act: the safest of their own values."""
+        in_force = {name: text for name, text in self.cluster_defaults().items() if name in DELETING_SETTINGS}
+        overridden = {
+            name
+            for broker_id in self.brokers
+            for name in self.configs.get((CONFIG_RESOURCE_BROKER, str(broker_id)), ())
+            if name in DELETING_SETTINGS
+        }
+        for name in sorted(overridden):
+            if (value := safest(name, self.deleting_values(name).values())) is not None:
+                in_force[name] = value
+        return in_force
+
+    def duration_in_force(self, name: str, own_ms: int, unit_ms: int = 1) -> int:
+        """Returns one of the `DELETING_SETTINGS` that only files have, in milliseconds. It is at least `own_ms`."""
+        return max(own_ms, int(self.file_settings().get(name, 0)) * unit_ms)
+
     def topic_overrides(self, name: str) -> Mapping[str, str]:
         """Returns the keys set on the topic itself."""
         return self.configs.get((CONFIG_RESOURCE_TOPIC, name), {})
@@ -257,9 +292,12 @@ class MetadataImage:
     ) -> TopicConfig:
         """Returns the settings of a topic. `static_defaults` are from the broker's own file, under broker-level names.
 
-        With `broker_id`, the dynamic settings of that broker take precedence over the cluster-wide ones.
+        With `broker_id`, the dynamic settings of that broker take precedence over the cluster-wide ones. Those that
+        delete records are then the safest of all brokers' values.
         """
-        defaults = self.cluster_config() if broker_id is None else self.broker_config(broker_id)
+        defaults = self.cluster_config()
+        if broker_id is not None:
+            defaults = {**self.broker_config(broker_id), **self.deleting_settings()}
         return TopicConfig.resolve(
             self.topic_overrides(name), {**(static_defaults or {}), **self.file_settings(), **defaults}
         )

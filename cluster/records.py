@@ -22,6 +22,8 @@ CONFIG_RESOURCE_GROUP: Final = 32
 CONFIG_RESOURCE_FILE: Final = 1000
 CONTROLLER_FILE_NAME: Final = "controller"
 """The name of the resource with the settings in the active controller's file. Those of brokers have their ids."""
+PROTECTIONS_NAME: Final = "protections"
+"""The name of the resource, among those of files, with the protections that every broker is expected to have."""
 CLUSTER_RESOURCE_NAME: Final = ""
 """The broker resource that stands for every broker: cluster-wide defaults."""
 BUCKET_MARKER: Final = (1001, "", "marker")

@@ -12,6 +12,7 @@ from ..cluster.clock_comparison import SKEW_MAX_MS
 from ..cluster.process.monitoring.config import MonitoringConfig
 from ..cluster.security.authorization import Authorization, authorization_remarks
 from ..cluster.settings.cluster_wide import OF_A_CONTROLLER, ControllersClusterWideConfig, given_texts
+from ..cluster.settings.compared import DATA
 from ..cluster.settings.config_errors import ConfigErrors
 from ..cluster.settings.config_file import read_properties
 from ..cluster.settings.kafka_properties import CONTROLLER_LISTENER, from_kafka
@@ -31,7 +32,7 @@ from ..cluster.settings.node_config import (
 )
 from ..cluster.settings.node_network_keys import NodeNetworkConfig, node_network, open_network_remarks
 from ..cluster.settings.node_protection_keys import NODE_LISTENER_PREFIX
-from ..cluster.settings.setting import build, derived_from, key_of, keys_of, section, setting, view
+from ..cluster.settings.setting import build, derived_from, key_of, keys_of, section, setting, values_of, view
 from ..cluster.settings.unknown_keys import FileConfig, declared_only
 from ..proto.errors import KafkaConfigurationError
 from ..proto.identifiers import NodeId
@@ -230,6 +231,13 @@ class ControllerConfig:
     has_default_session_timeout: bool = True  # only the defaults grow with the cluster (size_allowance.py)
     has_default_raft_timeouts: bool = True
     remarks: tuple[str, ...] = ()  # what the log should say about a file of Apache Kafka
+
+    @property
+    def published_settings(self) -> dict[str, str]:
+        """What this controller puts into the metadata about its file when it becomes active."""
+        values = values_of(self)
+        names = ("unclean.recovery.timeout.ms", "unclean.recovery.grace.ms", "clock.skew.max.ms")
+        return {**self.cluster_wide, **{DATA + name: str(values[name]) for name in names}}
 
     @classmethod
     def load(cls, path: Path, errors: ConfigErrors | None = None) -> ControllerConfig:

@@ -18,6 +18,7 @@ from ..cluster.process.monitoring.metrics import Family
 from ..cluster.process.open_files import node_connections_max, raise_open_files_limit
 from ..cluster.process.standard_services import add_standard_services
 from ..cluster.security.scram_credential import ScramCredential
+from ..cluster.settings.compared import authorization_entries
 from ..cluster.settings.node_config import Address
 from ..cluster.settings.node_network_keys import open_to_nodes
 from ..proto import controller_pb2, links_pb2, raft_pb2
@@ -35,6 +36,7 @@ from ..transport.node_network import NodeNetwork, SocketDirectoryError
 from .active_controller import ActiveController
 from .config import ControllerConfig
 from .contacts import Contacts
+from .disagreements import Disagreements
 from .elections.unclean_recovery import UncleanRecovery
 from .first_start import ask, check_is_new
 from .first_users import encode_users, read_users
@@ -162,13 +164,15 @@ class ControllerServer:
             allowance_ms=allowance.current_ms if config.has_default_session_timeout else no_allowance,
         )
         self._recovery_notices = RecoveryNotices(self._problems)
+        own_access = {} if with_broker else authorization_entries(config.authorization)
+        self._disagreements = Disagreements(self._problems, config.published_settings, own_access)
         self._machine.on_change = self._image_changed
         self._controller = ActiveController(
             node_id=config.node_id,
             raft=self._raft,
             machine=self._machine,
             clock=clock,
-            file_settings=config.cluster_wide,
+            file_settings=config.published_settings,
             authorization=config.authorization,
             first_users=lambda: self._first_users,
             is_broker_alive=self._sessions.is_alive,
@@ -323,13 +327,16 @@ class ControllerServer:
         nodes = self.voters if self._with_broker else ()
         self._sessions.became_active(self._controller, {node for node in nodes if not self._raft.is_reachable(node)})
         self._recovery_notices.image_changed(self._machine.image)
+        self._disagreements.update(self._machine.image, is_active=True)
 
     def _resigned(self) -> None:
         self._sessions.resigned()
         self._recovery_notices.image_changed(MetadataImage.empty())  # the next active controller reports them
+        self._disagreements.update(self._machine.image, is_active=False)
 
     def _image_changed(self) -> None:
         self._sessions.image_changed()
+        self._disagreements.update(self._machine.image, is_active=self._controller.is_active)
         if self._controller.is_active:
             self._recovery_notices.image_changed(self._machine.image)
 

@@ -52,6 +52,7 @@ URGENCIES: Final = {
     ProblemKind.UPLOADS_BEHIND: Urgency(WARNING, "operations/troubleshooting.md#problems-with-the-bucket"),
     ProblemKind.BACKUP_BEHIND: Urgency(WARNING, "operations/troubleshooting.md#the-backup-is-held-back"),
     ProblemKind.LINK_BROKEN: Urgency(WARNING, "operations/troubleshooting.md#a-link-is-broken"),
+    ProblemKind.SECURITY_WEAKENED: Urgency(CRITICAL, "operations/troubleshooting.md#a-broker-has-become-less-secure"),
     ProblemKind.COPY_BEHIND: Urgency(WARNING, "operations/standby.md#monitor-the-standby"),
     ProblemKind.LOG_OUTDATED: Urgency(WARNING, "internals/durability.md#compaction-waits-for-every-replica"),
     ProblemKind.COMPACTION_BEHIND: Urgency(WARNING, "operations/troubleshooting.md#compaction-falls-behind"),
@@ -63,6 +64,8 @@ URGENCIES: Final = {
     # Notices
     ProblemKind.SET_ASIDE: Urgency(WARNING, "internals/durability.md#records-that-were-set-aside"),
     ProblemKind.SETTINGS_LOST: Urgency(WARNING, "operations/troubleshooting.md#lost-controllers"),
+    ProblemKind.RETENTION_DIFFERS: Urgency(WARNING, "operations/troubleshooting.md#the-nodes-disagree-about-deleting"),
+    ProblemKind.SECURITY_DIFFERS: Urgency(WARNING, "operations/troubleshooting.md#the-nodes-disagree-about-access"),
     ProblemKind.ACCESS_CLOSED: Urgency(WARNING, "operations/troubleshooting.md#lost-controllers"),
     ProblemKind.RECORDS_IN_DOUBT: Urgency(WARNING, "internals/durability.md#the-best-log-leads"),
     ProblemKind.DISK_FILLS_UP: Urgency(WARNING, "operations/disks.md#a-full-disk"),

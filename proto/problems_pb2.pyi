@@ -60,6 +60,8 @@ class _ProblemKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ProblemKi
     """the newest state that the bucket can restore is old"""
     LINK_BROKEN: _ProblemKind.ValueType  # 16
     """a node cannot reach other nodes, although they are running"""
+    SECURITY_WEAKENED: _ProblemKind.ValueType  # 17
+    """a broker lacks ACLs, logins or TLS, which all brokers have had"""
     COPY_BEHIND: _ProblemKind.ValueType  # 19
     """a copy has no copier, has stopped, or is far behind its source"""
     LOG_OUTDATED: _ProblemKind.ValueType  # 20
@@ -82,6 +84,10 @@ class _ProblemKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ProblemKi
     """
     SETTINGS_LOST: _ProblemKind.ValueType  # 33
     """a recovered topic deletes nothing until its settings are given again"""
+    RETENTION_DIFFERS: _ProblemKind.ValueType  # 34
+    """the nodes disagree about a setting that can delete data"""
+    SECURITY_DIFFERS: _ProblemKind.ValueType  # 41
+    """the nodes disagree about a setting that decides who gets in"""
     ACCESS_CLOSED: _ProblemKind.ValueType  # 43
     """a recovered cluster denies everything until its ACLs are checked"""
     RECORDS_IN_DOUBT: _ProblemKind.ValueType  # 44
@@ -167,6 +173,8 @@ BACKUP_BEHIND: ProblemKind.ValueType  # 15
 """the newest state that the bucket can restore is old"""
 LINK_BROKEN: ProblemKind.ValueType  # 16
 """a node cannot reach other nodes, although they are running"""
+SECURITY_WEAKENED: ProblemKind.ValueType  # 17
+"""a broker lacks ACLs, logins or TLS, which all brokers have had"""
 COPY_BEHIND: ProblemKind.ValueType  # 19
 """a copy has no copier, has stopped, or is far behind its source"""
 LOG_OUTDATED: ProblemKind.ValueType  # 20
@@ -189,6 +197,10 @@ records that a replica had to remove are kept in a folder of their own
 """
 SETTINGS_LOST: ProblemKind.ValueType  # 33
 """a recovered topic deletes nothing until its settings are given again"""
+RETENTION_DIFFERS: ProblemKind.ValueType  # 34
+"""the nodes disagree about a setting that can delete data"""
+SECURITY_DIFFERS: ProblemKind.ValueType  # 41
+"""the nodes disagree about a setting that decides who gets in"""
 ACCESS_CLOSED: ProblemKind.ValueType  # 43
 """a recovered cluster denies everything until its ACLs are checked"""
 RECORDS_IN_DOUBT: ProblemKind.ValueType  # 44

@@ -17,6 +17,7 @@ from typing import Final
 
 from ...cluster.clock import Clock
 from ...cluster.image import MetadataImage
+from ...cluster.settings.deleting import OFFSETS_RETENTION
 from ...proto.command_pb2 import Command
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import BrokerId, LeaderEpoch, TopicId, TopicPartition
@@ -82,6 +83,7 @@ from .transaction_offsets import TransactionOffsets
 logger = logging.getLogger(__name__)
 
 _PRODUCER_EPOCH_MAX: Final = 2**15 - 1
+_MINUTE_MS: Final = 60_000
 
 
 class GroupCoordinator(Coordinator["GroupShard"]):
@@ -127,6 +129,7 @@ class GroupCoordinator(Coordinator["GroupShard"]):
             append_timeout_ms=config.offsets_commit_timeout_ms,
             read_bytes=config.offsets_load_buffer_size,
             config=config,
+            offsets_retention_ms=self._offsets_retention_ms,
             factory=GroupFactory(config, clock, topics, is_connected, self.settings),
             loaders=loaders,
             follow_topics=follow_topics,
@@ -140,6 +143,9 @@ class GroupCoordinator(Coordinator["GroupShard"]):
     async def start(self) -> None:
         """Starts the task that removes expired offsets."""
         self._run_in_background(self._expire, name="offsets-expiry")
+
+    def _offsets_retention_ms(self) -> int:
+        return self._image.duration_in_force(OFFSETS_RETENTION, self._config.offsets_retention_ms, _MINUTE_MS)
 
     async def _expire(self) -> None:
         """Checks all groups at intervals. After the deletion of a topic, it checks only those with offsets for it."""

@@ -41,7 +41,7 @@ class OffsetRemoval:
         """Prepares removals in a shard. For `added_age_ms`, see `ExpiryRule`."""
         self._shard = shard
         self._added_age_ms = added_age_ms
-        self._config = shard.context.config
+        self._retention_ms = shard.context.offsets_retention_ms
         self._clock = shard.clock
 
     # --- delete ---
@@ -194,7 +194,7 @@ class OffsetRemoval:
         # Dead letters are kept longer than offsets. Without the offsets, a retry would run finished jobs again.
         if not group.may_expire or group.group_id.startswith(PROGRESS_PREFIX):
             return None
-        retention_ms = self._config.offsets_retention_ms
+        retention_ms = self._retention_ms()
         since_ms = group.offsets_expire_since_ms
         return ExpiryRule(retention_ms, since_ms, group.is_subscribed_to, self._added_age_ms)
 

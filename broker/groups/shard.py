@@ -64,6 +64,7 @@ class GroupContext(ShardContext):
     """What all shards of a broker's group coordinator share."""
 
     config: GroupConfig
+    offsets_retention_ms: Callable[[], int]  # the longest that any broker has
     factory: GroupFactory
     loaders: Sequence[NewGroupLoader]  # one for each kind of group
     follow_topics: Callable[[GroupShard, Group], ErrorCode]  # for what groups store beside their own records

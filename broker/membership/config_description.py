@@ -2,7 +2,8 @@
 Pure.
 
 A setting has several sources: the topic or group, this broker's dynamic settings, the cluster-wide ones, the broker's
-file, and the default. The first of them that has a value wins, and all are listed as synonyms (KIP-226).
+file, and the default. The first of them that has a value wins, and all are listed as synonyms (KIP-226). For the
+settings that delete data, the value of another broker comes before this broker's if it keeps more.
 """
 
 from __future__ import annotations
@@ -33,6 +34,7 @@ from ...cluster.records import (
 )
 from ...cluster.remote_log import SYSTEM_ENABLE
 from ...cluster.secret_settings import is_secret
+from ...cluster.settings.deleting import DELETING_SETTINGS, safest
 from ...cluster.settings.node_config import Address, ConfigDefinition, ConfigValues
 from ...cluster.settings.unsupported import Ignored, unsupported_for_groups
 from ...cluster.topic_config import (
@@ -167,9 +169,12 @@ class ConfigDescriber:
             (static.get(key.name) if broker_name else None, ConfigSource.STATIC),
             (default, ConfigSource.DEFAULT),
         )
-        return [
+        synonyms = [
             ConfigSynonym(key.name, key.normalized(value), source) for value, source in sources if value is not None
         ]
+        if broker_name and synonyms:
+            return [*_held_back(image, key.name, synonyms[0].value), *synonyms]
+        return synonyms
 
     # --- brokers ---------------------------------------------------------------------------------------------
 
@@ -211,6 +216,9 @@ class ConfigDescriber:
             value = number
             type_name = "int"
         synonyms = synonyms or [ConfigSynonym(name, value, ConfigSource.DEFAULT)]
+        if broker_name and (held_back := _held_back(image, name, value)):
+            synonyms = [*held_back, *synonyms]
+            value = held_back[0].value
         described = described_by(name, synonyms, type_name, key.documentation, read_only=not is_dynamic(name))
         return replace(described, value=value)
 
@@ -306,6 +314,18 @@ class ConfigDescriber:
         broker = image.brokers.get(self.broker_id)
         endpoints = {} if broker is None else broker.endpoints
         return ",".join(f"{name}://{endpoint}" for name, endpoint in sorted(endpoints.items()))
+
+
+def _held_back(image: MetadataImage, name: str, own: str | None) -> list[ConfigSynonym]:
+    """Returns the value in force, if the settings of other brokers keep more than this broker's own value.
+
+    Its source is given as static, so that tools which write dynamic values back do not copy it.
+    """
+    if name not in DELETING_SETTINGS or own is None:
+        return []
+    in_force = safest(name, [image.deleting_settings().get(name, own)])
+    is_own = in_force is None or in_force == safest(name, [own])
+    return [] if is_own else [ConfigSynonym(name, in_force, ConfigSource.STATIC)]
 
 
 def _without_secret(config: DescribedConfig) -> DescribedConfig:

@@ -1,4 +1,4 @@
-"""Publishes the settings of the whole cluster that this broker's file has (cluster/settings/cluster_wide.py)."""
+"""Publishes the settings of this broker that concern the whole cluster (broker/published_settings.py)."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ class FileSettings:
     """The settings of one registered broker."""
 
     broker_id: BrokerId
-    settings: Mapping[str, str]
+    settings: Callable[[], Mapping[str, str]]  # they change with the dynamic settings of listeners
     broker_epoch: Callable[[], BrokerEpoch]
     controller: ControllerClient
     metadata: MetadataFollower
@@ -38,7 +38,7 @@ class FileSettings:
             await self.metadata.wait_for(response.metadata_end_offset, _TIMEOUT_MS)
 
     async def keep_published(self) -> None:
-        """Publishes them when the metadata lack them, as after `klamm recover`. Runs until cancelled."""
+        """Publishes them when the metadata lack them, as after `klamm recover` or a change. Runs until cancelled."""
         while True:
             image = self.metadata.image
             if self._is_due(image):
@@ -46,8 +46,8 @@ class FileSettings:
             await self.metadata.wait_for(image.end_offset + 1, _TIMEOUT_MS)
 
     def _is_due(self, image: MetadataImage) -> bool:
-        return image.file_settings(str(self.broker_id)) != self.settings
+        return image.file_settings(str(self.broker_id)) != self.settings()
 
     async def _submit(self) -> CommandResponse:
-        own = BrokerFileCommand(broker_id=self.broker_id, broker_epoch=self.broker_epoch(), settings=self.settings)
+        own = BrokerFileCommand(broker_id=self.broker_id, broker_epoch=self.broker_epoch(), settings=self.settings())
         return await self.controller.submit_until_answered(Command(broker_file=own))

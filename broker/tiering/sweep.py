@@ -17,7 +17,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import Counter
-from collections.abc import AsyncIterator, Iterable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from contextlib import suppress
 from itertools import pairwise
 from typing import Final
@@ -55,7 +55,7 @@ _SWEEP_MS_MAX: Final = 3_600_000
 class Sweeper:
     """Sweeps a bucket. It lists the objects only if there is a new restore point, or some time has passed."""
 
-    def __init__(self, bucket: Bucket, retention_ms: int, clock: Clock) -> None:
+    def __init__(self, bucket: Bucket, retention_ms: Callable[[], int], clock: Clock) -> None:
         self._bucket = bucket
         self._retention_ms = retention_ms
         self._clock = clock
@@ -71,13 +71,13 @@ class Sweeper:
         """
         bucket = self._bucket
         now_ms = self._clock.wall_ms()
-        is_due = not 0 <= now_ms - self._swept_ms < min(_SWEEP_MS_MAX, self._retention_ms)
+        is_due = not 0 <= now_ms - self._swept_ms < min(_SWEEP_MS_MAX, self._retention_ms())
         if last.name == self._last and not is_due:
             return 0
 
         keys = [listed.key async for listed in bucket.list(bucket.prefix + RESTORE_POINTS)]
         older = [name for name in restore_point_names(keys) if name.number < last.name.number]
-        kept = kept_restore_points(older, last.name, self._retention_ms, confirmed_wall_ms(self._clock))
+        kept = kept_restore_points(older, last.name, self._retention_ms(), confirmed_wall_ms(self._clock))
         whole = [name for name in older if name.time_ms == last.state.whole_time_ms]
         kept = sorted({*kept, *whole})
         whole_tails = await self._tails_of(whole)
@@ -111,7 +111,8 @@ class Sweeper:
                 logger.warning("take_over_time_damaged cluster=%s: its objects stay in the bucket", cluster_id)
                 return 0
             taken_over_ms = int(content)
-            if self._retention_ms and (now_ms is None or now_ms < taken_over_ms + self._retention_ms):
+            retention_ms = self._retention_ms()
+            if retention_ms and (now_ms is None or now_ms < taken_over_ms + retention_ms):
                 return 0
         count = 0
         for cluster_id in cluster_ids:

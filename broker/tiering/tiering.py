@@ -19,6 +19,7 @@ from typing import Any, Final
 from ...cluster.clock import Clock
 from ...cluster.recovery import Recovery
 from ...cluster.remote_log import starting_at
+from ...cluster.settings.deleting import BACKUP_RETENTION
 from ...proto.bucket_pb2 import RemoteLogRecord
 from ...proto.command_pb2 import Command, CommitRemoteLogCommand
 from ...proto.errors import ErrorCode, KafkaError, KafkaStorageError
@@ -91,7 +92,6 @@ class Tiering:
     ) -> None:
         self.bucket = bucket
         self.clock = clock
-        self.backup_retention_ms = config.backup_retention_ms
         self.downloads: Final = Downloads(bucket, clock, quotas)
         self.uploaders: Final[dict[Partition, Uploader]] = {}
         # These limit the memory of uploads. Each holds its object twice: as it was sent, and as it was read back.
@@ -108,7 +108,7 @@ class Tiering:
         self._tasks: dict[Hashable, asyncio.Task[None]] = {}
         self._review_ms = 0
         self._scrub_ms = clock.monotonic_ms() + _SCRUB_MS
-        self._sweeper = Sweeper(bucket, config.backup_retention_ms, clock)
+        self._sweeper = Sweeper(bucket, lambda: self.backup_retention_ms, clock)
         self._inventory = Inventory(bucket, self._partitions, self.uploaders, config.backup_interval_ms)
         self._was_damaged = False  # whether there was damage at the last `_announce_damage`
         self.restore_points: Final = RestorePoints(
@@ -127,6 +127,11 @@ class Tiering:
         forwarding.handlers["round"] = self.restore_points.handle
         self._check = BucketCheck(bucket, self._partitions, broker_epoch, metadata, submit)
         self._partitions.attach_bucket(self)
+
+    @property
+    def backup_retention_ms(self) -> int:
+        """The longest remote.log.backup.retention.ms of any broker."""
+        return self._metadata.image.duration_in_force(BACKUP_RETENTION, self._config.backup_retention_ms)
 
     @property
     def recovery(self) -> Recovery:

@@ -55,9 +55,11 @@ class UploadHost(Protocol):
 
     bucket: Bucket
     clock: Clock
-    backup_retention_ms: int
     small_uploads: asyncio.Semaphore
     large_uploads: asyncio.Semaphore
+
+    @property
+    def backup_retention_ms(self) -> int: ...
 
     @property
     def recovery(self) -> Recovery: ...

@@ -15,6 +15,7 @@ from typing import Final
 from ...cluster.clock import Clock
 from ...cluster.confirmed_clock import confirmed_wall_ms
 from ...cluster.process.time_slice import TimeSlice
+from ...cluster.settings.deleting import TRANSACTIONAL_ID_EXPIRATION
 from ...proto.errors import ErrorCode, KafkaError
 from ...proto.identifiers import PARTITIONS_PER_REQUEST_MAX, BrokerId, LeaderEpoch, ProducerEpoch, ProducerId, TopicId
 from ..coordination.append_errors import error_of_append
@@ -124,7 +125,7 @@ class TransactionCoordinator(Coordinator["TransactionShard"]):
                 is_clock_confirmed=lambda: confirmed_wall_ms(clock) is not None,
                 take_producer_id=self._supply.take,
                 epoch_max=epoch_max,
-                expiration_ms=config.transactional_id_expiration_ms,
+                expiration_ms=self._expiration_ms,
                 is_crowded=self._is_crowded,
                 disconnect_grace_ms=config.disconnect_grace_ms,
             ),
@@ -133,6 +134,9 @@ class TransactionCoordinator(Coordinator["TransactionShard"]):
             memory=StateBudget("transaction_state", config.max_bytes),
         )
         self.budgets: Final = (self._context.ids, self._context.memory)
+
+    def _expiration_ms(self) -> int:
+        return self._image.duration_in_force(TRANSACTIONAL_ID_EXPIRATION, self._config.transactional_id_expiration_ms)
 
     def _is_crowded(self, transactional_id: str) -> bool:
         """Returns True if the id expires early, because ids are scarce and its user holds many of them.

@@ -50,8 +50,8 @@ class TransactionContext:
     """Returns a producer id that has never been used, or None if none is available at the moment."""
     epoch_max: int = PRODUCER_EPOCH_MAX
     """The highest producer epoch. No producer gets it; it is reserved for markers."""
-    expiration_ms: int
-    """An id that nobody uses for this long is forgotten."""
+    expiration_ms: Callable[[], int]
+    """Returns how long an id that nobody uses is remembered. That depends on the settings of all brokers."""
     is_crowded: Callable[[str], bool] = lambda transactional_id: False
     """Returns True if an id expires after only `CROWDED_EXPIRATION_MS` without use. That is the case while more than
     half of the allowed ids exist, and the id's user holds many of them.

@@ -154,7 +154,7 @@ class Transaction:
             passed_ms = context.wall_ms() - (metadata.started_ms or 0)
             self._opened_ms = now_ms - min(max(passed_ms, 0), metadata.timeout_ms)
             unused_ms = context.wall_ms() - metadata.updated_ms if context.is_clock_confirmed() else 0
-            unused_ms = min(max(unused_ms, 0), context.expiration_ms)
+            unused_ms = min(max(unused_ms, 0), context.expiration_ms())
             self._used_ms = now_ms - unused_ms
             self._unused_days = unused_ms // CROWDED_EXPIRATION_MS
 
@@ -454,7 +454,7 @@ class Transaction:
         if metadata.state is TransactionState.ONGOING:
             return max(self._ends_ms(metadata), self._retry_at_ms)
         if not metadata.state.is_prepare:
-            unused_ms = min(self._context.expiration_ms, (self._unused_days + 1) * CROWDED_EXPIRATION_MS)
+            unused_ms = min(self._context.expiration_ms(), (self._unused_days + 1) * CROWDED_EXPIRATION_MS)
             return max(self._used_ms + unused_ms, self._retry_at_ms)
         is_on_its_way = self._outcome is _Outcome.PENDING or self._progress in (_Progress.DUE, _Progress.SENT)
         if is_on_its_way:
@@ -482,7 +482,7 @@ class Transaction:
         elif self.metadata.state.is_prepare:
             self._complete_at_ms = now_ms
         else:
-            self._used_ms = now_ms - self._context.expiration_ms
+            self._used_ms = now_ms - self._context.expiration_ms()
 
     def tick(self, now_ms: int) -> Effects:
         late = [waiting for waiting in self._waiting if waiting.until_ms <= now_ms]
@@ -502,7 +502,7 @@ class Transaction:
                 self._log_time_out(metadata, now_ms)
             return self._write([abort(metadata, self._context, former=metadata.current, timed_out=True)], [])
         if metadata is not None:
-            if now_ms < self._used_ms + self._context.expiration_ms and not self._context.is_crowded(
+            if now_ms < self._used_ms + self._context.expiration_ms() and not self._context.is_crowded(
                 self.transactional_id
             ):
                 self._unused_days += 1

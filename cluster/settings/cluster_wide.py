@@ -4,6 +4,8 @@ Leaders and controllers must agree on them: with another `min.insync.replicas` t
 acknowledge records that an election may lose (rule 6). So no node acts on its own file. Each publishes these lines in
 the metadata, where `combined` makes one value of them (controller/decisions/file_settings.py). As in Kafka, a topic's
 own setting and the dynamic default of the cluster take precedence over it.
+
+A node publishes these settings only if its file has them. Brokers also publish those of deleting.py and compared.py.
 """
 
 from __future__ import annotations
@@ -20,6 +22,7 @@ from .setting import keys_of, setting
 
 DELETE_TOPIC_ENABLE: Final = "delete.topic.enable"
 MIN_INSYNC_REPLICAS: Final = "min.insync.replicas"
+UNCLEAN_ELECTION_ENABLE: Final = "unclean.leader.election.enable"
 _SEE: Final = "It applies to [the whole cluster](#settings-of-the-whole-cluster)."
 
 
@@ -57,7 +60,7 @@ class ControllersClusterWideConfig(ClusterWideConfig):
     """The cluster-wide settings of a controller's file. In Kafka, too, no broker's file can allow unclean elections."""
 
     unclean_leader_election: bool = setting(
-        "unclean.leader.election.enable", False, parse_bool, _documentation("unclean.leader.election.enable")
+        UNCLEAN_ELECTION_ENABLE, False, parse_bool, _documentation(UNCLEAN_ELECTION_ENABLE)
     )
 
 
@@ -71,9 +74,10 @@ def given_texts(definition: ConfigDefinition, values: ConfigValues) -> dict[str,
 
 
 def combined(files: Iterable[Mapping[str, str]]) -> dict[str, str]:
-    """Returns one value for each setting that a file has. Where they differ, it is the largest number, or `false`."""
+    """Returns one value for each of these settings that a file has: the largest number, or `false`."""
     texts: dict[str, list[str]] = {}
     for file in files:
         for name, text in file.items():
-            texts.setdefault(name, []).append(text)
+            if name in OF_A_CONTROLLER.keys:
+                texts.setdefault(name, []).append(text)
     return {name: max(values, key=int) if values[0].isdecimal() else min(values) for name, values in texts.items()}

@@ -106,6 +106,13 @@ _STORIES: Final = {
         "waiting",
         "{who} uses all its settings again",
     ),
+    "security_weakened": _Story(
+        "bad",
+        "{who} is less secure than the other brokers",
+        "It lets in clients that the other brokers would refuse.",
+        "words",
+        "{who} is as secure as the other brokers again",
+    ),
     "task_failed": _Story(
         "bad",
         "background work of {who} has failed",
@@ -258,6 +265,8 @@ _STORIES: Final = {
         "The metadata was recovered, and may lack rules that kept somebody out.",
         "controllers",
     ),
+    "retention_differs": _Story("info", "{who} disagrees with other nodes about what may be deleted", "", "words"),
+    "security_differs": _Story("info", "{who} disagrees with other nodes about who gets in", "", "words"),
     "open_to_clients": _Story("info", "{who} does not authenticate its clients", "", "words"),
     "open_to_nodes": _Story("info", "{who} does not authenticate other nodes", "", "words"),
     "clock_off": _Story(

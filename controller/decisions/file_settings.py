@@ -1,7 +1,8 @@
 """Stores the cluster-wide settings that nodes have in their files (cluster/settings/cluster_wide.py).
 
 The metadata have those of each registered broker, those of the active controller, and the combination that is in force.
-A change of that affects partitions in the same way as one of the dynamic default.
+A change of that affects partitions in the same way as one of the dynamic default. The metadata also say which
+protections every broker is expected to have (cluster/settings/compared.py).
 """
 
 from __future__ import annotations
@@ -9,8 +10,16 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from ...cluster.image import MetadataImage
-from ...cluster.records import CLUSTER_RESOURCE_NAME, CONFIG_RESOURCE_FILE, CONTROLLER_FILE_NAME, config_record
+from ...cluster.records import (
+    CLUSTER_RESOURCE_NAME,
+    CONFIG_RESOURCE_FILE,
+    CONTROLLER_FILE_NAME,
+    PROTECTIONS_NAME,
+    config_record,
+)
 from ...cluster.settings.cluster_wide import OF_A_BROKER, OF_A_CONTROLLER, combined, given_texts
+from ...cluster.settings.compared import ENTRIES_MAX, ENTRY_LENGTH_MAX, expected_protections, is_compared
+from ...cluster.settings.deleting import DELETING_SETTINGS, safest_of_files
 from ...cluster.settings.node_config import ConfigDefinition
 from ...proto import command_pb2
 from ...proto.command_pb2 import CommandResponse
@@ -39,7 +48,10 @@ def file_records(image: MetadataImage, file_name: str, settings: Mapping[str, st
     stored = {name: entries for (kind, name), entries in image.configs.items() if kind == CONFIG_RESOURCE_FILE}
     present = {CONTROLLER_FILE_NAME, *map(str, image.brokers)}
     wanted = {name: entries for name, entries in stored.items() if name in present} | {file_name: settings}
-    wanted[CLUSTER_RESOURCE_NAME] = combined(wanted.values())
+    of_brokers = {name: entries for name, entries in wanted.items() if name != CONTROLLER_FILE_NAME and entries}
+    wanted[CLUSTER_RESOURCE_NAME] = combined(wanted.values()) | _deleting_in_force(image, of_brokers)
+    protections = expected_protections(stored.get(PROTECTIONS_NAME, {}), list(of_brokers.values()))
+    wanted[PROTECTIONS_NAME] = dict.fromkeys(protections, "true")
     records = []
     for name in sorted(stored.keys() | wanted.keys()):
         old, new = stored.get(name, {}), wanted.get(name, {})
@@ -48,12 +60,37 @@ def file_records(image: MetadataImage, file_name: str, settings: Mapping[str, st
     return records
 
 
+def _deleting_in_force(image: MetadataImage, files: Mapping[str, Mapping[str, str]]) -> dict[str, str]:
+    """Returns the safest values of the brokers' files.
+
+    After a restore or a recovery, brokers have replicas before they have published anything. The first one to start
+    must not delete what a later one would keep, so an unknown file counts as one that keeps everything.
+    """
+    known = safest_of_files(list(files.values()))
+    unknown = {broker_id for broker_id in image.brokers if str(image.node_of(broker_id)) not in files}
+    if known and unknown and any(not unknown.isdisjoint(partition.replicas) for _, partition in image.partitions()):
+        return safest_of_files([known, {name: DELETING_SETTINGS[name].when_unknown for name in known}])
+    return known
+
+
 def _decide(
     image: MetadataImage, file_name: str, definition: ConfigDefinition, settings: Mapping[str, str]
 ) -> ControllerResult:
-    try:
-        texts = given_texts(definition, definition.resolve(dict(settings)))
-    except KafkaConfigurationError:  # its words may change between versions, and decisions must not
+    texts = _checked(definition, settings)
+    if texts is None:
         return refused(ErrorCode.INVALID_CONFIG, "the settings of the file are not valid")
     records = file_records(image, file_name, texts)
     return ControllerResult(with_partition_records(image, records) if records else (), CommandResponse())
+
+
+def _checked(definition: ConfigDefinition, settings: Mapping[str, str]) -> dict[str, str] | None:
+    """Returns the entries in their usual spelling, or None if one of them is not valid."""
+    if len(settings) > ENTRIES_MAX or any(len(name + text) > ENTRY_LENGTH_MAX for name, text in settings.items()):
+        return None
+    compared = {name: text for name, text in settings.items() if is_compared(name)}
+    deleting = safest_of_files([settings]) if definition is OF_A_BROKER else {}
+    others = {name: text for name, text in settings.items() if name not in compared and name not in deleting}
+    try:
+        return given_texts(definition, definition.resolve(others)) | deleting | compared
+    except KafkaConfigurationError:  # its words may change between versions, and decisions must not
+        return None

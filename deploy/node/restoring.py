@@ -43,6 +43,8 @@ from ...cluster.process.folder_owner import LOCK
 from ...cluster.process.system_clock import SystemClock
 from ...cluster.records import CLUSTER_RESOURCE_NAME, CONFIG_RESOURCE_BROKER, config_record
 from ...cluster.security.scram_credential import ScramCredential
+from ...cluster.settings.deleting import DELETING_TOPIC_DEFAULTS
+from ...cluster.topic_config import CLUSTER_CONFIG_KEYS
 from ...controller.active_controller import new_cluster_id
 from ...controller.config import ControllerConfig
 from ...controller.decisions.security import SECRET_BYTES
@@ -151,7 +153,12 @@ class Machine:
     def _adjust(self, state: Round, left_out: Collection[str]) -> None:
         """Defaults that only the old brokers' files had become cluster-wide ones, or retention would delete history."""
         image = image_of(state)
-        for name, value in sorted(state.topic_defaults.items()):
+        defaults = dict(state.topic_defaults)
+        for name, value in image.file_settings().items():
+            # The broker that has made the restore point may have lacked a line that was in force.
+            if name in DELETING_TOPIC_DEFAULTS and value != defaults.get(name, CLUSTER_CONFIG_KEYS[name].default):
+                defaults[name] = value
+        for name, value in sorted(defaults.items()):
             if name not in image.cluster_config() and not any(
                 name in config.topic_defaults for config, _ in self.brokers
             ):

@@ -43,7 +43,7 @@ class TransactionalId:
             wall_ms=self.clock.wall_ms,
             take_producer_id=self._take_producer_id,
             epoch_max=epoch_max,
-            expiration_ms=expiration_ms,
+            expiration_ms=lambda: expiration_ms,
             is_crowded=lambda _: self.is_crowded,
         )
         self.log: list[tuple[StateRecord, ...]] = []  # the leader's, by batches

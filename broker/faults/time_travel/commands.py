@@ -254,7 +254,7 @@ def _began_by(metadata: TransactionMetadata, timestamp_ms: int) -> bool:
 def _is_due(metadata: TransactionMetadata, shard: TransactionShard, advances: Advances) -> bool:
     if metadata.started_ms is None and not metadata.state.is_prepare:
         since_ms = metadata.updated_ms
-        limit_ms = shard.context.transactions.expiration_ms
+        limit_ms = shard.context.transactions.expiration_ms()
         added_ms = advances.for_stored(since_ms)
     else:
         since_ms = metadata.started_ms or metadata.updated_ms

@@ -120,7 +120,7 @@ class GroupTimeTravel:
         )
         if since_ms is None or not added_ms(since_ms):
             return False
-        return wall_ms - since_ms + added_ms(since_ms) >= shard.context.config.offsets_retention_ms
+        return wall_ms - since_ms + added_ms(since_ms) >= shard.context.offsets_retention_ms()
 
 
 def _is_connected(member: MemberTimeouts) -> bool | None:

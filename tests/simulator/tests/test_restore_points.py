@@ -290,6 +290,29 @@ def test_the_retention_of_the_old_files_outlasts_them() -> None:
 
 
 @pytest.mark.job("recovery")
+@pytest.mark.parametrize("broker_id", [1, 2])
+def test_one_old_file_decides_what_the_bucket_and_a_restored_cluster_keep(broker_id: int) -> None:
+    longer = {"log.retention.ms": "-1", "remote.log.backup.retention.ms": "999999999"}
+
+    async def scenario(it: Cluster) -> None:
+        usual = it.world.broker_properties
+        it.world.broker_properties = usual | longer
+        it.world.brokers[broker_id].kill()
+        it.world.brokers[broker_id].start()
+        await asyncio.sleep(10)
+        await it.create()
+        await it.back_up()
+        for node in it.world.brokers.values():
+            assert node.server is not None and node.server.components.tiering is not None
+            assert node.server.components.tiering.backup_retention_ms == 999_999_999
+        it.world.broker_properties = usual
+        restored = await machine_of(it.lose().world).restore()
+        assert restored.image.cluster_config()["log.retention.ms"] == "-1"
+
+    run(scenario, brokers=2)
+
+
+@pytest.mark.job("recovery")
 def test_a_topic_with_a_damaged_object_can_be_left_out() -> None:
     async def scenario(it: Cluster) -> None:
         for name in ("t", "damaged"):

@@ -167,6 +167,20 @@ def test_new_logins_meet_the_new_mechanisms(tmp_path: Path) -> None:
     asyncio.run(main())
 
 
+def test_a_dynamic_login_setting_is_published_until_it_is_deleted(tmp_path: Path) -> None:
+    name = "listener.name.kafka.sasl.enabled.mechanisms"
+
+    async def main() -> None:
+        async with running(tmp_path, {"listener.security.protocol.map": "KAFKA:SASL_PLAINTEXT"}) as node:
+            of_file = node.dynamic.published
+            await node.store({name: "SCRAM-SHA-256"})
+            assert node.dynamic.published != of_file
+            await node.store({name: None})
+            assert node.dynamic.published == of_file
+
+    asyncio.run(main())
+
+
 def test_a_key_store_that_is_gone_at_a_start_takes_no_other_protection_with_it(tmp_path: Path) -> None:
     handshake = bytes.fromhex("00000011 0011 0001 00000001 ffff 0005") + b"PLAIN"
     authority = CertificateAuthority.create("CA", time.time())

@@ -37,7 +37,7 @@ class Cluster:
         return self.state.run(broker_file=command.broker_file).response
 
     def file(self, settings: dict[str, str]) -> FileSettings:
-        return FileSettings(BrokerId(1), settings, lambda: BrokerEpoch(self.state.epoch(1)), self, self)
+        return FileSettings(BrokerId(1), lambda: settings, lambda: BrokerEpoch(self.state.epoch(1)), self, self)
 
 
 def test_each_start_replaces_what_the_one_before_published() -> None:

@@ -179,11 +179,11 @@ def test_a_resource_can_be_replaced_as_a_whole() -> None:
 def test_a_broker_has_settings_of_its_own_but_for_what_controllers_use() -> None:
     cluster = cluster_of(1, 2)
     cluster.create_topic("a", 1, 2)
-    cluster.configure(None, log_retention_ms="3")
+    cluster.configure(None, log_roll_ms="3")
     broker = {"resource_type": BROKER, "resource_name": "2"}
-    assert not altered(cluster, broker, {"name": "log.retention.ms", "value": "2"}).error_code
-    retention = [cluster.image.topic_config("a", None, BrokerId(number)).retention_ms for number in (1, 2)]
-    assert retention == [3, 2]
+    assert not altered(cluster, broker, {"name": "log.roll.ms", "value": "2"}).error_code
+    segment_ms = [cluster.image.topic_config("a", None, BrokerId(number)).segment_ms for number in (1, 2)]
+    assert segment_ms == [3, 2]
     outcome = altered(cluster, broker, {"name": "min.insync.replicas", "value": "2"})
     assert outcome.error_code == ErrorCode.INVALID_REQUEST
     assert "whole cluster" in outcome.error_message

@@ -34,7 +34,7 @@ def handlers_with_topic() -> Handlers:
     handlers = Handlers(cluster_of(1, 2, 3))
     handlers.cluster.create_topic("a", 1, 3, retention_ms="1")
     handlers.cluster.configure(None, log_retention_ms="3", log_segment_bytes="77777")
-    own = altered(("log.retention.ms", SET, "2"), kind=BROKER, name="1")
+    own = altered(("log.retention.ms", SET, "20"), kind=BROKER, name="1")
     response = handlers.ask("incremental_alter_configs", resources=[own])
     assert response.responses[0].error_code is ErrorCode.none
     return handlers
@@ -53,14 +53,14 @@ def test_each_setting_says_where_it_comes_from(version: int) -> None:
     assert (retention.value, retention.config_source, retention.read_only) == ("1", 1, False)
     assert [(synonym.name, synonym.value, synonym.source) for synonym in retention.synonyms] == [
         ("retention.ms", "1", 1),
-        ("log.retention.ms", "2", 2),
+        ("log.retention.ms", "20", 2),
         ("log.retention.ms", "3", 3),
         ("log.retention.ms", "1000000", 4),  # the broker's file
         ("log.retention.ms", "604800000", 5),
     ]
     assert (topic["segment.bytes"].value, topic["segment.bytes"].config_source) == ("77777", 3)
     assert (topic["min.insync.replicas"].value, topic["min.insync.replicas"].config_source) == ("2", 5)
-    assert (broker["log.retention.ms"].value, broker["log.retention.ms"].config_source) == ("2", 2)
+    assert (broker["log.retention.ms"].value, broker["log.retention.ms"].config_source) == ("20", 2)
     assert (broker["node.id"].value, broker["node.id"].config_source, broker["node.id"].read_only) == ("1", 4, True)
     assert broker["advertised.listeners"].value == "GRPC://localhost:9192,KAFKA://localhost:9092"
     assert broker["auto.create.topics.enable"].value == "true"
@@ -215,7 +215,7 @@ def test_what_is_asked_for_twice_is_answered_once_and_not_without_end(monkeypatc
     results = handlers.ask("describe_configs", resources=wanted).results
     assert [result.resource_name for result in results] == ["a", "b", "x", "c"]
     a, b, _, c = results
-    assert (settings(a)["retention.ms"].value, settings(b)["retention.ms"].value) == ("1", "2")
+    assert (settings(a)["retention.ms"].value, settings(b)["retention.ms"].value) == ("1", "20")
     assert b.configs == c.configs
     monkeypatch.setattr(describe_configs, "RESPONSE_BYTES_MAX", 2)
     results = handlers.ask("describe_configs", resources=wanted).results
