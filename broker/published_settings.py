@@ -1,4 +1,4 @@
-"""Says what a broker publishes about its settings (membership/file_settings.py). Pure."""
+"""Says what a broker publishes about its settings (membership/file_settings.py)."""
 
 from __future__ import annotations
 
