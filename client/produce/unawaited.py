@@ -78,6 +78,9 @@ class WatchedHandler:
         """
         call = _HandlerCall(self)
         token = _current_call.set(call)
+        task = asyncio.current_task()
+        assert task is not None
+        real_cancellations = task.cancelling()
         try:
             result = self._function(record)
             if inspect.isawaitable(result):
@@ -86,14 +89,19 @@ class WatchedHandler:
             while result is not None and inspect.iscoroutine(result):
                 result = await result
         except asyncio.CancelledError as error:
-            task = asyncio.current_task()
-            if task is None or task.cancelling():
+            if task.cancelling():
+                real_cancellations = task.cancelling()
                 raise
             # Passing it on would end the service in silence, as if the program had cancelled it.
             raise RuntimeError("the handler has awaited something that was cancelled") from error
         finally:
             call.has_ended = True
             _current_call.reset(token)
+            if sys.version_info < (3, 13):
+                # A failing TaskGroup cancels its own task, and these versions may not take that back. A later timeout
+                # in the service would then look like a cancellation, and end it.
+                while task.cancelling() > real_cancellations:
+                    task.uncancel()
         call.has_succeeded = True
         for producer, send in call.sends:
             if inspect.getcoroutinestate(send) != inspect.CORO_CLOSED:

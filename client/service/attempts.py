@@ -21,7 +21,7 @@ from ..consume.group.rebalance import InUserCode
 from ..network.backoff import client_backoff
 from ..produce.unawaited import WatchedHandler
 from ..structs import ConsumerRecord
-from .failures import TOO_LARGE, Fault, Suspect, Suspects, asked_pause_ms, fault_of
+from .failures import TOO_LARGE, Fault, Suspect, Suspects, asked_pause_ms, fault_of, ungrouped
 from .options import RunOptions
 
 logger = logging.getLogger(__name__)
@@ -115,11 +115,11 @@ class Attempts:
         if fault_of(error) is not Fault.RECORD:
             self.suspects.add(records[0]).retry_at_ms = self._clock.monotonic_ms() + asked_pause_ms(error)
             raise error
-        guilty = records[0] if len(records) == 1 else _named_by(error, records)
+        guilty = records[0] if len(records) == 1 else _named_by(ungrouped(error), records)
         if guilty is not None:
             self.blame(guilty, error)
         else:
-            logger.info("batch_failed records=%d error=%s", len(records), type(error).__name__)
+            logger.info("batch_failed records=%d error=%s", len(records), type(ungrouped(error)).__name__)
             self._halve(records)
 
     def send_failed(self, records: Sequence[ConsumerRecord], error: KafkaError) -> None:
@@ -179,7 +179,7 @@ class Attempts:
         for record in records:
             suspect = self.suspects.get(record)
             if suspect is not None and suspect.final_error is not None:
-                error_name = type(suspect.final_error).__name__
+                error_name = type(ungrouped(suspect.final_error)).__name__
                 logger.warning("dead_letter_written record=%r error=%s", _address(record), error_name)
         self.suspects.forget_before(offsets)
 
@@ -225,7 +225,8 @@ class Attempts:
         self, record: ConsumerRecord, suspect: Suspect, error: Exception, *, is_oldest: bool, is_isolated: bool
     ) -> None:
         attempts_max = self._options.attempts
-        suspect.is_bad = isinstance(error, BadRecordError)
+        cause = ungrouped(error)
+        suspect.is_bad = isinstance(cause, BadRecordError)
         suspect.attempts += 1
         suspect.attempts_as_oldest += is_oldest
         counted = suspect.attempts if is_isolated else suspect.attempts_as_oldest
@@ -235,8 +236,8 @@ class Attempts:
             "record_failed record=%r attempt=%d error=%s%s",
             _address(record),
             suspect.attempts,
-            type(error).__name__,
-            _stack(error) if is_last and not suspect.is_bad else "",
+            type(cause).__name__,
+            _stack(cause) if is_last and not suspect.is_bad else "",
         )
         if is_last:
             suspect.final_error = error
@@ -265,7 +266,7 @@ class Attempts:
             offset=record.offset,
             group_id=group_id,
             delivery_count=suspect.attempts,
-            reason=_reason(suspect.final_error),
+            reason=_reason(ungrouped(suspect.final_error)),
             copy_missing="the record is too large" if suspect.is_too_large_to_copy else "",
         )
         return InUserCode(producer._send_bytes, (self._options.dead_letter_topic, record.value, record.key, headers))
@@ -278,7 +279,7 @@ def _copy(record: ConsumerRecord) -> ConsumerRecord:
     return copy
 
 
-def _named_by(error: Exception, records: Sequence[ConsumerRecord]) -> ConsumerRecord | None:
+def _named_by(error: BaseException, records: Sequence[ConsumerRecord]) -> ConsumerRecord | None:
     """Returns the record of a list that the handler has called bad, if it has."""
     if not isinstance(error, BadRecordError):
         return None
@@ -290,9 +291,9 @@ def _address(record: ConsumerRecord) -> str:
     return f"offset {record.offset} of {record.topic}-{record.partition}"
 
 
-def _stack(error: Exception) -> str:
+def _stack(error: BaseException) -> str:
     return "".join(["\nTraceback (most recent call last):\n", *traceback.format_tb(error.__traceback__)]).rstrip()
 
 
-def _reason(error: Exception) -> str:
+def _reason(error: BaseException) -> str:
     return f"{type(error).__name__}: {error}"[:_REASON_LENGTH_MAX]

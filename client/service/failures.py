@@ -58,6 +58,14 @@ def cause_of(error: BaseException) -> BaseException:
     return error
 
 
+def ungrouped(error: BaseException) -> BaseException:
+    """Returns the first `BadRecordError` in an exception group, or else its first error. Other errors stay the same."""
+    if not isinstance(error, BaseExceptionGroup):
+        return error
+    group = error.subgroup(errors.BadRecordError) or error
+    return ungrouped(group.exceptions[0])
+
+
 def asked_pause_ms(error: BaseException) -> float:
     """Returns the pause that a `RetriableError` asks for, or 0.
 

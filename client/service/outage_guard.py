@@ -9,10 +9,12 @@ does without concurrency:
 2. Dead letters are "in a row" if they follow each other in their partition. They are also in a row if no call has
    succeeded between them, and as many of the latest records have all failed. Without that last condition, a few
    hopeless records would end the service merely because the good ones around them have finished sooner.
+   The backlog of a key that has failed while other keys worked is not among the latest records.
 """
 
 from __future__ import annotations
 
+import math
 from collections import deque
 from collections.abc import Iterable
 from dataclasses import dataclass
@@ -41,6 +43,7 @@ class OutageGuard:
         self._latest_success = (-1.0, -1)  # when the latest successful call began, and the number of its record
         self._failing: dict[Entry, _FirstFailure] = {}
         self._excused: set[Entry] = set()  # their last error was an outage, so nobody waits for their turn
+        self._of_failing_keys: set[Entry] = set()  # they waited for a dead letter of their key while other keys worked
         self._dead_letters: dict[Entry, bool] = {}  # uncommitted; True if the record has used up its attempts
         self._committed_in_a_row: dict[TopicPartition, int] = {}
         # The first calls of the records that have used up their attempts since the last success.
@@ -58,6 +61,8 @@ class OutageGuard:
         """Notes a failure that may be the record's own fault."""
         self._excused.discard(entry)
         if entry not in self._failing:
+            if entry in self._of_failing_keys:
+                began_ms = -math.inf  # its call is late only because it had to wait, and is no sign of a new outage
             self._failing[entry] = _FirstFailure(began_ms, self._successes + len(self._window.running) - 1)
 
     def excused(self, entry: Entry) -> None:
@@ -71,12 +76,17 @@ class OutageGuard:
         if not is_bad and first_failure is not None and entry not in self._dead_letters:
             self._given_up.append((first_failure.began_ms, entry.number))
         self._dead_letters[entry] = not is_bad
+        others_have_worked = first_failure is not None and self._successes > first_failure.successes_before
+        is_key_at_fault = others_have_worked or entry in self._of_failing_keys
+        if is_key_at_fault and (successor := _next_of_key(entry)) is not None:
+            self._of_failing_keys.add(successor)
 
     def committed(self, entries: Iterable[Entry]) -> None:
         """Notes that these records have left the window, in the order of each partition."""
         for entry in entries:
             partition = entry.lane.partition
             self._failing.pop(entry, None)
+            self._of_failing_keys.discard(entry)
             has_used_attempts = self._dead_letters.pop(entry, None)
             if has_used_attempts is None:
                 self._committed_in_a_row.pop(partition, None)
@@ -88,6 +98,7 @@ class OutageGuard:
         for entry in lane.entries:
             self._failing.pop(entry, None)
             self._excused.discard(entry)
+            self._of_failing_keys.discard(entry)
             self._dead_letters.pop(entry, None)
 
     # --- rule 1 ---------------------------------------------------------------------------------------------------
@@ -130,6 +141,12 @@ class OutageGuard:
             count += self._dead_letters[previous]
             previous = previous.previous
         return count + self._committed_in_a_row.get(entry.lane.partition, 0)
+
+
+def _next_of_key(entry: Entry) -> Entry | None:
+    """Returns the record that starts when this one is finished, if there is one."""
+    queue = entry.lane.queues.get(entry.record.key)
+    return queue[1] if queue is not None and len(queue) > 1 and queue[0] is entry else None
 
 
 def _held_up_by(entry: Entry) -> int:

@@ -67,6 +67,27 @@ def test_smaller_lists_find_the_record_at_fault(fault: str) -> None:
     play(story)
 
 
+def test_the_tasks_of_a_task_group_can_name_bad_records() -> None:
+    async def story(shop: Shop) -> None:
+        async def check(record: ConsumerRecord) -> None:
+            if record.value in (2, 3):
+                raise BadRecordError("no price", record)
+
+        async def check_all(records: list[ConsumerRecord]) -> None:
+            async with asyncio.TaskGroup() as tasks:
+                for record in records:
+                    tasks.create_task(check(record))
+
+        await shop.order(range(6))
+        service = await shop.service("billing-1")
+        start(service, check_all, max_consecutive_failures=2)
+        await service.stop_at(6)
+        assert await shop.invoices() == [0, 1, 4, 5]
+        assert await shop.dead_offsets() == [2, 3]
+
+    play(story)
+
+
 def test_an_outage_repeats_the_whole_list_after_the_pause_that_was_asked_for() -> None:
     async def story(shop: Shop) -> None:
         times = []

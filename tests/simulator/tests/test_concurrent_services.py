@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from random import Random
 from typing import Any
 
@@ -12,6 +12,7 @@ from klamm.client import BadRecordError, ConsumerRecord, IllegalStateError, Kafk
 from klamm.client.produce.transaction_manager import TransactionManager
 from klamm.cluster.process.eager_start import Started, start_eagerly
 from klamm.proto import broker_pb2 as pb
+from klamm.proto import dead_letter_headers
 from simulator.shop import RECORD_BYTES_MAX, Shop, fails_for, in_both_modes, play
 
 pytestmark = pytest.mark.job("sdk")
@@ -311,6 +312,69 @@ def test_hopeless_records_that_are_the_last_ones_left_do_not_end_it() -> None:
         service.start(store, concurrency=50, attempts=2)
         await service.stop_at(48)
         assert await shop.dead_offsets() == list(range(0, 48, 4))
+
+    play(story)
+
+
+@pytest.mark.parametrize("is_outage", [True, False])
+def test_the_backlog_of_one_key_ends_it_only_if_nothing_has_worked_since_the_key_began_to_fail(is_outage: bool) -> None:
+    async def story(shop: Shop) -> None:
+        async def store(order: int) -> None:
+            await asyncio.sleep(1 if order % 4 == 0 else 0.3)
+            is_last_key_left = order >= 12
+            if order % 4 == 0 and (is_last_key_left or not is_outage):
+                raise LookupError
+
+        await shop.order(range(32), keys=4)
+        service = await shop.service("billing-1")
+        service.start(store, concurrency=50, attempts=2, max_consecutive_failures=3)
+        with pytest.raises(LookupError) if is_outage else nullcontext():
+            await service.stop_at(32)
+        assert await shop.dead_offsets() == ([12, 16] if is_outage else list(range(0, 32, 4)))
+
+    play(story)
+
+
+@pytest.mark.parametrize("concurrency", [1, 50])
+@pytest.mark.parametrize("is_bad", [True, False])
+def test_the_error_of_a_task_group_is_that_of_its_task(concurrency: int, is_bad: bool) -> None:
+    async def story(shop: Shop) -> None:
+        async def check(record: ConsumerRecord) -> None:
+            raise BadRecordError("no price", record) if is_bad else LookupError("no price")
+
+        async def bill(record: ConsumerRecord) -> None:
+            shop.calls.append(record.value)
+            async with asyncio.TaskGroup() as tasks:
+                tasks.create_task(check(record))
+
+        await shop.order([0])
+        service = await shop.service("billing-1")
+        service.run(bill, concurrency=concurrency, attempts=3)
+        await service.stop_at(1)
+        [dead_letter] = await shop.read("dead")
+        assert len(shop.calls) == (1 if is_bad else 3)
+        assert b"no price" in (dict(dead_letter.headers)[dead_letter_headers.MESSAGE] or b"")
+
+    play(story)
+
+
+def test_it_goes_on_after_the_handler_has_caught_the_error_of_a_task_group() -> None:
+    async def story(shop: Shop) -> None:
+        async def look_up(order: int) -> None:
+            with suppress(ExceptionGroup):
+                async with asyncio.TaskGroup() as tasks:
+                    tasks.create_task(fail(order))
+
+        async def fail(order: int) -> None:
+            raise LookupError(order)
+
+        await shop.order([0])
+        service = await shop.service("billing-1")
+        service.start(look_up)
+        await asyncio.sleep(5)
+        await shop.order([1])
+        await service.stop_at(2)
+        assert await shop.invoices() == [0, 1]
 
     play(story)
 
