@@ -8,13 +8,14 @@ Then write some readings in another terminal. The second one breaks a rule of th
     echo '{"id": 1, "celsius": 21.5}' | klamm produce readings
     echo '{"id": 2, "celsius": -300}' | klamm produce readings
 
-While the database is down, the service waits. Stop it with Ctrl-C.
+The database must be up at the start. If it goes down or becomes read-only later, the service waits.
+Stop it with Ctrl-C.
 """
 
 import os
 
 import psycopg
-from klamm.client import Consumer, ConsumerRecord, Producer, RetriableError
+from klamm.client import BadRecordError, Consumer, ConsumerRecord, Producer, RetriableError
 from pydantic import BaseModel
 
 DATABASE_URL = os.environ.get("DATABASE_URL", "postgresql://localhost/shop")
@@ -44,11 +45,19 @@ def store(records: list[ConsumerRecord[Reading]]) -> None:
         database.execute(INSERT, (ids, temperatures))
     except psycopg.OperationalError as error:
         raise RetriableError("the database is not available") from error
+    except psycopg.errors.ReadOnlySqlTransaction as error:
+        database.close()  # after a failover, a new connection finds the new primary
+        raise RetriableError("the database is read-only") from error
+    except (psycopg.IntegrityError, psycopg.DataError) as error:
+        if len(records) > 1:
+            raise
+        # Further attempts would not help, and ten such records in a row would end the service.
+        raise BadRecordError(str(error), records[0]) from error
 
 
 database = connect()
 database.execute(TABLE)
 readings = Consumer("readings", group_id="readings-table", value_type=Reading, auto_offset_reset="earliest")
 with readings, Producer() as dead_letters:
-    readings.run_batches(store, dead_letters, max_records=1000, dead_letter_topic="readings.dead", attempts=3)
+    readings.run_batches(store, dead_letters, max_records=1000, dead_letter_topic="readings.dead")
 database.close()

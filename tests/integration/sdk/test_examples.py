@@ -160,6 +160,25 @@ def test_the_sink_stores_each_valid_reading_across_a_database_restart(klamm: Kit
     assert database.query("shop", "SELECT count(*) FROM readings") == [["100"]]
 
 
+def test_the_sink_outlasts_many_refused_rows_and_a_read_only_database(klamm: Kit, database: Postgres) -> None:
+    def set_read_only(value: str) -> None:
+        database.query("postgres", f"ALTER SYSTEM SET default_transaction_read_only = {value}")
+        database.stop()
+        database.start()
+
+    readings = klamm.topic("readings", partitions=1)
+    readings.seed([{"id": number, "celsius": -300} for number in range(12)])
+    sink = klamm.run(example("postgres_sink.py"), restart=False)
+    klamm.topic("readings.dead").wait_for(count=12)
+    set_read_only("on")
+    readings.seed([{"id": 100, "celsius": 20}])
+    sink.wait_for_output("the database is read-only")
+    set_read_only("off")
+    klamm.group("readings-table").wait_caught_up()
+    assert sink.stop() == 0
+    assert database.query("shop", "SELECT id FROM readings") == [["100"]]
+
+
 @contextmanager
 def web_service(klamm: Kit) -> Iterator[tuple[Program, Any]]:
     httpx = pytest.importorskip("httpx")
