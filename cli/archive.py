@@ -54,7 +54,7 @@ def backup(
     """Copy the content of a cluster into a directory.
 
     That is topics, schemas, offsets, settings, ACLs and quotas. The next backup
-    into the same directory adds only new records.
+    into the same directory adds only new records. The exit code is 1 if something is missing from the backup.
     """
     import asyncio
 
@@ -78,16 +78,6 @@ def backup(
             f"{directory / CREDENTIALS} is from an earlier backup, and stays as it is. It lacks passwords that were "
             "changed since then. To renew it, use --with-credentials."
         )
-    if copied.missed:
-        say(
-            f"{copied.missed} offsets were deleted before this backup could copy them. Make backups more often than "
-            "retention deletes."
-        )
-    if copied.may_lack_deletions:
-        say(
-            f"The last backup of {', '.join(copied.may_lack_deletions)} is older than delete.retention.ms, so a "
-            "restore may bring back keys that were deleted. A backup into a new directory has none of them."
-        )
     if copied.manifest_damage:
         say(copied.manifest_damage)
     if copied.repaired:
@@ -97,8 +87,15 @@ def backup(
     failures = {
         "files of the backup were damaged or missing, and the cluster no longer has these records:": copied.lost,
         "these could not be copied now, but all others were:": copied.skipped,
+        "records were deleted before this backup could copy them. Make backups more often than retention deletes:": [
+            f"{topic}: {count_of(missed, 'offset')}" for topic, missed in copied.gaps.items()
+        ],
+        "the last backup of these topics is older than their delete.retention.ms, so a restore may bring back keys "
+        "that were deleted. Raise that setting or make backups more often, and begin a new directory:": (
+            copied.may_lack_deletions
+        ),
     }
-    if copied.lost or copied.skipped:
+    if any(failures.values()):
         fail("\n".join("\n  ".join((heading, *lines)) for heading, lines in failures.items() if lines))
 
 
@@ -133,7 +130,9 @@ def restore(
     ] = False,
     max_age: Annotated[
         str | None,
-        _for_bucket("With --check, also exit with 1 if the restore point is older, such as 10m.", "DURATION"),
+        _for_bucket(
+            "With --check, exit with 1 if the restore point is older. Default: 25h, unless --at is given.", "DURATION"
+        ),
     ] = None,
     rehearse: Annotated[
         bool, _for_bucket("Restore a copy that never writes to the bucket. Read-only keys suffice.", None, "--rehearse")

@@ -84,6 +84,8 @@ It doubles after each failed cut, up to `_HOLD_MS_MAX`.
 BEHIND_MS: Final = 30_000
 """A restore point that is this late is reported as a problem."""
 FULL_EVERY_MS: Final = 3_600_000
+IDLE_EVERY_MS: Final = 86_400_000
+"""How often an idle cluster makes a restore point, so that `klamm restore --check` can tell it from a dead one."""
 _HOLD_MS_MAX: Final = 1_000
 _FULL_AGAIN_INTERVALS: Final = 6
 _RETRY_MS: Final = 250
@@ -346,11 +348,12 @@ class RestorePoints:
         self._note_damage(damage)
         obstacles += [tied for response in prepared for tied in response.obstacles]
         _check_obstacles(obstacles, request)
-        # An idle cluster makes no new restore points, but its last one must be full, because only those are kept.
+        # An idle cluster makes only one restore point a day. Its last one must be full, because only those are kept.
         is_unchanged = last is not None and last.offsets_sum == _offsets_sum(prepared) and _is_same(last.image, image)
         if (
             last is not None
             and is_unchanged
+            and 0 <= now_ms - last.name.time_ms < IDLE_EVERY_MS
             and not (obstacles or self._held_back)
             and (last.name.is_full or not is_full)
         ):

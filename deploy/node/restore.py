@@ -18,6 +18,7 @@ from ...broker.bucket.store import Store
 from ...broker.config import BrokerConfig
 from ...broker.log.errors import LogDirectoryError
 from ...client.operations.restored_ends import ends_and_steps
+from ...client.operations.wording import time_span
 from ...cluster.image import MetadataImage
 from ...cluster.process.file_system import RealFileSystem
 from ...cluster.process.system_clock import SystemClock
@@ -37,6 +38,8 @@ from .restore_check import check_restore
 from .restoring import Machine, Restored
 from .survey import load_roles
 
+AGE_MS_MAX: Final = 25 * 3_600_000
+"""The default of --max-age: the longest pause of an idle cluster, and an hour to spare."""
 _SILENCE_MS: Final = 30_000
 """Three times the usual interval of restore points."""
 
@@ -65,7 +68,7 @@ class RestoreOptions:
     take_over_for: str | None
     old_is_down: bool  # take over without waiting to see whether the old cluster still makes restore points
     is_testing: bool
-    age_ms_max: int | None = None  # of the restore point that is checked
+    age_ms_max: int | None = None  # of the restore point that is checked; None: the default
     allows_open: bool = False  # --no-secure
     is_open_local_cluster: bool = False
     users: Sequence[str] = ()  # the logins of a secure local cluster, written as for --add-scram
@@ -168,12 +171,20 @@ async def _check(store: Store, options: RestoreOptions) -> None:
     if state.held_back:
         names = ", ".join(name for tied in state.held_back for name in tied.names)
         raise RecoveryError(f"these partitions are held back, and would lack their newest records: {names}")
-    if options.age_ms_max is None and options.at_ms is None:
-        print("Its age was not checked. Add --max-age, or a backup that stopped weeks ago passes too.")
-    if options.age_ms_max is not None and began_ms - state.time_ms > options.age_ms_max:
+    check_age(began_ms - state.time_ms, options.age_ms_max, is_newest=options.at_ms is None)
+
+
+def check_age(age_ms: int, age_ms_max: int | None, *, is_newest: bool) -> None:
+    """Checks the age of a restore point. One that was chosen by its time has no limit unless the user gives one.
+
+    :raises RecoveryError: it is too old
+    """
+    if age_ms_max is None and is_newest:
+        age_ms_max = AGE_MS_MAX
+    if age_ms_max is not None and age_ms > age_ms_max:
         raise RecoveryError(
-            "that restore point is older than --max-age. The cluster is idle, down or not being backed up; "
-            "see `klamm status`"
+            f"that restore point is {time_span(age_ms)} old, and --max-age allows {time_span(age_ms_max)}. Even an "
+            "idle cluster makes one every day. Check with `klamm status` that the cluster runs and is being backed up"
         )
 
 

@@ -49,6 +49,8 @@ _PERMISSIONS: Final = (
     "A backup needs the operations Describe and DescribeConfigs on the cluster, Read and DescribeConfigs on all "
     "topics, and Describe and DescribeConfigs on all groups"
 )
+_REPARTITION_SUFFIX: Final = "-repartition"
+"""Kafka Streams deletes the records of topics with such names as soon as it has processed them."""
 _ROUNDS_MAX: Final = 20
 _STEM_MAX: Final = 200
 """Names of topics have at most 249 characters, and those of files 255."""
@@ -63,6 +65,8 @@ class Copied:
     passwords: int = 0  # of how many users
     may_lack_topics: bool = False  # all were wanted, but ACLs can hide some from the user
     missed: int = 0  # offsets that the cluster had deleted before they were copied
+    gaps: dict[str, int] = field(default_factory=dict)
+    """The same by topic, without the repartition topics of Kafka Streams. Later backups do not report them again."""
     skipped: list[str] = field(default_factory=list)
     """What could not be copied, and why. The next backup tries again."""
     renamed: dict[str, str] = field(default_factory=dict)
@@ -146,6 +150,7 @@ async def back_up(
             for topic in sorted(chosen, key=lambda info: not _has_dead_letters(archived.get(info.main_topic))):
                 already = copied.records
                 skipped = len(copied.skipped)
+                missed = copied.missed
                 try:
                     if topic.name in unchecked:
                         raise unchecked[topic.name]
@@ -177,6 +182,8 @@ async def back_up(
                         if topic.name in replaced:  # only now does the archive have the records that have left it
                             ladder, begin = replaced[topic.name]
                             archive.drop_files(archived[ladder], begin, save)
+                if copied.missed > missed and not topic.name.endswith(_REPARTITION_SUFFIX):
+                    copied.gaps[topic.name] = copied.missed - missed
             archive.write(replace(manifest, topics=list(archived.values())))
         copied.passwords = len({credential.user for credential in credentials})
         return copied

@@ -154,6 +154,22 @@ def test_records_that_came_and_went_between_two_backups_are_counted_once(
     assert [asyncio.run(back_up(tmp_path, ["fleeting"], bootstrap_servers=servers)).missed for _ in range(2)] == [3, 0]
 
 
+@pytest.mark.parametrize(("topic", "exit_code"), [("clicks", 1), ("counter-by-user-repartition", 0)])
+def test_only_the_backup_that_finds_a_gap_fails(
+    cluster: LocalCluster, servers: str, admin: Admin, tmp_path: Path, topic: str, exit_code: int
+) -> None:
+    command = ("backup", str(tmp_path / "nightly"), "--topic", topic, "--bootstrap-servers", servers)
+    admin.create_topics([NewTopic(topic, 1, 1)])
+    assert run_klamm(*command).returncode == 0
+    write(servers, topic, [b"gone"] * 3)
+    delete_records(cluster, topic, 3)
+
+    with_gap = run_klamm(*command)
+    assert with_gap.returncode == exit_code
+    assert (f"{topic}: 3 offsets" in with_gap.stderr) == bool(exit_code)
+    assert run_klamm(*command).returncode == 0
+
+
 def test_records_that_retention_deletes_again_are_named_and_can_be_kept(
     servers: str, admin: Admin, tmp_path: Path
 ) -> None:

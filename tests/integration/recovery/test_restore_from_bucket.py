@@ -139,7 +139,7 @@ def test_a_check_and_a_rehearsal_leave_the_bucket_as_it_was(tmp_path: Path) -> N
     before = files()
 
     assert "--max-age" not in _follow(sample("bucket-check", {URL: url}))
-    assert "--max-age" in _klamm("restore", url, "--check")
+    assert "can be restored" in _klamm("restore", url, "--check")
     assert "--max-age" in _klamm("restore", url, "--check", "--max-age=1ms", code=1)
     try:
         assert "orders" in _follow(sample("bucket-rehearse", {"rehearsal": folder, URL: url}))

@@ -74,6 +74,27 @@ def test_a_restore_point_costs_a_put_for_each_busy_broker_and_one_more_and_an_id
 
 
 @pytest.mark.job("recovery")
+def test_an_idle_cluster_makes_one_restore_point_a_day(monkeypatch: pytest.MonkeyPatch) -> None:
+    day_s = 60
+    monkeypatch.setattr("klamm.broker.tiering.restore_points.IDLE_EVERY_MS", day_s * 1000)
+    monkeypatch.setattr("klamm.broker.tiering.restore_points.FULL_EVERY_MS", 5_000)
+
+    async def scenario(it: Cluster) -> None:
+        await it.create()
+        await it.write(range(5))
+        await it.back_up()
+        await asyncio.sleep(25)
+        first = restore_points_of(it.world).last
+        await asyncio.sleep(day_s)
+        second = restore_points_of(it.world).last
+        assert first is not None and second is not None
+        assert second.name.time_ms - first.name.time_ms >= day_s * 1000
+        assert await (await it.restored()).values() == numbered(range(5))
+
+    run(scenario)
+
+
+@pytest.mark.job("recovery")
 def test_a_partition_without_a_leader_is_named_until_restore_points_go_on() -> None:
     async def scenario(it: Cluster) -> None:
         await it.create(on=2)

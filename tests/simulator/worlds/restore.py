@@ -350,7 +350,7 @@ class RestoreWorld:
         self.oracle.check_ends(state, name)
 
     async def _change_something(self, other: ClusterWorld) -> None:
-        """An idle cluster makes no restore points."""
+        """An idle cluster makes only one restore point a day."""
         async with AsyncProducer(bootstrap_servers=other.bootstrap_servers) as producer:
             await producer.send_and_wait("jobs", b"after the restore")
 
