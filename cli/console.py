@@ -67,7 +67,7 @@ def console(
     There you can also work with topics, messages, schemas and groups.
     """
     with client_errors():
-        servers = reachable_servers(bootstrap_servers)
+        servers = _grpc_servers(bootstrap_servers) if login else reachable_servers(bootstrap_servers)
         # Only the cluster in this folder can be broken on purpose, and only if no other one was named.
         folder = FOLDER if bootstrap_servers is None or _is_here(bootstrap_servers) else None
         _serve(
@@ -82,6 +82,14 @@ def console(
             proxies=proxy or [],
             open_browser=open_browser,
         )
+
+
+def _grpc_servers(bootstrap_servers: str | None) -> str | None:
+    """Returns the gRPC addresses of these servers. A shared console has no user with which it could try them."""
+    from ..client.network.kafka_port import grpc_servers
+
+    has_tls = _without_user()["security_protocol"] == "SASL_SSL"
+    return bootstrap_servers and (grpc_servers(bootstrap_servers, has_tls=has_tls) or bootstrap_servers)
 
 
 def _registry(context: typer.Context, url: str | None) -> RegistrySettings | None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import re
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
 
@@ -12,6 +13,7 @@ import pytest
 import uvicorn
 from harness.console_browser import browser
 from harness.kafka_listener import soon
+from harness.klamm_command import run_klamm
 from klamm.cli import console
 from klamm.client import AsyncAdmin
 from klamm.console import site
@@ -182,3 +184,13 @@ def test_logging_out_takes_the_form_token_and_ends_live_views(team: Visitors) ->
             assert live.result().headers["content-type"].startswith("text/event-stream")
 
     asyncio.run(main())
+
+
+def test_a_shared_console_starts_without_a_password_of_its_own(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    monkeypatch.setattr(uvicorn.Server, "run", lambda *_, **__: None)
+    settings = tmp_path / "console.properties"
+    settings.write_text("security.protocol=SASL_SSL\n")
+    command = ("console", "--login", "--port", "0", "--bootstrap-servers", "127.0.0.1:1")
+    done = run_klamm(*command, folder=tmp_path, environment={"KLAMM_CLIENT_CONFIG": str(settings)}, is_known=True)
+    assert done.returncode == 0, done.stderr
+    assert "http://127.0.0.1:" in done.stdout
