@@ -25,6 +25,8 @@ SAMPLES: Final = {
     "controller": "controller.properties",
     "registry": "registry.properties",
     "systemd": "klamm-node.service",
+    "registry-systemd": "klamm-registry.service",
+    "console-systemd": "klamm-console.service",
     "alerts": "alerts.yml",
     "dashboard": "dashboard.json",
     "registry-alerts": "registry-alerts.yml",
@@ -32,7 +34,7 @@ SAMPLES: Final = {
 }
 """The files in deploy/samples, by the names that `klamm node sample` takes."""
 _HOST: Final = re.compile(r"[A-Za-z0-9._:-]{1,253}")
-_SAMPLE_HOST: Final = re.compile(r"10\.0\.0\.([123])\b")
+_SAMPLE_HOST: Final = re.compile(r"10\.0\.0\.([1234])\b")
 
 Config = Annotated[Path, typer.Option("--config", metavar="FILE", help="The properties file of the node.")]
 
@@ -113,50 +115,73 @@ def sample(
     name: Annotated[str, typer.Argument(metavar="NAME", help=f"One of: {', '.join(SAMPLES)}.")],
     node_id: Annotated[
         int | None,
-        typer.Option("--id", min=1, max=3, help="For node and controller: which of the three nodes this is."),
+        typer.Option(
+            "--id",
+            min=1,
+            max=2**31 - 1,
+            help="For node and controller: which of the three nodes this is. For broker: an id that no broker has.",
+        ),
     ] = None,
     hosts: Annotated[
         str | None,
-        typer.Option(metavar="HOST,HOST,HOST", help="For node and controller: the addresses of the three machines."),
+        typer.Option(
+            metavar="HOST,HOST,HOST",
+            help="The addresses of the three machines with controllers. For broker, add its own as the fourth.",
+        ),
     ] = None,
 ) -> None:
     """Print a sample file.
 
     `node`, `broker`, `controller` and `registry` are properties files, with TLS, logins and ACLs. `systemd` is a unit
     that runs a node, `alerts` has rules for Prometheus, and `dashboard` is for Grafana. The schema registry has
-    `registry-alerts` and `registry-dashboard`.
+    `registry-systemd`, `registry-alerts` and `registry-dashboard`, and a shared console has `console-systemd`.
     """
     if name not in SAMPLES:
         raise typer.BadParameter(f"there is no sample {name!r}; choose one of {', '.join(SAMPLES)}")
     text = (files("klamm.deploy") / "samples" / SAMPLES[name]).read_text(encoding="utf-8")
     if node_id is not None or hosts is not None:
-        if name not in ("node", "controller"):
-            raise typer.BadParameter("--id and --hosts are only for the samples node and controller")
+        if name not in ("node", "controller", "broker"):
+            raise typer.BadParameter("--id and --hosts are only for the samples node, controller and broker")
         if node_id is None or hosts is None:
             raise typer.BadParameter("use --id and --hosts together")
-        text = _for_machine(text, node_id, _three_hosts(hosts))
+        text = _for_broker(text, node_id, hosts) if name == "broker" else _for_controller(text, node_id, hosts)
     print(text, end="")
 
 
-def _three_hosts(text: str) -> list[str]:
-    """Returns the hosts as they are written before a port."""
+def _for_controller(text: str, node_id: int, given_hosts: str) -> str:
+    if node_id > 3:
+        raise typer.BadParameter("--id must be 1, 2 or 3. To add a broker, use `klamm node sample broker`")
+    hosts = _hosts(
+        given_hosts, 3, "three different names or addresses without ports, such as 10.0.0.1,10.0.0.2,10.0.0.3"
+    )
+    return _for_machine(text, node_id, hosts[node_id - 1], hosts)
+
+
+def _for_broker(text: str, node_id: int, given_hosts: str) -> str:
+    *controllers, own = _hosts(
+        given_hosts, 4, "four different names or addresses without ports: those of three controllers, and then its own"
+    )
+    return _for_machine(text, node_id, own, controllers)
+
+
+def _hosts(text: str, count: int, expected: str) -> list[str]:
+    """Returns the hosts as they are written before a port. `expected` describes them in the error."""
     hosts = [host.strip().strip("[]") for host in text.split(",")]
     has_port = any(host.count(":") == 1 for host in hosts)
-    if len(hosts) != 3 or len(set(hosts)) != 3 or has_port or not all(map(_HOST.fullmatch, hosts)):
-        raise typer.BadParameter(
-            "--hosts needs three different names or addresses without ports, such as 10.0.0.1,10.0.0.2,10.0.0.3"
-        )
+    if len(hosts) != count or len(set(hosts)) != count or has_port or not all(map(_HOST.fullmatch, hosts)):
+        raise typer.BadParameter(f"--hosts needs {expected}")
     return [f"[{host}]" if ":" in host else host for host in hosts]
 
 
-def _for_machine(text: str, node_id: int, hosts: list[str]) -> str:
-    """Turns the sample, which is that of node 1, into that of this node."""
+def _for_machine(text: str, node_id: int, own_host: str, controllers: list[str]) -> str:
+    """Fills in the id and the addresses of a sample."""
 
     def filled_in(line: str) -> str:
         if line.startswith("node.id="):
             return f"node.id={node_id}\n"
-        names_all = line.startswith("controller.quorum.voters=")
-        return _SAMPLE_HOST.sub(lambda match: hosts[(int(match[1]) if names_all else node_id) - 1], line)
+        if line.startswith(("controller.quorum.voters=", "controller.quorum.bootstrap.servers=")):
+            return _SAMPLE_HOST.sub(lambda match: controllers[int(match[1]) - 1], line)
+        return _SAMPLE_HOST.sub(own_host, line)
 
     return "".join(map(filled_in, text.splitlines(keepends=True)))
 

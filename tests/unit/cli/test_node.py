@@ -37,12 +37,31 @@ def test_a_sample_is_filled_in_for_one_of_three_machines(name: str) -> None:
     assert "10.0.0.1" not in text
 
 
+def test_the_sample_of_a_broker_is_filled_in_for_a_further_machine() -> None:
+    settings = parse_properties(printed("broker", "--id", "7", "--hosts", "a,10.0.0.4,c,fd00::7"))
+    assert settings["node.id"] == "7"
+    assert settings["controller.quorum.bootstrap.servers"] == "a:9292,10.0.0.4:9292,c:9292"
+    assert settings["listeners"] == "NODES://[fd00::7]:9392,GRPC://[fd00::7]:9192,KAFKA://[fd00::7]:9092"
+    assert settings["http.listener"] == "[fd00::7]:9404"
+
+
+def test_an_added_broker_has_the_settings_of_the_other_nodes() -> None:
+    """A rack, a missing authorizer or another retention would set it apart from them."""
+    node, broker = (parse_properties(printed(name)) for name in ("node", "broker"))
+    different = {name for name in {*node, *broker} if node.get(name) != broker.get(name)}
+    of_the_machine = {"process.roles", "node.id", "listeners", "http.listener", "controller.quorum.bootstrap.servers"}
+    of_controllers = {"controller.quorum.voters", "controller.quorum.id", "metadata.log.dir"}
+    assert different == {*of_the_machine, *of_controllers, "default.replication.factor"}
+
+
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
         ("sample nodes", "choose one of node, broker"),
         ("sample node --id 2", "together"),
-        ("sample systemd --id 2 --hosts a,b,c", "only for the samples node and controller"),
+        ("sample systemd --id 2 --hosts a,b,c", "only for the samples node, controller and broker"),
+        ("sample node --id 4 --hosts a,b,c", "sample broker"),
+        ("sample broker --id 4 --hosts a,b,c", "and then its own"),
         ("sample node --id 2 --hosts a,b", "three different"),
         ("sample node --id 2 --hosts a,b,b", "three different"),
         ("sample node --id 2 --hosts a:9092,b,c", "without ports"),
@@ -72,9 +91,12 @@ def test_the_file_says_which_roles_run(tmp_path: Path, command: str, text: str, 
 
 
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="needs systemd")
-def test_systemd_accepts_the_unit(tmp_path: Path) -> None:
-    unit = tmp_path / "klamm-node.service"
-    unit.write_text(printed("systemd").replace("/opt/klamm/bin/klamm", str(KLAMM)))
-    done = subprocess.run(["systemd-analyze", "verify", unit], capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stderr
-    assert unit.name not in done.stderr
+@pytest.mark.job("operations")
+@pytest.mark.parametrize("name", [name for name, file in SAMPLES.items() if file.endswith(".service")])
+def test_systemd_accepts_the_unit_and_does_not_call_it_exposed(tmp_path: Path, name: str) -> None:
+    unit = tmp_path / SAMPLES[name]
+    unit.write_text(printed(name).replace("/opt/klamm/bin/klamm", str(KLAMM)))
+    for command in (["verify"], ["security", "--offline=true", "--threshold=30"]):
+        done = subprocess.run(["systemd-analyze", *command, unit], capture_output=True, text=True, check=False)
+        assert done.returncode == 0, done.stdout + done.stderr
+        assert unit.name not in done.stderr
