@@ -18,6 +18,7 @@ from typing import Any, Final
 import grpc
 import grpc.aio
 
+from .. import __version__
 from ..proto.identifiers import NONE_ID
 from ..proto.links import FAILED_PROBE_MS_MAX, Failure, LinkMap, Node, Report, broken_links_message
 from ..proto.links_pb2 import LinkReport, ProbeRequest, ProbeResponse
@@ -116,8 +117,8 @@ class LinkWatch(LinksServicer):
 
     def _own_report(self, now_ms: int) -> Report:
         if self._has_stalled(now_ms):
-            return Report(self._node, now_ms, now_ms)
-        return Report(self._node, self._running_since_ms, now_ms, tuple(self._failures.values()))
+            return Report(self._node, now_ms, now_ms, version=__version__)
+        return Report(self._node, self._running_since_ms, now_ms, tuple(self._failures.values()), __version__)
 
     async def _follow_targets(self) -> None:
         """Keeps one task for each target, so that a target that hangs does not delay the probes of the others."""

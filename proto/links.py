@@ -26,6 +26,7 @@ _FAILURES_MAX: Final = 32
 """For each report that is received. In a cluster without security anybody can send one, and all nodes pass it on."""
 _ADDRESS_LENGTH_MAX: Final = 260
 """Enough for the longest host name and a port."""
+_VERSION_LENGTH_MAX: Final = 60
 _TARGETS_SHOWN: Final = 5
 
 
@@ -63,6 +64,7 @@ class Report(NamedTuple):
     running_since_ms: int
     made_ms: int
     failures: tuple[Failure, ...] = ()
+    version: str = ""  # of Klamm
 
     @classmethod
     def from_message(cls, report: LinkReport, now_ms: int) -> Self:
@@ -77,13 +79,15 @@ class Report(NamedTuple):
             )
             for failed in report.failures[:_FAILURES_MAX]
         )
-        return cls(Node.from_message(report.node), made_ms - report.running_ms, made_ms, failures)
+        version = report.version[:_VERSION_LENGTH_MAX]
+        return cls(Node.from_message(report.node), made_ms - report.running_ms, made_ms, failures, version)
 
     def to_message(self, now_ms: int) -> LinkReport:
         return LinkReport(
             node=self.node.to_message(),
             age_ms=now_ms - self.made_ms,
             running_ms=self.made_ms - self.running_since_ms,
+            version=self.version,
             failures=[
                 FailedProbes(
                     target=failure.target.to_message(),
@@ -122,6 +126,10 @@ class LinkMap:
             node: report for node, report in self._reports.items() if now_ms - report.made_ms <= REPORT_AGE_MS_MAX
         }
         return list(self._reports.values())
+
+    def report_of(self, node: Node) -> Report | None:
+        """Returns the newest report of a node, if there is one."""
+        return self._reports.get(node)
 
     def broken_links(self, source: Report, now_ms: int) -> list[Failure]:
         """Returns the failures of a node's probes that are the fault of a link, in the order of their targets."""

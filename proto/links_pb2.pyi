@@ -51,10 +51,13 @@ class LinkReport(_message.Message):
     AGE_MS_FIELD_NUMBER: _builtins.int
     RUNNING_MS_FIELD_NUMBER: _builtins.int
     FAILURES_FIELD_NUMBER: _builtins.int
+    VERSION_FIELD_NUMBER: _builtins.int
     age_ms: _builtins.int
     """how long ago it said so, at least"""
     running_ms: _builtins.int
     """for how long it had been serving by then, without a stall"""
+    version: _builtins.str
+    """of Klamm, for the status"""
     @_builtins.property
     def node(self) -> Global___LinkEnd: ...
     @_builtins.property
@@ -66,10 +69,11 @@ class LinkReport(_message.Message):
         age_ms: _builtins.int = ...,
         running_ms: _builtins.int = ...,
         failures: _abc.Iterable[Global___FailedProbes] | None = ...,
+        version: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["node", b"node"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["age_ms", b"age_ms", "failures", b"failures", "node", b"node", "running_ms", b"running_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["age_ms", b"age_ms", "failures", b"failures", "node", b"node", "running_ms", b"running_ms", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -6,7 +6,14 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from ...client.operations.status.cluster_status import CONTROLLER, ClusterStatus, NodeStatus, TopicStatus, bucket_line
+from ...client.operations.status.cluster_status import (
+    CONTROLLER,
+    ClusterStatus,
+    NodeStatus,
+    TopicStatus,
+    bucket_line,
+    version_line,
+)
 from .output import print_table, say, without_empty_columns
 
 HEALTHY_TOPICS_SHOWN: Final = 20
@@ -28,6 +35,8 @@ def print_status(status: ClusterStatus) -> None:
         _print(("node", "pid", "address", "state", "lag"), [_controller_row(n) for n in controllers], title)
     _print(("node", "pid", "Kafka", "gRPC", "state"), [_broker_row(n) for n in brokers], "brokers")
     _print_registries(status)
+    if (versions := version_line(status.nodes)) is not None:
+        say(f"version: {versions}")
     if status.topics is None:
         print("topics: unknown, because no broker responds")
     else:

@@ -43,7 +43,7 @@ def _of_process(spec: NodeSpec, processes: ClusterProcesses) -> NodeStatus:
 def local_status(layout: ClusterLayout, processes: ClusterProcesses, observer: ClusterObserver) -> ClusterStatus:
     """Returns the whole state, as far as the nodes respond."""
     from ...client.network.metadata_cache import bucket_info
-    from ...client.network.problems import problem_list
+    from ...client.network.problems import link_map, problem_list
     from .cluster_observer import newest_cluster  # imported here, because it imports grpc
 
     controllers = observer.controllers()
@@ -51,13 +51,15 @@ def local_status(layout: ClusterLayout, processes: ClusterProcesses, observer: C
     brokers = observer.brokers()
     cluster = newest_cluster(brokers)
     metadata = observer.metadata()
+    nodes = (
+        _controller(node, controllers, quorum)
+        if node.role == CONTROLLER
+        else _broker(node, cluster).with_session(quorum, brokers)
+        for node in node_statuses(layout, processes)
+    )
+    links = link_map((*brokers, *controllers.values()))
     status = cluster_status(
-        (
-            _controller(node, controllers, quorum)
-            if node.role == CONTROLLER
-            else _broker(node, cluster).with_session(quorum, brokers)
-            for node in node_statuses(layout, processes)
-        ),
+        (node.with_version(links) for node in nodes),
         quorum,
         metadata,
         cluster_id="" if quorum is None else quorum.cluster_id,

@@ -12,6 +12,7 @@ from dataclasses import asdict, dataclass, field, replace
 from typing import TYPE_CHECKING, Any, Final, Self
 
 from ....proto.errors import KafkaError
+from ....proto.links import LinkMap, Node
 from ....proto.severity import Severity
 from ...structs import DISK_STATES, BucketInfo, HiddenTopics, ProblemList
 from ..units import size_text
@@ -33,6 +34,7 @@ _TEST_CLUSTER: Final = "this is a test cluster: tests may inject faults and move
 _NO_PERMISSION: Final = "you need Describe on the cluster to see its controllers and what its nodes report"
 _DOWN_PAGE: Final = "docs/operations/troubleshooting.md#the-whole-cluster-is-down"
 _WHY_UNREACHABLE: Final = {"node_stalls": "it stalls", "few_descriptors": "it lacks file descriptors"}
+_UNKNOWN: Final = "unknown"
 _POLL_SECONDS: Final = 0.5
 _NOTHING_REPORTED: Final = ProblemList()
 _NOTHING_HIDDEN: Final = HiddenTopics()
@@ -61,6 +63,7 @@ class NodeStatus:
     kafka_address: str | None = None  # brokers: the address for Kafka clients; `address` is for gRPC
     in_maintenance: bool = False  # brokers: they get no leaderships
     has_lost_controller: bool = False  # it runs, but has no contact with an active controller
+    version: str | None = None  # of Klamm; None if the node has not been heard from
 
     @property
     def state(self) -> str:
@@ -101,6 +104,11 @@ class NodeStatus:
                 broker.has_lost_controller for broker in brokers if broker.broker_id == self.node_id
             ),
         )
+
+    def with_version(self, links: LinkMap) -> Self:
+        """Adds the version that the node has told the others, so that it is known even if clients cannot ask it."""
+        report = links.report_of(Node(self.role == CONTROLLER, self.node_id))
+        return self if report is None else replace(self, version=report.version or None)
 
     def with_raft_state(self, node: QuorumNode) -> Self:
         """Adds what the quorum says about this controller."""
@@ -330,6 +338,19 @@ def cluster_status(
         may_describe_cluster=may_describe_cluster,
         hidden_topics=hidden_topics,
     )
+
+
+def version_line(nodes: Iterable[NodeStatus]) -> str | None:
+    """Says which version of Klamm the running nodes have, and names them if they differ. None if none is known."""
+    names: dict[str, list[str]] = {}
+    for node in nodes:
+        if node.process == RUNNING:
+            names.setdefault(node.version or _UNKNOWN, []).append(node.node)
+    if names.keys() <= {_UNKNOWN}:
+        return None
+    if len(names) == 1:
+        return next(iter(names))
+    return "; ".join(f"{version} on {', '.join(named)}" for version, named in sorted(names.items()))
 
 
 def bucket_line(bucket: BucketInfo) -> str:

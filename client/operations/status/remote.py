@@ -88,7 +88,8 @@ async def _status(client: ClusterClient, bootstrap_servers: str) -> ClusterStatu
 
     quorum = newest_quorum((*relayed, *of_controllers))
     own_views = {response.controller_id: response for response in (*relayed, *of_controllers)}
-    linked = _ends_of_broken_links(link_map((*of_brokers, *relayed, *of_controllers)))
+    links = link_map((*of_brokers, *relayed, *of_controllers))
+    linked = _ends_of_broken_links(links)
     controllers = [
         _controller(
             node, own_views.get(node.controller_id), has_broken_link=Node(True, node.controller_id) in linked
@@ -106,7 +107,7 @@ async def _status(client: ClusterClient, bootstrap_servers: str) -> ClusterStatu
         for broker in registered
     ]
     return cluster_status(
-        (*controllers, *brokers),
+        (node.with_version(links) for node in (*controllers, *brokers)),
         quorum,
         metadata,
         cluster_id=newest.cluster_id,

@@ -17,7 +17,7 @@ import time
 import warnings
 from collections import defaultdict
 from collections.abc import Callable, Coroutine, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from pathlib import Path
 from random import Random
 from typing import Any, Final, TypeVar
@@ -389,7 +389,7 @@ def simulate(seed: int, main: Callable[[ClusterWorld], Coroutine[Any, Any, T]], 
         with _chance_and_time(loop, seed), aiokafka_in_order(), threads_in_line(), _no_set_of_tasks(), _small_logs():
             world = ClusterWorld(loop, seed, **shape)
             loop.set_exception_handler(lambda _, context: world.note_problem(context))
-            with _grpc(world), _codec_lock_per_process(), watch_failures(loop, world.note_failed_task):
+            with _grpc(world), _codec_lock_per_process(), _no_version(), watch_failures(loop, world.note_failed_task):
                 try:
                     result = loop.run_until_complete(main(world))
                     world.check_tasks()
@@ -401,6 +401,11 @@ def simulate(seed: int, main: Callable[[ClusterWorld], Coroutine[Any, Any, T]], 
         loop.close()
         if was_collecting:
             gc.enable()
+
+
+def _no_version() -> AbstractContextManager[object]:
+    """The length of the version would change the timing on narrow links, and so the run of a seed in each checkout."""
+    return patch("klamm.cluster.link_watch.__version__", "")
 
 
 def _bury(world: ClusterWorld) -> None:

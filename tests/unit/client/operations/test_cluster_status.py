@@ -28,6 +28,7 @@ from klamm.proto.broker_pb2 import (
 )
 from klamm.proto.controller_pb2 import DescribeQuorumResponse, QuorumNode
 from klamm.proto.errors import KafkaTimeoutError, NodeNotReadyError, RequestTimedOutError, SaslAuthenticationFailedError
+from klamm.proto.links import LinkMap, Node, Report
 from klamm.proto.severity import EVENT_IS_RECENT_MS, Severity
 
 
@@ -253,3 +254,15 @@ def test_waiting_ends_with_the_last_status_or_error() -> None:
     assert wait_until_healthy(lambda: fenced, 0, Mock()) is fenced
     with pytest.raises(NodeNotReadyError):
         wait_until_healthy(Mock(side_effect=NodeNotReadyError("no broker responds")), 0, Mock())
+
+
+def test_nodes_are_named_with_their_versions_only_if_those_differ() -> None:
+    links = LinkMap()
+    controller, broker = controller_status(), broker_status()
+    assert module.version_line([controller.with_version(links)]) is None
+
+    links.merge([Report(Node(True, 1), 0, 0, version="0.1.0").to_message(0)], 0)
+    links.merge([Report(Node(False, 1), 0, 0, version="0.2.0").to_message(0)], 0)
+    assert module.version_line([controller.with_version(links)]) == "0.1.0"
+    nodes = [controller.with_version(links), broker.with_version(links)]
+    assert module.version_line(nodes) == "0.1.0 on controller-1; 0.2.0 on broker-1"
