@@ -11,6 +11,7 @@ import sys
 from functools import partial
 from pathlib import Path
 
+from ..cluster.process.log_format import print_error
 from ..cluster.process.node_main import FAILED, NEEDS_A_HUMAN, run_process, serve
 from ..cluster.process.open_files import raise_open_files_limit
 from ..proto.errors import KafkaConfigurationError, KafkaError
@@ -36,13 +37,13 @@ async def run(settings: RegistrySettings, testing: Path | None = None) -> int:
     try:
         from .server import RegistryServer
     except ModuleNotFoundError as error:
-        print(f"registry: needs the package {error.name}: pip install 'klamm[registry]'", file=sys.stderr)
+        print_error(f"registry: needs the package {error.name}: pip install 'klamm[registry]'")
         return NEEDS_A_HUMAN
     raise_open_files_limit()
     try:
         server = RegistryServer(settings, testing)
     except KafkaConfigurationError as error:  # a certificate
-        print(f"registry: {error}", file=sys.stderr)
+        print_error(f"registry: {error}")
         return NEEDS_A_HUMAN
     return await serve("registry", settings, server, _exit_code_of, failure_event="registry_failed")
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 import contextlib
 import io
 import logging
+import os
 import sys
 
 from .bounded_log import BoundedRecords
@@ -19,6 +20,8 @@ _MESSAGE_LENGTH_MAX = 10_000
 """In characters. A client may send a group id of several megabytes, which must not fill the log."""
 _GRPC_LOGGER = "grpc._cython.cygrpc"
 _RESPONSE_NOT_SENT = 'Failed "execute_batch"'
+_SYSLOG_PRIORITIES = {logging.CRITICAL: 2, logging.ERROR: 3, logging.WARNING: 4, logging.INFO: 6}
+_SYSLOG_DEBUG = 7
 
 
 def log_to_stderr(node: str, level: str) -> None:
@@ -30,11 +33,31 @@ def log_to_stderr(node: str, level: str) -> None:
     raw = io.FileIO(_STDERR_DESCRIPTOR, "w", closefd=False)
     sys.stderr = io.TextIOWrapper(raw, "utf-8", "backslashreplace", write_through=True)
     handler = logging.StreamHandler(sys.stderr)
-    handler.setFormatter(LineFormatter(node))
+    handler.setFormatter(JournalFormatter(node) if _is_stderr_the_journal() else LineFormatter(node))
     handler.addFilter(should_log)
     handler.addFilter(BoundedRecords(_GRPC_LOGGER))
     logging.basicConfig(level=logging.INFO, handlers=[handler])
     set_log_levels({ROOT: "WARN" if level == "WARNING" else level})  # which leaves the audit trail on
+
+
+def print_error(text: str) -> None:
+    """Writes the reason why the process ends to stderr, with the priority of an error if that is systemd's journal."""
+    print(_with_priority(text, logging.ERROR) if _is_stderr_the_journal() else text, file=sys.stderr)
+
+
+def _is_stderr_the_journal() -> bool:
+    """Compares stderr with the stream that systemd names, because a child with another stderr inherits the variable."""
+    try:
+        stream = os.fstat(_STDERR_DESCRIPTOR)
+    except OSError:
+        return False
+    return os.environ.get("JOURNAL_STREAM") == f"{stream.st_dev}:{stream.st_ino}"
+
+
+def _with_priority(text: str, level: int) -> str:
+    """Begins each line with a prefix such as `<4>`, which the journal removes and takes as the line's priority."""
+    priority = next((number for least, number in _SYSLOG_PRIORITIES.items() if level >= least), _SYSLOG_DEBUG)
+    return "\n".join(f"<{priority}>{line}" for line in text.split("\n"))
 
 
 def report_to_starter(line: str) -> None:
@@ -93,3 +116,10 @@ class LineFormatter(logging.Formatter):
                 for character in record.message
             )
         return super().formatMessage(record)
+
+
+class JournalFormatter(LineFormatter):
+    """Adds each line's priority for systemd's journal, so that `journalctl -p warning` finds the warnings."""
+
+    def format(self, record: logging.LogRecord) -> str:
+        return _with_priority(super().format(record), record.levelno)

@@ -10,6 +10,7 @@ import sys
 from importlib import import_module
 from pathlib import Path
 
+from ...cluster.process.log_format import print_error
 from ...cluster.process.node_main import NEEDS_A_HUMAN
 from ...cluster.settings.config_file import read_properties
 from ...cluster.settings.node_config import program_of
@@ -24,7 +25,7 @@ def main() -> int:
     try:
         program = program_of(read_properties(config).get("process.roles", ""))
     except KafkaConfigurationError as error:
-        print(f"{config}: {error}", file=sys.stderr)
+        print_error(f"{config}: {error}")
         return NEEDS_A_HUMAN
     code: int = import_module(f"{program}.__main__").main()
     return code

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import logging
+import os
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 from klamm.cluster.process.log_format import LineFormatter, should_log
@@ -79,3 +81,20 @@ def test_a_quiet_log_still_has_the_audit_trail() -> None:
         [sys.executable, "-c", program], capture_output=True, text=True, check=True
     ).stderr.splitlines()
     assert "changed principal='User:ann'" in line
+
+
+@pytest.mark.job("slow")
+@pytest.mark.parametrize("is_journal", [True, False])
+def test_only_the_journal_gets_the_priority_of_each_line(tmp_path: Path, is_journal: bool) -> None:
+    program = (
+        "import logging; from klamm.cluster.process.log_format import log_to_stderr, print_error; "
+        "log_to_stderr('broker-1', 'INFO'); logging.info('a'); logging.warning('b'); "
+        "logging.critical('c', exc_info=ValueError('d')); print_error('e\\nf')"
+    )
+    log = tmp_path / "log"
+    with log.open("w") as stderr:
+        stream = (log if is_journal else tmp_path).stat()
+        environment = {**os.environ, "JOURNAL_STREAM": f"{stream.st_dev}:{stream.st_ino}"}
+        subprocess.run([sys.executable, "-c", program], stderr=stderr, env=environment, check=True)
+    prefixes = [line[:3] for line in log.read_text().splitlines() if line.startswith("<")]
+    assert prefixes == (["<6>", "<4>", "<2>", "<2>", "<3>", "<3>"] if is_journal else [])
