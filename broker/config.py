@@ -331,6 +331,11 @@ class BrokerConfig:
         return self.grpc_listeners if self.kafka is None else (*self.grpc_listeners, *self.kafka.listeners)
 
     @property
+    def listen_addresses(self) -> tuple[Address, ...]:
+        """Where it listens for clients and other nodes."""
+        return (self.listen_for_nodes or self.listen, *(listener.listen for listener in self.client_listeners))
+
+    @property
     def worker_ids(self) -> tuple[BrokerId, ...]:
         """The ids of the processes that this broker starts."""
         return worker_ids(self.node_id, self.num_workers)

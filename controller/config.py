@@ -239,6 +239,11 @@ class ControllerConfig:
         names = ("unclean.recovery.timeout.ms", "unclean.recovery.grace.ms", "clock.skew.max.ms")
         return {**self.cluster_wide, **{DATA + name: str(values[name]) for name in names}}
 
+    @property
+    def listen_addresses(self) -> tuple[Address, ...]:
+        """Where it listens for other nodes."""
+        return (self.listen,)
+
     @classmethod
     def load(cls, path: Path, errors: ConfigErrors | None = None) -> ControllerConfig:
         """Reads the file.

@@ -7,7 +7,7 @@ from typing import Final
 
 from ..cluster.image import MetadataImage
 from ..cluster.problems import Problems
-from ..proto.identifiers import BrokerId
+from ..proto.identifiers import NONE_ID, BrokerId
 from ..proto.problems import is_fault
 from ..proto.problems_pb2 import Problem, ProblemKind, ProblemReport
 
@@ -29,6 +29,18 @@ def forget_removed(own: Problems, image: MetadataImage) -> None:
         return problem.broker_id >= 0 and BrokerId(problem.broker_id) not in image.brokers
 
     own.clear_where(is_removed)
+
+
+def report_single_controller(own: Problems, image: MetadataImage, *, is_only_voter: bool) -> None:
+    """Reports if several brokers depend on this controller alone. A broker and its workers count as one."""
+    if is_only_voter and len(image.brokers) - len(image.workers) > 1:
+        message = (
+            "It is the only controller of several brokers. While it is down, no failed leader is replaced, and if its "
+            "disk is lost, the cluster must be recovered. Add two more controllers."
+        )
+        own.report("", NONE_ID, ProblemKind.SINGLE_CONTROLLER, message)
+    else:
+        own.clear("", NONE_ID, ProblemKind.SINGLE_CONTROLLER)
 
 
 def damaged_replicas(brokers: Mapping[BrokerId, ProblemReport]) -> set[tuple[str, int, int]]:

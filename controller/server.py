@@ -46,7 +46,7 @@ from .leader_balance import keep_balanced
 from .metadata_log import MetadataLog
 from .monitoring import ControllerMetrics
 from .node_clocks import NodeClocks
-from .problems import damaged_replicas
+from .problems import damaged_replicas, report_single_controller
 from .raft.contract import RaftConfig
 from .raft.durable_files import DiskFiles, DurableFiles, SpareSpace
 from .raft.node import RaftNode
@@ -203,6 +203,7 @@ class ControllerServer:
             sessions=self._sessions,
             contacts=self._contacts,
             link_reports=self._link_watch.reports,
+            update_problems=self._report_quorum_size,
         )
 
     @property
@@ -337,8 +338,14 @@ class ControllerServer:
     def _image_changed(self) -> None:
         self._sessions.image_changed()
         self._disagreements.update(self._machine.image, is_active=self._controller.is_active)
+        self._report_quorum_size()
         if self._controller.is_active:
             self._recovery_notices.image_changed(self._machine.image)
+
+    def _report_quorum_size(self) -> None:
+        if self._config.network.socket_dir is None:  # a local cluster has only one machine anyway
+            is_only_voter = set(self.voters) == {self._config.node_id}
+            report_single_controller(self._problems, self._machine.image, is_only_voter=is_only_voter)
 
     async def _check_files(self) -> None:
         while True:

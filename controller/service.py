@@ -96,6 +96,7 @@ class ControllerService(ControllerServicer):
         sessions: SessionDriver,
         contacts: Contacts | None = None,
         link_reports: Callable[[], list[LinkReport]] = list,
+        update_problems: Callable[[], None] = lambda: None,
     ) -> None:
         self._node_id = node_id
         self._raft = raft
@@ -104,6 +105,7 @@ class ControllerService(ControllerServicer):
         self._sessions = sessions
         self._contacts = contacts
         self._link_reports = link_reports
+        self._update_problems = update_problems  # for those that depend on the voters, whose changes raise no event
         self._closed = False
 
     def close(self) -> None:
@@ -192,6 +194,7 @@ class ControllerService(ControllerServicer):
         if self._contacts is not None and request.HasField("seen") and request.seen.cluster_id == image.cluster_id:
             self._contacts.heard(BrokerId(request.broker_id))
         is_current = self._controller.history.has_seen(request.broker_id, request.seen)
+        self._update_problems()
         active_id = self._controller.active_id
         is_ready = self._controller.is_active or (active_id is not None and active_id != self._node_id)
         return DescribeQuorumResponse(

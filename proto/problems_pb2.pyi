@@ -62,6 +62,8 @@ class _ProblemKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ProblemKi
     """a node cannot reach other nodes, although they are running"""
     SECURITY_WEAKENED: _ProblemKind.ValueType  # 17
     """a broker lacks ACLs, logins or TLS, which all brokers have had"""
+    CERTIFICATE_EXPIRED: _ProblemKind.ValueType  # 18
+    """a node uses a certificate that has expired, or whose authority has"""
     COPY_BEHIND: _ProblemKind.ValueType  # 19
     """a copy has no copier, has stopped, or is far behind its source"""
     LOG_OUTDATED: _ProblemKind.ValueType  # 20
@@ -86,6 +88,12 @@ class _ProblemKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ProblemKi
     """a recovered topic deletes nothing until its settings are given again"""
     RETENTION_DIFFERS: _ProblemKind.ValueType  # 34
     """the nodes disagree about a setting that can delete data"""
+    CERTIFICATE_EXPIRES: _ProblemKind.ValueType  # 38
+    """a node uses a certificate that expires within two weeks, or whose authority does"""
+    CERTIFICATE_NOT_RENEWED: _ProblemKind.ValueType  # 39
+    """a node cannot use its files of certificates, and keeps those that it read before"""
+    SINGLE_CONTROLLER: _ProblemKind.ValueType  # 40
+    """several brokers depend on one controller"""
     SECURITY_DIFFERS: _ProblemKind.ValueType  # 41
     """the nodes disagree about a setting that decides who gets in"""
     ACCESS_CLOSED: _ProblemKind.ValueType  # 43
@@ -175,6 +183,8 @@ LINK_BROKEN: ProblemKind.ValueType  # 16
 """a node cannot reach other nodes, although they are running"""
 SECURITY_WEAKENED: ProblemKind.ValueType  # 17
 """a broker lacks ACLs, logins or TLS, which all brokers have had"""
+CERTIFICATE_EXPIRED: ProblemKind.ValueType  # 18
+"""a node uses a certificate that has expired, or whose authority has"""
 COPY_BEHIND: ProblemKind.ValueType  # 19
 """a copy has no copier, has stopped, or is far behind its source"""
 LOG_OUTDATED: ProblemKind.ValueType  # 20
@@ -199,6 +209,12 @@ SETTINGS_LOST: ProblemKind.ValueType  # 33
 """a recovered topic deletes nothing until its settings are given again"""
 RETENTION_DIFFERS: ProblemKind.ValueType  # 34
 """the nodes disagree about a setting that can delete data"""
+CERTIFICATE_EXPIRES: ProblemKind.ValueType  # 38
+"""a node uses a certificate that expires within two weeks, or whose authority does"""
+CERTIFICATE_NOT_RENEWED: ProblemKind.ValueType  # 39
+"""a node cannot use its files of certificates, and keeps those that it read before"""
+SINGLE_CONTROLLER: ProblemKind.ValueType  # 40
+"""several brokers depend on one controller"""
 SECURITY_DIFFERS: ProblemKind.ValueType  # 41
 """the nodes disagree about a setting that decides who gets in"""
 ACCESS_CLOSED: ProblemKind.ValueType  # 43

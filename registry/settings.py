@@ -175,6 +175,11 @@ class RegistrySettings:
     network: NodeNetwork = field(default_factory=NodeNetwork)
 
     @property
+    def listen_addresses(self) -> tuple[Address, ...]:
+        """Where it listens for clients."""
+        return tuple(listener.address for listener in self.listeners)
+
+    @property
     def is_open(self) -> bool:
         """True if everybody may do everything, even on a secure cluster."""
         return self.authentication == "NONE"

@@ -158,7 +158,9 @@ class KafkaListener:
 
     def _reconfigure(self, config: KafkaConfig, tls: Mapping[str, ServerContexts]) -> None:
         self._config = config
-        self._tls.update(tls)
+        for name, contexts in tls.items():
+            self._tls[name].certificates.retire()
+            self._tls[name] = contexts
         self.limits.reconfigure(config)
         for listener in config.listeners:
             context = self._sasl.get(listener.name)

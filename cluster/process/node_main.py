@@ -17,8 +17,9 @@ import logging
 import os
 import platform
 import signal
-import sys
+import time
 from collections.abc import Callable, Coroutine, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any, Final, Protocol, TypeVar
 
@@ -28,14 +29,17 @@ from ...proto.errors import KafkaConfigurationError
 from ...transport.background import keep_running, start_task, watch_failures
 from ...transport.local_sockets import cut_self_off
 from ...transport.node_network import NodeNetwork
-from ...transport.tls.certificates import look_at_all, watch_all
+from ...transport.tls.certificates import expiries, renewal_errors, watch_all
 from ..problems import Problems
 from ..settings.config_errors import PROTECTS_NOTHING
+from ..settings.node_config import Address
 from .allocator import return_freed_memory
 from .census import log_census
+from .certificate_problems import report_certificates
 from .failed_tasks import FailedTasks
 from .grpc_threads import read_without_pool
-from .log_format import log_to_stderr, report_to_starter
+from .log_format import log_to_stderr, print_error, report_to_starter
+from .loopback_names import warn_of_loopback_names
 from .monitoring.config import MonitoringConfig
 from .monitoring.http_listener import Monitored
 from .monitoring.monitor import Monitor
@@ -102,6 +106,10 @@ class NodeConfig(Protocol):
         """The way to the other nodes."""
 
     @property
+    def listen_addresses(self) -> tuple[Address, ...]:
+        """Where the node listens for clients and other nodes."""
+
+    @property
     def remarks(self) -> tuple[str, ...]:
         """The lines to log about the configuration file."""
 
@@ -135,7 +143,7 @@ def run_process(
     try:
         config = load(given.config)
     except KafkaConfigurationError as error:
-        print(f"{role}: {given.config}: {error}", file=sys.stderr)
+        print_error(f"{role}: {given.config}: {error}")
         return NEEDS_A_HUMAN
     log_to_stderr(f"{role}-{config.node_id}", given.log_level)
     logger.info("node_starting %s python=%s config=%s", _VERSION_FIELDS, platform.python_version(), given.config)
@@ -196,10 +204,16 @@ async def _serve(
     loop.add_signal_handler(signal.SIGUSR1, log_census)
     if config.network.socket_dir is not None:
         loop.add_signal_handler(signal.SIGUSR2, cut_self_off, config.network.socket_dir)
+    look_at_certificates = asyncio.Event()
     if not os.isatty(0):  # on a terminal, this signal means that the terminal was closed
-        loop.add_signal_handler(signal.SIGHUP, loop.run_in_executor, None, look_at_all)
+        loop.add_signal_handler(signal.SIGHUP, look_at_certificates.set)
     tasks = [
-        keep_running(watch_all, name="watch-certificates"),
+        keep_running(
+            partial(watch_all, partial(_report_certificates, node), look_at_certificates), name="watch-certificates"
+        ),
+        start_task(
+            warn_of_loopback_names(config.listen_addresses, lambda: node.not_ready() is None), name="check-host-names"
+        ),
         keep_running(return_freed_memory, name="return-freed-memory"),
     ]
     code = STOPPED
@@ -211,6 +225,7 @@ async def _serve(
         if addresses is not None:
             node.show_failed_tasks(failed_tasks.names)  # early in its start, a node has no list of problems yet
             tasks.append(keep_running(ProcessWatch(lambda: node.problems).run, name="process-watch"))
+            _report_certificates(node)
             http = f" http={monitor.address}" if monitor.address else ""
             report_to_starter(f"READY node={role}-{node_id} pid={os.getpid()} {addresses}{http} {_VERSION_FIELDS}")
             if on_ready is not None:
@@ -221,7 +236,7 @@ async def _serve(
         if known is None:
             logger.critical("%s node=%d", failure_event, node_id, exc_info=True)
         else:
-            print(f"{role} {node_id}: {error}", file=sys.stderr)
+            print_error(f"{role} {node_id}: {error}")
         code = FAILED if known is None else known
     await node.stop()
     await monitor.stop()
@@ -231,6 +246,11 @@ async def _serve(
         logger.critical("%s_while_stopping node=%d", failure_event, node_id, exc_info=node.failure)
         code = exit_code_of(node.failure) or FAILED
     return code or (FAILED if node.left_logs_open else STOPPED)
+
+
+def _report_certificates(node: Node) -> None:
+    if node.problems is not None:
+        report_certificates(node.problems, expiries(), renewal_errors(), time.time())  # TLS goes by the real clock
 
 
 async def _call_when_ready(node: Node, on_ready: Callable[[], None]) -> None:

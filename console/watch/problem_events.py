@@ -267,6 +267,16 @@ _STORIES: Final = {
     ),
     "retention_differs": _Story("info", "{who} disagrees with other nodes about what may be deleted", "", "words"),
     "security_differs": _Story("info", "{who} disagrees with other nodes about who gets in", "", "words"),
+    "certificate_expired": _Story(
+        "bad",
+        "a certificate of {who} has expired",
+        "Clients and other nodes refuse new connections that use it.",
+        "words",
+        "{who} has valid certificates again",
+    ),
+    "certificate_expires": _Story("info", "a certificate of {who} expires soon", "", "words"),
+    "certificate_not_renewed": _Story("info", "{who} cannot use its new certificates", "", "words"),
+    "single_controller": _Story("info", "all brokers depend on one controller", "", "controllers"),
     "open_to_clients": _Story("info", "{who} does not authenticate its clients", "", "words"),
     "open_to_nodes": _Story("info", "{who} does not authenticate other nodes", "", "words"),
     "clock_off": _Story(

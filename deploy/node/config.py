@@ -17,6 +17,7 @@ from ...cluster.settings.config_errors import ConfigErrors
 from ...cluster.settings.config_file import read_properties
 from ...cluster.settings.kafka_properties import from_kafka
 from ...cluster.settings.node_config import (
+    Address,
     ConfigDefinition,
     parse_properties,
     parse_voters,
@@ -50,6 +51,11 @@ class CombinedConfig:
     def network(self) -> NodeNetwork:
         """The network settings, which both roles share."""
         return self.broker.network
+
+    @property
+    def listen_addresses(self) -> tuple[Address, ...]:
+        """Where the two roles listen."""
+        return (*self.controller.listen_addresses, *self.broker.listen_addresses)
 
     @property
     def monitoring(self) -> MonitoringConfig:

@@ -13,9 +13,10 @@ import threading
 import time
 import weakref
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 
 from ...proto.errors import KafkaConfigurationError
 
@@ -63,6 +64,14 @@ class TlsStores:
         return min((store.expires_at_s for store in stores if store is not None), default=float("inf"))
 
 
+class Expiry(NamedTuple):
+    """When a certificate in use expires."""
+
+    expires_at_s: float  # Unix time
+    source: str  # its files, for operators
+    is_authority: bool
+
+
 _IN_USE: Final[weakref.WeakSet[Certificates]] = weakref.WeakSet()
 
 
@@ -74,23 +83,38 @@ def look_at_all() -> None:
 
 def expiry_times() -> dict[str, float]:
     """Returns when the certificates in use expire, in Unix time, by the files that they are in."""
-    expiries: dict[str, float] = {}
+    times: dict[str, float] = {}
     for certificates in list(_IN_USE):
         expires_at_s = certificates.current.expires_at_s
         if expires_at_s < float("inf"):
-            expiries[certificates.name] = min(expires_at_s, expiries.get(certificates.name, expires_at_s))
-    return expiries
+            times[certificates.name] = min(expires_at_s, times.get(certificates.name, expires_at_s))
+    return times
 
 
-async def watch_all() -> None:
-    """Looks at the files of all certificates now and every minute, until cancelled.
+def expiries() -> list[Expiry]:
+    """Returns the expiry of each key store and trust store in use, with the earliest first."""
+    return sorted({expiry for certificates in list(_IN_USE) for expiry in certificates.expiries})
+
+
+def renewal_errors() -> list[str]:
+    """Returns the reasons why files of certificates cannot be used, so that older certificates stay in use."""
+    return sorted({certificates.renewal_error for certificates in list(_IN_USE)} - {""})
+
+
+async def watch_all(on_look: Callable[[], None], hurry: asyncio.Event) -> None:
+    """Looks at the files of all certificates now, every minute, and whenever `hurry` is set, until cancelled.
 
     Otherwise a process that opens no connections for months would tell nobody that its certificates expire.
+    `on_look` is called after each look.
     """
     while True:
+        hurry.clear()
         if _IN_USE:
             await asyncio.to_thread(look_at_all)
-        await asyncio.sleep(LOOK_EVERY_S)
+        on_look()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(LOOK_EVERY_S):
+                await hurry.wait()
 
 
 class Certificates:
@@ -120,6 +144,7 @@ class Certificates:
         self._looked_at_s = monotonic_s()
         self._warned_at_s = float("-inf")
         self._last_error = ""
+        self._refusal = ""  # why a server cannot use `_current`
         self._texts = self._read()
         self._current = self._load(self._texts, may_be_expired)
         _IN_USE.add(self)
@@ -136,6 +161,33 @@ class Certificates:
             self._texts = other._texts
             self._current = other._current
             self._last_error = ""
+            self._refusal = ""
+        other.retire()
+
+    def retire(self) -> None:
+        """Stops watching these files, because others have replaced them. Open connections may still hold this."""
+        _IN_USE.discard(self)
+
+    def refuse(self, error: KafkaConfigurationError) -> None:
+        """Notes that a server cannot use `current`, and keeps the certificates that it had before."""
+        logger.error("certificates_not_exchanged the old ones stay in use: %s", error)
+        self._refusal = f"{self.name}: {error}"
+
+    @property
+    def renewal_error(self) -> str:
+        """Why the certificates in use are not those in the files; empty if they are."""
+        return self._last_error or self._refusal
+
+    @property
+    def expiries(self) -> list[Expiry]:
+        """The expiry of the key store and of the trust store, as they were last seen."""
+        stores = self._current
+        ends = []
+        if stores.key_store is not None:
+            ends.append(Expiry(stores.key_store.expires_at_s, _names(self._files.key_store), is_authority=False))
+        if stores.trust_store is not None:
+            ends.append(Expiry(stores.trust_store.expires_at_s, _names(self._files.trust_store), is_authority=True))
+        return ends
 
     @property
     def name(self) -> str:
@@ -171,6 +223,7 @@ class Certificates:
             if texts != self._texts:
                 self._current = self._load(texts)
                 self._texts = texts
+                self._refusal = ""
                 logger.info(
                     "certificates_exchanged names=%s", self._current.key_store and self._current.key_store.names
                 )
@@ -188,7 +241,7 @@ class Certificates:
             logger.warning(
                 "certificates_expire days=%d files=%s; write new ones to these files, no restart is needed",
                 left_s // 86_400,
-                ", ".join(map(_name, (*self._files.key_store, *self._files.trust_store))),
+                _names((*self._files.key_store, *self._files.trust_store)),
             )
 
     def _read(self) -> tuple[bytes, bytes]:
@@ -196,7 +249,7 @@ class Certificates:
 
     def _load(self, texts: tuple[bytes, bytes], may_be_expired: bool = False) -> TlsStores:
         from .java_stores import key_store_as_pem, trust_store_as_pem
-        from .pem import read_key_store, read_trust_store  # first by the constructor, and never without TLS
+        from .pem import issuer_expires_at_s, read_key_store, read_trust_store  # never imported without TLS
 
         files = self._files
         now_s = self._now_s()
@@ -208,7 +261,11 @@ class Certificates:
         def trust_store() -> TrustStore:
             return read_trust_store(trust_store_as_pem(texts[1], files.trust_store_password), now_s, may_be_expired)
 
-        stores = TlsStores(_named(files.key_store, key_store), _named(files.trust_store, trust_store))
+        own = _named(files.key_store, key_store)
+        trust = _named(files.trust_store, trust_store)
+        if own is not None and trust is not None and (issuer_end_s := issuer_expires_at_s(own, trust)) is not None:
+            trust = replace(trust, expires_at_s=issuer_end_s)  # a newer authority beside it does not help
+        stores = TlsStores(own, trust)
         return (self._check and self._check(stores)) or stores
 
 
@@ -229,7 +286,7 @@ def _named(sources: Sequence[Source], read: Callable[[], Store]) -> Store | None
         InvalidVersion,
     ) as error:  # of a certificate; keys are read with more care
         problem = f"has a certificate that cannot be used: {error}"
-    raise KafkaConfigurationError(f"{', '.join(map(_name, sources))}: {problem}")
+    raise KafkaConfigurationError(f"{_names(sources)}: {problem}")
 
 
 def _read_all(sources: Sequence[Source]) -> bytes:
@@ -247,5 +304,6 @@ def _read_file(path: Path) -> bytes:
     return data
 
 
-def _name(source: Source) -> str:
-    return "the PEM text in the settings" if isinstance(source, str) else str(source)
+def _names(sources: Sequence[Source]) -> str:
+    names = ("the PEM text in the settings" if isinstance(source, str) else str(source) for source in sources)
+    return ", ".join(dict.fromkeys(names))

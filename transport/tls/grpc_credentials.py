@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Callable
 from typing import Final, cast
 
@@ -10,8 +9,6 @@ import grpc
 
 from ...proto.errors import KafkaConfigurationError
 from .certificates import Certificates, TlsStores
-
-logger = logging.getLogger(__name__)
 
 _KEY_TYPES: Final = ("RSA", "secp256r1", "secp384r1")
 
@@ -48,7 +45,7 @@ def server_credentials(certificates: Certificates, *, require_client: bool) -> g
         try:
             return _configuration(newest, require_client)
         except KafkaConfigurationError as error:
-            logger.error("certificates_not_exchanged the old ones stay in use: %s", error)
+            certificates.refuse(error)
             return None
 
     # The type stubs forget that None is allowed.

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from itertools import pairwise
@@ -50,7 +51,10 @@ class TrustStore:
     """PEM, without those that have expired."""
     subjects: tuple[str, ...]
     expires_at_s: float
-    """Unix time at which the last of them expires. While a CA is being replaced, there are two."""
+    """Unix time at which the last of them expires, or the one that has issued this side's own certificate.
+
+    While a CA is being replaced, there are two.
+    """
 
 
 def read_key_store(data: bytes, password: str | None, now_s: float, may_be_expired: bool = False) -> KeyStore:
@@ -107,6 +111,22 @@ def read_trust_store(data: bytes, now_s: float, may_be_expired: bool = False) ->
         subjects=tuple(str(names_of(loaded[number])) for number in valid),
         expires_at_s=max(ends),
     )
+
+
+def issuer_expires_at_s(key_store: KeyStore, trust_store: TrustStore) -> float | None:
+    """Returns when the trusted authority that has issued a key store expires, or None if no trusted one has.
+
+    An old and a new authority often have the same subject, so only the signature tells them apart.
+    """
+    from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
+
+    last_of_chain = _load_certificates(_blocks(key_store.certificate_chain)[1])[-1]
+    ends = []
+    for authority in _load_certificates(_blocks(trust_store.certificates)[1]):
+        with suppress(ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
+            last_of_chain.verify_directly_issued_by(authority)
+            ends.append(_time(authority, "not_valid_after"))
+    return max(ends, default=None)
 
 
 def read_certificates(data: bytes) -> list[tuple[CertificateNames, str, float]]:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 import secrets
 import ssl
 import tempfile
@@ -11,8 +10,6 @@ from collections.abc import Callable
 from ...proto.errors import KafkaConfigurationError
 from .certificates import Certificates, TlsStores
 from .pem import KeyStore
-
-logger = logging.getLogger(__name__)
 
 Configure = Callable[[ssl.SSLContext], None]
 """Sets what certificates do not say, such as versions and ciphers."""
@@ -64,7 +61,7 @@ class ServerContexts:
             try:
                 self._newest = self._build(stores)
             except KafkaConfigurationError as error:
-                logger.error("certificates_not_exchanged the old ones stay in use: %s", error)
+                self.certificates.refuse(error)
         return self._newest
 
     def _build(self, stores: TlsStores) -> ssl.SSLContext:

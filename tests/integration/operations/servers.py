@@ -9,6 +9,7 @@ from __future__ import annotations
 import getpass
 import re
 import shlex
+import signal
 import subprocess
 from collections.abc import Mapping
 from pathlib import Path
@@ -88,7 +89,11 @@ class Server:
             self.process = None
 
     def _systemctl(self, action: str) -> None:
-        assert action in ("enable --now", "start", "stop", "restart"), action
+        assert action in ("enable --now", "start", "stop", "restart", "reload"), action
+        if action == "reload":
+            assert self.process is not None
+            self.process.send_signal(signal.SIGHUP)
+            return
         if action in ("stop", "restart"):
             assert self.process is not None
             self.process.terminate()

@@ -20,6 +20,7 @@ from harness.klamm_command import run_klamm
 from harness.samples import run_python, run_shell, sample
 from harness.waiting import WAIT_S, wait_for
 from integration.operations.servers import Server, run_client
+from klamm import __version__
 
 pytestmark = [
     pytest.mark.skipif(sys.platform != "linux", reason="needs further loopback addresses"),
@@ -135,6 +136,41 @@ def test_the_guide_works_on_one_machine_and_its_backup_lives_on_with_three_serve
     replace_a_machine(servers[2])
     recover_from_two_machines(me, servers)
     assert {"lamp", "chair"} <= set(me.klamm(READ).splitlines())
+
+
+def test_a_fourth_broker_is_added_and_its_certificate_is_renewed(tmp_path: Path) -> None:
+    me = Computer.new(tmp_path)
+    me.shell(sample("setup-files", me.addresses))
+    me.shell(sample("add-broker-files", {**me.addresses, "--role broker": "--role broker --days 1"}))
+    servers = [Server(tmp_path / f"node-{number}", me.environment) for number in (1, 2, 3, 4)]
+    *first_three, added = servers
+    try:
+        for step in (sample("setup-install"), sample("setup-format"), sample("setup-start")):
+            for server in first_three:
+                server.run(step)
+        assert HEALTHY in me.klamm(sample("setup-profile", me.addresses))
+        added.run(sample("add-broker-start"))
+        wait_for(lambda: "READY" in added.log)
+        status = me.klamm("klamm status --wait")
+        assert "broker-4: The certificate in" in status
+        assert "only controller" not in status
+        wait_for(lambda: f"version: {__version__}\n" in me.klamm("klamm status --wait"))
+        renew_a_certificate(me, added)
+    finally:
+        for server in servers:
+            server.kill()
+
+
+def renew_a_certificate(me: Computer, server: Server) -> None:
+    """The first attempt installs a file without a key."""
+    new = me.folder / "node-4" / "node-1-new.pem"
+    shutil.copy(me.folder / "certs" / "ca.pem", new)
+    server.run(sample("certs-install"))
+    wait_for(lambda: "certificates cannot be used" in me.klamm("klamm status --wait"))
+
+    me.klamm(f"klamm certs node 4 {me.prefix}4 --role broker --out {new}")
+    server.run(sample("certs-install"))
+    wait_for(lambda: "certificate" not in me.klamm("klamm status --wait").replace(str(me.folder), ""))
 
 
 def change_a_key_store(me: Computer, server: Server) -> None:

@@ -104,10 +104,10 @@ class Cluster:
         ]
 
     def problems(self) -> set[tuple[int, str]]:
-        """What the controllers report, but for the notice that always stands: simulated nodes have no certificates."""
+        """What the controllers report, but for the notices about how the simulated cluster was set up."""
         servers = [node.server for node in self.controllers if node.server]
         reported = {(each.kind, each.topic) for server in servers for each in server._problems.current()}
-        return reported - {(ProblemKind.OPEN_TO_NODES, "")}
+        return reported - {(ProblemKind.OPEN_TO_NODES, ""), (ProblemKind.SINGLE_CONTROLLER, "")}
 
     async def refused(self) -> None:
         await self.world.until(lambda: (ProblemKind.CONTROLLERS_BEHIND, "") in self.problems(), "they are refused")

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 from harness.fake_clock import FakeClock
 from harness.metadata_cluster import cluster_of
 from klamm.cluster.problems import PROBLEMS_MAX, Problems
-from klamm.controller.problems import BROKERS_PROBLEMS_MAX, cluster_report
+from klamm.controller.problems import BROKERS_PROBLEMS_MAX, cluster_report, report_single_controller
 from klamm.proto.identifiers import BrokerId
 from klamm.proto.problems_pb2 import ProblemKind, ProblemReport
 
@@ -42,3 +44,16 @@ def test_problems_end_with_their_topic_and_their_broker() -> None:
     own.report("", -1, ProblemKind.CONTROLLERS_BEHIND, "stays, too", broker_id=9)
     report = cluster_report(own, {BrokerId(1): ProblemReport(), BrokerId(9): report_of(9, 1)}, cluster_of(1).image)
     assert sorted(problem.message for problem in report.problems) == ["stays", "stays, too"]
+
+
+def test_a_single_controller_is_noted_only_under_several_brokers() -> None:
+    own = Problems(FakeClock(), controller_id=1)
+    image = cluster_of(1, 2).image
+    report_single_controller(own, image, is_only_voter=True)
+    assert [problem.kind for problem in own.current()] == [ProblemKind.SINGLE_CONTROLLER]
+    report_single_controller(own, image, is_only_voter=False)
+    assert own.current() == []
+
+    worker = replace(image.brokers[BrokerId(2)], worker_of=BrokerId(1))
+    report_single_controller(own, replace(image, brokers={**image.brokers, BrokerId(2): worker}), is_only_voter=True)
+    assert own.current() == []

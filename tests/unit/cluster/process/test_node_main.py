@@ -29,7 +29,8 @@ class Node:
     def metrics(self): return ()
     def not_ready(self): return None
 
-config = SimpleNamespace(node_id=2, remarks=(), monitoring=MonitoringConfig(listen=None), network=TCP)
+monitoring = MonitoringConfig(listen=None)
+config = SimpleNamespace(node_id=2, remarks=(), monitoring=monitoring, network=TCP, listen_addresses=())
 given = argument_parser("Run a broker.").parse_args()
 run = lambda config: serve("broker", config, Node(), lambda error: None, failure_event="broker_failed")
 sys.exit(run_process("broker", given, lambda path: config, run))

@@ -149,7 +149,7 @@ def test_a_process_that_opens_no_connections_still_notices_changes(
 
     async def main() -> None:
         files = Files(tmp_path, days=10)
-        watching = asyncio.create_task(watch_all())
+        watching = asyncio.create_task(watch_all(lambda: None, asyncio.Event()))
 
         def is_logged(event: str) -> bool:
             return any(message.startswith(event) for message in caplog.messages)
@@ -162,3 +162,38 @@ def test_a_process_that_opens_no_connections_still_notices_changes(
             await watching
 
     asyncio.run(main())
+
+
+def test_the_authority_that_has_issued_the_certificate_counts_and_not_a_newer_one_beside_it(tmp_path: Path) -> None:
+    files = Files(tmp_path)
+    old = CertificateAuthority.create("Test CA", START_S, days=5)
+    files.trust_store.write_bytes(old.certificate + CA.certificate)
+    files.key_store.write_bytes(old.issue("first"))
+    assert files.certificates.look().expires_at_s == START_S + 5 * DAY_S
+    files.key_store.write_bytes(CA.issue("second", days=100))
+    assert files.certificates.look().expires_at_s == START_S + 100 * DAY_S
+
+
+def test_a_failed_renewal_is_known_until_the_file_is_fixed(tmp_path: Path) -> None:
+    files = Files(tmp_path)
+    files.key_store.write_bytes(CA.certificate)
+    files.certificates.look()
+    assert any(str(files.key_store) in error for error in module.renewal_errors())
+
+    files.key_store.write_bytes(CA.issue("second"))
+    files.certificates.look()
+    assert files.certificates.renewal_error == ""
+
+    files.certificates.refuse(KafkaConfigurationError("the key is too short"))
+    files.certificates.look()
+    assert "the key is too short" in files.certificates.renewal_error
+    files.key_store.write_bytes(CA.issue("third"))
+    files.certificates.look()
+    assert files.certificates.renewal_error == ""
+
+
+def test_replaced_files_are_no_longer_reported(tmp_path: Path) -> None:
+    files = Files(tmp_path)
+    assert str(files.key_store) in [expiry.source for expiry in module.expiries()]
+    files.certificates.retire()
+    assert str(files.key_store) not in [expiry.source for expiry in module.expiries()]
