@@ -99,7 +99,7 @@ class GrpcMemory:
         announced = self._announced
         # A user waits for its own share first, so that it cannot block the line of all users.
         async with self._waiting_producers_of.setdefault(user, asyncio.Lock()):
-            await self._pause_while(user, lambda: announced.held_by(user) >= announced.limit // 2)
+            await self._pause_while(user, partial(self._has_used_its_share, user))
             async with self._waiting_producers:
                 await self._pause_while(user, lambda: announced.total >= announced.limit or self._has_backlog())
 
@@ -123,6 +123,10 @@ class GrpcMemory:
             self.requests.report("paused", user)
         while must_wait():  # noqa: ASYNC110 - only the first in a line polls
             await asyncio.sleep(_ARRIVAL_POLL_SECONDS)
+
+    def _has_used_its_share(self, user: str) -> bool:
+        """Shares shrink as users compete, so that some is left for the next one. Everybody may reserve once."""
+        return self._announced.held_by(user) > 0 and self._announced.available(user) <= 0
 
     def _has_backlog(self) -> bool:
         """Returns True if requests pile up behind unchecked batches. Other requests may keep their memory for long."""

@@ -131,6 +131,25 @@ def test_an_announced_request_waits_until_the_earlier_ones_have_arrived(users: l
     run_as_a_broker_does(main())
 
 
+@pytest.mark.hole("61-idle-calls")
+def test_the_idle_calls_of_two_users_leave_room_for_a_third() -> None:
+    async def stay_idle(memory: GrpcMemory, user: str) -> None:
+        async with memory.reserve_arrival(user, MIB):
+            await asyncio.Event().wait()
+
+    async def main() -> None:
+        memory = GrpcMemory(Mock())
+        idle = [asyncio.create_task(stay_idle(memory, user)) for user in ("ann", "bob") for _ in range(60)]
+        await soon(lambda: memory.requests.actions["paused"] >= 2)
+        await arrive(memory, "eve")
+        assert memory.requests.actions["paused"] == 2  # it has not waited for a reservation to expire
+        for task in idle:
+            task.cancel()
+        await asyncio.wait(idle)
+
+    run_as_a_broker_does(main())
+
+
 def test_requests_that_turn_out_to_be_small_make_nobody_wait() -> None:
     async def main() -> None:
         memory = GrpcMemory(Mock())
