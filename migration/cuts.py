@@ -5,7 +5,8 @@ The results may be in any partition. So the copier reads offsets and starts firs
 Together they are a *cut*. Its offsets and starts are applied when every copy has reached its end.
 
 A topic that was recreated at the source is left out, because that is routine, and its copy never continues without an
-operator. Only the groups that are known to use it wait.
+operator. Only the groups that are known to use it wait. The same goes for a topic whose name collides
+with one on Klamm.
 """
 
 from __future__ import annotations

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from typing import Final, NamedTuple
 
 from ..client.structs import LATEST, SCHEMAS_TOPIC, ClusterInfo
 from ..cluster.topic_config import THROTTLE_KEYS, TIERING_KEYS, TOPIC_CONFIG_KEYS, validate
+from ..cluster.topic_names import collision_key
 from ..cluster.topic_tuning import WITHOUT_EFFECT
 from ..proto.copies import COPY_OF, FOR_DELAYS, RESTORE_PREFIX, TOPIC_IDS, source_of, topic_ids_of_copy
 from ..proto.delays import BINDING, PAUSED, SUFFIXES
@@ -91,6 +92,7 @@ class Pair(NamedTuple):
     target: TargetTopic | None
     changes: Mapping[str, str] = {}
     problem: str = ""
+    collides_with: str = ""  # a topic of Klamm whose name differs only in "." and "_", so that both cannot exist
 
     @property
     def partitions(self) -> list[TopicPartition]:
@@ -110,7 +112,9 @@ class Pair(NamedTuple):
 
     @property
     def is_recreated(self) -> bool:
-        """True if the copy has stopped because the source has a new topic with this name."""
+        """True if the copy has stopped because the source has a new topic with this name, or one that collides."""
+        if self.collides_with:
+            return True
         if not self.problem or self.target is None or self.source is None or self.source.error:
             return False
         origin = source_of(self.target.copy_of)
@@ -154,7 +158,26 @@ def survey(migration: Migration, *, checks_patterns: bool = True) -> list[Pair]:
         pair_of(name, source.cluster_id, theirs.get(name), ours.get(name), defaults, cluster, migration.tier_bytes)
         for name in sorted(names)
     ]
+    if names - ours.keys():
+        pairs = with_collisions(pairs, source.patiently(target.admin.list_topics))
     return [pair._replace(problem=pair.problem or _restore_problem(migration, pair)) for pair in pairs]
+
+
+def with_collisions(pairs: Sequence[Pair], our_names: Iterable[str]) -> list[Pair]:
+    """Stops the topics that Klamm cannot create, as after `team.x` was replaced with `team_x` at the source. Pure."""
+    taken = {collision_key(name): name for name in our_names}
+
+    def checked(pair: Pair) -> Pair:
+        other = taken.get(collision_key(pair.name), pair.name)
+        if other == pair.name:
+            return pair
+        problem = (
+            f"its name collides with Klamm's topic {other}. Delete that topic, or use --exclude. To keep its records, "
+            f"first run `klamm backup DIRECTORY --topic {other}`"
+        )
+        return pair._replace(problem=problem, collides_with=other)
+
+    return [checked(pair) for pair in pairs]
 
 
 def _restore_problem(migration: Migration, pair: Pair) -> str:

@@ -266,6 +266,24 @@ def test_a_recreated_topic_holds_back_only_the_groups_that_use_it(primary: Site,
         assert {offsets[ORDERS] for offsets in target.group_offsets().values()} == {6}
 
 
+@pytest.mark.rules("50")
+def test_a_topic_with_a_colliding_name_holds_back_only_the_groups_that_use_it(primary: Site, standby: Site) -> None:
+    primary.kafka.create("team.x")
+    standby.migrate("copy --once", primary)
+
+    primary.admin.delete_topics(["team.x"])
+    primary.kafka.create("team_x")
+    primary.admin.alter_consumer_group_offsets("team", {ORDERS: 6, TopicPartition("team_x", 0): 0})
+    primary.admin.alter_consumer_group_offsets("billing", {ORDERS: 6})
+    assert "collides with Klamm's topic team.x" in standby.migrate("copy --once", primary, exit_code=1)
+    assert standby.admin.list_consumer_group_offsets("billing")[ORDERS].offset == 6
+    assert not standby.admin.list_consumer_group_offsets("team")
+
+    standby.admin.delete_topics(["team.x"])
+    standby.migrate("copy --once", primary)
+    assert standby.admin.list_consumer_group_offsets("team")[ORDERS].offset == 6
+
+
 def test_the_problem_of_a_deleted_topic_is_only_its_own(primary: Site, standby: Site, tmp_path: Path) -> None:
     standby.migrate("copy --once", primary)
     primary.admin.delete_topics(["invoices"])
