@@ -11,6 +11,7 @@ import zlib
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import asdict, dataclass, field, replace
+from datetime import datetime
 from itertools import chain
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -31,6 +32,7 @@ from ....proto.records.codec import (
 from ...admin.security import ClientQuota, StoredCredential
 from ...structs import ConsumerRecord
 from .confinement import check_names, check_plain, check_tree
+from .json_shape import check_shape
 from .scan import DamagedPart, IntactBatch, belongs_to, scan_file
 from .share_groups import ShareRow, snapshot_of
 
@@ -122,7 +124,7 @@ class Manifest:
     """The cluster-wide defaults that somebody has set."""
     groups: Mapping[str, list[tuple[str, int, int]]] = field(default_factory=dict)
     """Topic, partition and committed offset, by group."""
-    acls: list[dict[str, Any]] = field(default_factory=list)
+    acls: list[dict[str, str]] = field(default_factory=list)
     quotas: list[dict[str, Any]] = field(default_factory=list)
     users: list[str] = field(default_factory=list)
     """Only their names. What is stored of their passwords has a file of its own."""
@@ -257,7 +259,7 @@ class Archive:
             ]
         except FileNotFoundError:
             return []
-        except (ValueError, KeyError, TypeError, OSError):
+        except (ValueError, KeyError, TypeError, OverflowError, RecursionError, OSError):
             raise KafkaConfigurationError(f"{path} has no credentials of klamm") from None  # and shows none of them
 
     def write_credentials(self, credentials: Iterable[StoredCredential]) -> None:
@@ -517,6 +519,7 @@ def _read_manifest(path: Path) -> tuple[Manifest | None, bool]:
     """
     try:
         content = json.loads(path.read_text(encoding="utf-8"))
+        check_shape(content, dict[str, Any], "the file")
         checksum = content.pop("checksum", None)
         is_intact = checksum == _checksum(content)
         if content.pop("version") != VERSION:
@@ -524,33 +527,54 @@ def _read_manifest(path: Path) -> tuple[Manifest | None, bool]:
                 f"{path} was written by another version of Klamm. Restore it with that version, and make new backups "
                 "in another directory"
             )
+        check_shape(content, Manifest, "")
         topics = [
             ArchivedTopic(**{**topic, "lost": [Damage(*row) for row in topic["lost"]]})
             for topic in content.pop("topics")
         ]
-        for topic in topics:
-            check_names(topic.folder, (name for ends in topic.file_ends.values() for name in ends))
-            if not 0 <= topic.owner_id(0) < 2**63:
-                raise ValueError("a stamp is out of range")
         groups = {name: [(t, p, o) for t, p, o in rows] for name, rows in content.pop("groups").items()}
         shares = {name: [(t, p, o, r) for t, p, o, r in rows] for name, rows in content.pop("share_groups").items()}
         manifest = Manifest(topics=topics, groups=groups, share_groups=shares, **content)
-        for row in (row for rows in shares.values() for row in rows):
-            snapshot_of(row)
-        manifest.access_control_entries()  # a restore would only notice after it has begun
-        manifest.client_quotas()
-        for own in manifest.group_settings.values():
-            if not all(isinstance(value, str) for value in own.values()):
-                raise ValueError("a setting is not a string")
+        _check_values(manifest)
         return manifest, is_intact
     except (FileNotFoundError, NotADirectoryError):
         return None, False
     except KafkaConfigurationError:
         raise
-    except (ValueError, KeyError, TypeError, AttributeError) as error:
+    except KeyError as error:
+        raise KafkaConfigurationError(f"{path} is not a Klamm backup: {error} is missing or unknown") from error
+    except (ValueError, TypeError, RecursionError) as error:
         raise KafkaConfigurationError(f"{path} is not a Klamm backup: {error}") from error
     except OSError as error:
         raise KafkaConfigurationError(f"{path} cannot be read: {error.strerror}") from error
+
+
+def _check_values(manifest: Manifest) -> None:
+    """Checks what the types do not say. A backup or a restore would only notice it after it has begun.
+
+    :raises KeyError, TypeError, ValueError: a value cannot be used
+    """
+    _check_time(manifest.time, "time")
+    for topic in manifest.topics:
+        check_names(topic.folder, (name for ends in topic.file_ends.values() for name in ends))
+        if not 0 <= topic.owner_id(0) < 2**63:
+            raise ValueError("a stamp is out of range")
+        if not (0 < topic.partitions < 2**31 and 0 < topic.replication_factor < 2**15):
+            raise ValueError(f"{topic.name} has an impossible number of partitions or replicas")
+        if topic.complete_at is not None:
+            _check_time(topic.complete_at, f"complete_at of {topic.name}")
+    for row in chain.from_iterable(manifest.share_groups.values()):
+        snapshot_of(row)
+    manifest.access_control_entries()
+    for index, quota in enumerate(manifest.quotas):
+        check_shape([quota["entity"], quota["limits"]], ClientQuota, f"quotas[{index}]")
+
+
+def _check_time(text: str, where: str) -> None:
+    with suppress(ValueError):
+        if datetime.fromisoformat(text).tzinfo is not None:
+            return
+    raise ValueError(f"{where} must be a time with its zone, such as 2030-01-31T12:00:00+00:00")
 
 
 def _checksum(content: Mapping[str, Any]) -> int:
