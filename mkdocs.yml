@@ -147,6 +147,7 @@ nav:
           - security/credentials.md
           - security/audit-log.md
           - security/memory.md
+          - security/releases.md
   - Reference:
       - Commands and API:  # docs/site/hooks.py adds the generated pages below each of these
           - reference/commands.md

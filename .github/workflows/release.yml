@@ -200,6 +200,64 @@ jobs:
           name: chart
           path: chart/
 
+  # A job of its own, because the action downloads its scanner, which must not be able to change what is published.
+  list-contents:
+    needs: [check, build-image, build-chart]
+    runs-on: ubuntu-24.04
+    outputs:
+      digest: ${{ steps.digest.outputs.digest }}
+    steps:
+      - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
+        with:
+          name: image-amd64
+          path: amd64
+      - env:
+          EXPECTED: ${{ needs.build-image.outputs.amd64 }}
+        run: test "$(cd amd64 && sh -c "$DIGEST")" = "$EXPECTED"
+      - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
+        with:
+          name: image-arm64
+          path: arm64
+      - env:
+          EXPECTED: ${{ needs.build-image.outputs.arm64 }}
+        run: test "$(cd arm64 && sh -c "$DIGEST")" = "$EXPECTED"
+      - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
+        with:
+          name: chart
+          path: chart
+      - env:
+          EXPECTED: ${{ needs.build-chart.outputs.digest }}
+        run: test "$(cd chart && sh -c "$DIGEST")" = "$EXPECTED"
+      - run: mkdir contents unpacked && tar --extract --file chart/*.tgz --directory unpacked
+      - uses: anchore/sbom-action@e22c389904149dbc22b58101806040fa8d37a610 # v0.24.0
+        with:
+          image: docker-archive:amd64/image.tar
+          output-file: contents/amd64.spdx.json
+          upload-artifact: false
+          upload-release-assets: false
+      - uses: anchore/sbom-action@e22c389904149dbc22b58101806040fa8d37a610 # v0.24.0
+        with:
+          image: docker-archive:arm64/image.tar
+          output-file: contents/arm64.spdx.json
+          upload-artifact: false
+          upload-release-assets: false
+      - uses: anchore/sbom-action@e22c389904149dbc22b58101806040fa8d37a610 # v0.24.0
+        env:
+          SYFT_FILE_METADATA_SELECTION: all # a chart has files, and no packages
+          SYFT_SOURCE_NAME: klamm
+          SYFT_SOURCE_VERSION: ${{ needs.check.outputs.version }}
+        with:
+          path: unpacked/klamm
+          output-file: contents/chart.spdx.json
+          upload-artifact: false
+          upload-release-assets: false
+      - id: digest
+        run: echo "digest=$(cd contents && sh -c "$DIGEST")" >> "$GITHUB_OUTPUT"
+      - uses: actions/upload-artifact@043fb46d1a93c77aae656e7c1c64a875d1fc6a0a # v7.0.1
+        with:
+          name: contents
+          path: contents/
+
   build-site:
     needs: check
     runs-on: ubuntu-24.04
@@ -242,7 +300,7 @@ jobs:
       - run: make dev && .venv/bin/python tests/packaging/dependencies/audit.py
 
   publish-package:
-    needs: [tests, audit, build-sdist, build-wheels, try-wheels, build-image, build-chart, build-site]
+    needs: [tests, audit, build-sdist, build-wheels, try-wheels, build-image, build-chart, list-contents, build-site]
     runs-on: ubuntu-24.04
     environment: pypi
     permissions:
@@ -287,10 +345,12 @@ jobs:
       - uses: pypa/gh-action-pypi-publish@dc37677b2e1c63e2034f94d8a5b11f265b73ba33 # v1.14.2
 
   publish-image-and-chart:
-    needs: [check, build-image, build-chart, publish-package]
+    needs: [check, build-image, build-chart, list-contents, publish-package]
     runs-on: ubuntu-24.04
     permissions:
       packages: write
+      attestations: write
+      id-token: write # Sigstore signs with the identity of this workflow: there is no key to keep
     env:
       CHART: ${{ needs.check.outputs.chart }}
       IMAGE: ${{ needs.check.outputs.image }}
@@ -317,6 +377,14 @@ jobs:
       - env:
           EXPECTED: ${{ needs.build-chart.outputs.digest }}
         run: test "$(cd chart && sh -c "$DIGEST")" = "$EXPECTED"
+      - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
+        with:
+          name: contents
+          path: contents
+      - env:
+          EXPECTED: ${{ needs.list-contents.outputs.digest }}
+        run: test "$(cd contents && sh -c "$DIGEST")" = "$EXPECTED"
+      - uses: sigstore/cosign-installer@cad07c2e89fa2edd6e2d7bab4c1aa38e53f76003 # v4.1.1
       - name: Log in
         env:
           TOKEN: ${{ github.token }}
@@ -324,14 +392,71 @@ jobs:
           docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<< "$TOKEN"
           helm registry login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<< "$TOKEN"
       - name: Push
+        id: push
+        shell: bash # with pipefail
         run: |
+          digest_of() { docker buildx imagetools inspect "$1" --format '{{json .Manifest}}' | jq --exit-status --raw-output .digest; }
           for arch in amd64 arm64; do
             docker load --input "$arch/image.tar"
             docker tag "klamm:$arch" "$IMAGE:$VERSION-$arch"
             docker push "$IMAGE:$VERSION-$arch"
+            digest=$(digest_of "$IMAGE:$VERSION-$arch")
+            echo "$arch=$digest" >> "$GITHUB_OUTPUT"
           done
           docker buildx imagetools create --tag "$IMAGE:$VERSION" --tag "$IMAGE:latest" "$IMAGE:$VERSION"-{amd64,arm64}
-          helm push "chart/klamm-$VERSION.tgz" "$CHART"
+          image_digest=$(digest_of "$IMAGE:$VERSION")
+          helm push "chart/klamm-$VERSION.tgz" "$CHART" 2>&1 | tee pushed.txt
+          chart_digest=$(grep --only-matching 'sha256:[0-9a-f]*' pushed.txt)
+          {
+            echo "image=$image_digest"
+            echo "chart=$chart_digest"
+            echo "chart-name=${CHART#oci://}/klamm"
+          } >> "$GITHUB_OUTPUT"
+      - name: Sign
+        env:
+          PUSHED_IMAGE: ${{ env.IMAGE }}@${{ steps.push.outputs.image }}
+          PUSHED_CHART: ${{ steps.push.outputs.chart-name }}@${{ steps.push.outputs.chart }}
+        run: |
+          cosign sign --yes --recursive "$PUSHED_IMAGE"
+          cosign sign --yes "$PUSHED_CHART"
+      - name: Attest where the image was built
+        uses: actions/attest@1e69f48acb82d1966a394da916b4c1698aa569d6 # v4.2.2
+        with:
+          subject-name: ${{ env.IMAGE }}
+          subject-digest: ${{ steps.push.outputs.image }}
+          push-to-registry: true
+          create-storage-record: false
+      - name: Attest where the chart was built
+        uses: actions/attest@1e69f48acb82d1966a394da916b4c1698aa569d6 # v4.2.2
+        with:
+          subject-name: ${{ steps.push.outputs.chart-name }}
+          subject-digest: ${{ steps.push.outputs.chart }}
+          push-to-registry: true
+          create-storage-record: false
+      - name: Attest the contents of the image for amd64
+        uses: actions/attest@1e69f48acb82d1966a394da916b4c1698aa569d6 # v4.2.2
+        with:
+          subject-name: ${{ env.IMAGE }}
+          subject-digest: ${{ steps.push.outputs.amd64 }}
+          sbom-path: contents/amd64.spdx.json
+          push-to-registry: true
+          create-storage-record: false
+      - name: Attest the contents of the image for arm64
+        uses: actions/attest@1e69f48acb82d1966a394da916b4c1698aa569d6 # v4.2.2
+        with:
+          subject-name: ${{ env.IMAGE }}
+          subject-digest: ${{ steps.push.outputs.arm64 }}
+          sbom-path: contents/arm64.spdx.json
+          push-to-registry: true
+          create-storage-record: false
+      - name: Attest the contents of the chart
+        uses: actions/attest@1e69f48acb82d1966a394da916b4c1698aa569d6 # v4.2.2
+        with:
+          subject-name: ${{ steps.push.outputs.chart-name }}
+          subject-digest: ${{ steps.push.outputs.chart }}
+          sbom-path: contents/chart.spdx.json
+          push-to-registry: true
+          create-storage-record: false
 
   publish-site:
     needs: [build-site, publish-package]

@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 import yaml
 from harness.repository import ROOT
+from harness.samples import sample
 
 WORKFLOWS = ROOT / ".github" / "workflows"
 RELEASE = yaml.safe_load((WORKFLOWS / "release.yml").read_text())
@@ -54,6 +55,37 @@ def test_a_release_is_built_with_locked_tools(job: dict[str, Any]) -> None:
         assert all(re.search(needed, line) for command, needed in needs.items() if re.search(command, line)), line
     if any("cibuildwheel" in text for text in texts):
         assert {"pip; args: --no-build-isolation", "*"} <= set(texts)
+
+
+def test_the_image_and_the_chart_get_a_signature_their_provenance_and_their_contents() -> None:
+    job = RELEASE["jobs"]["publish-image-and-chart"]
+    assert job["permissions"] == dict.fromkeys(("packages", "attestations", "id-token"), "write")
+    [signing] = [step for step in job["steps"] if "cosign sign" in step.get("run", "")]
+    for variable, output in (("PUSHED_IMAGE", "image"), ("PUSHED_CHART", "chart")):
+        assert f'"${variable}"' in signing["run"]
+        assert signing["env"][variable].endswith(f"@${{{{ steps.push.outputs.{output} }}}}"), "a tag could be moved"
+
+    attested = [step["with"] for step in job["steps"] if step.get("uses", "").startswith("actions/attest@")]
+    subjects = {(re.findall(r"outputs\.(\w+)", step["subject-digest"])[0], step.get("sbom-path")) for step in attested}
+    lists = {name: f"contents/{name}.spdx.json" for name in ("amd64", "arm64", "chart")}
+    assert subjects == {("image", None), ("chart", None), *lists.items()}
+
+    scanning = RELEASE["jobs"]["list-contents"]
+    assert {step.get("with", {}).get("output-file") for step in scanning["steps"]} == {None, *lists.values()}
+    assert "permissions" not in scanning
+
+
+@pytest.mark.skipif(shutil.which("bash") is None, reason="there is no bash")
+def test_the_page_verifies_what_the_workflow_signs(tmp_path: Path) -> None:
+    stand_ins = 'cosign() { echo cosign "$@" >&2; }; gh() { echo gh "$@" >&2; }\n'
+    script = stand_ins + sample("verify-release") + sample("verify-contents")
+    calls = subprocess.run(["bash", "-euc", script], cwd=tmp_path, capture_output=True, text=True, check=True).stderr
+    signer = "https://github.com/OWNER/NAME/.github/workflows/release.yml@refs/tags/v1.2.3"
+    assert all(f"identity {signer}" in call for call in calls.splitlines())
+    for artifact in ("ghcr.io/OWNER/NAME:1.2.3", "ghcr.io/OWNER/PATH/klamm:1.2.3"):
+        assert f"cosign verify {artifact} " in calls
+        assert f"gh attestation verify oci://{artifact} " in calls
+    assert "oci://ghcr.io/OWNER/NAME:1.2.3-amd64 " in calls
 
 
 @pytest.mark.skipif(shutil.which("shasum") is None, reason="there is no shasum")
