@@ -10,8 +10,6 @@ from collections.abc import Sequence
 from dataclasses import asdict, dataclass, fields
 from typing import Final
 
-from .access_control import Operation, ResourceType
-
 NOTES: Final = "klamm-migrate"
 """The group with the notes. The names of the copier's other groups begin with this, too."""
 LAG_MS_MAX: Final = 60_000
@@ -62,15 +60,6 @@ class Note:
 
     def has_copier(self, now_ms: int) -> bool:
         return now_ms - self.copier_ms < _SILENCE_MS_MAX
-
-
-def changes_copier_state(operation: Operation, resource_type: ResourceType, name: str) -> bool:
-    """Returns True if the operation can change one of the copier's groups, and so needs Alter on the cluster too.
-
-    The copier deletes ACLs by what these groups say, and many ordinary consumers have Read on all groups.
-    """
-    is_copier_group = resource_type is ResourceType.GROUP and name.startswith(NOTES)
-    return is_copier_group and operation not in (Operation.DESCRIBE, Operation.DESCRIBE_CONFIGS)
 
 
 def lag_ms(notes: Sequence[Note], now_ms: int) -> int | None:

@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import Final
 
 from .access_control import Operation, ResourceType
-from .copy_notes import changes_copier_state
 from .errors import ErrorCode
 
 REFUSED_RESOURCE: Final[dict[int, ResourceType]] = {
@@ -39,6 +38,4 @@ def refusal_text(principal: str, operation: Operation, resource_type: ResourceTy
     if name is None:
         return f"{needs} on a {kind} that it may not see"
     hint = _INCLUDES_DESCRIBE.get(resource_type, "") if operation is Operation.DESCRIBE else ""
-    if changes_copier_state(operation, resource_type, name):
-        hint = ", and Alter on the cluster"
     return f"{needs} on the {kind} {name[:_NAME_LENGTH_MAX]}{hint}"

@@ -42,11 +42,15 @@ class Client:
         if self.denials is not None:
             # Only topics can be reached without their names: by an id, or as the topics of a group.
             is_hidden = resource_type is ResourceType.TOPIC and not _SeesTopic(self)(name)
-            self.denials.add(Denial(self.identity.principal, operation, resource_type, name, is_hidden))
+            advice = "" if is_hidden else self.authorizer.advice(operation, resource_type, name)
+            self.denials.add(Denial(self.identity.principal, operation, resource_type, name, is_hidden, advice))
 
     def needs(self, operation: Operation, resource_type: ResourceType, name: str) -> str:
         """Returns the text of a refusal. The client must have sent the name itself."""
-        return refusal_text(self.identity.principal, operation, resource_type, name)
+        text = refusal_text(self.identity.principal, operation, resource_type, name)
+        if resource_type is ResourceType.TOPIC and not _SeesTopic(self)(name):
+            return text  # the advice would tell that the topic exists, and is a copy
+        return text + self.authorizer.advice(operation, resource_type, name)
 
     def log_change(self, kind: str, **fields: object) -> None:
         """Adds a change to the audit trail that this broker makes without the controllers."""

@@ -20,6 +20,7 @@ class Denial(NamedTuple):
     resource_type: ResourceType
     name: str
     is_hidden: bool  # the client may not know this name, unless it has sent the name itself
+    advice: str  # what it needs besides, as the end of a sentence
 
 
 class Denials:
@@ -46,4 +47,4 @@ class Denials:
             return message
         denial = by_name.get(name) or next(iter(by_name.values()))
         shown_name = None if denial.is_hidden and denial.name != name else denial.name
-        return refusal_text(denial.principal, denial.operation, denial.resource_type, shown_name)
+        return refusal_text(denial.principal, denial.operation, denial.resource_type, shown_name) + denial.advice

@@ -34,6 +34,7 @@ from ...cluster.records import (
 )
 from ...cluster.remote_log import SYSTEM_ENABLE
 from ...cluster.secret_settings import is_secret
+from ...cluster.security.tool_state import ADMINISTRATOR_SETTINGS
 from ...cluster.settings.deleting import DELETING_SETTINGS, safest
 from ...cluster.settings.node_config import Address, ConfigDefinition, ConfigValues
 from ...cluster.settings.unsupported import Ignored, unsupported_for_groups
@@ -48,7 +49,6 @@ from ...cluster.topic_names import topic_name_error
 from ...cluster.topic_tuning import WITHOUT_EFFECT
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import BrokerId
-from ...proto.restores import RESTORES
 from .described_config import ConfigSource, ConfigSynonym, DescribedConfig, DescribedResource, described_by
 
 RESOURCE_TYPES: Final = (
@@ -153,7 +153,7 @@ class ConfigDescriber:
             if key.name in overrides:
                 synonyms.insert(0, ConfigSynonym(key.name, key.normalized(overrides[key.name]), ConfigSource.TOPIC))
             is_ignored = key.name in WITHOUT_EFFECT
-            read_only = key.name == RESTORES  # so that MirrorMaker does not give it to another topic
+            read_only = key.name in ADMINISTRATOR_SETTINGS  # so that MirrorMaker does not give them to another topic
             yield described_by(
                 key.name, synonyms, key.type, key.documentation, read_only=read_only, is_ignored=is_ignored
             )

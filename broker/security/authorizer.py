@@ -17,6 +17,7 @@ from ...cluster.security.acls import CLUSTER_NAME, Operation, ResourceType
 from ...cluster.security.audit_trail import AuditTrail, Question
 from ...cluster.security.authorization import Authorization
 from ...cluster.security.derived_topics import is_allowed
+from ...cluster.security.tool_state import refusal_advice
 from .identity import ClientIdentity
 
 logger = logging.getLogger(__name__)
@@ -136,6 +137,10 @@ class Authorizer:
             return self.allows_any(client, operation, resource_type)
         question = Question(client.principal, client.host, operation, resource_type, name)
         return is_allowed(question, self._image(), self._authorization)
+
+    def advice(self, operation: Operation, resource_type: ResourceType, name: str) -> str:
+        """Returns the end of a refusal's sentence if the usual permission is not enough, and otherwise ""."""
+        return refusal_advice(operation, resource_type, name, self._image())
 
     def _current_rules(self) -> AccessRules | None:
         """Returns the ACLs, or None if everybody may do everything. Forgets decisions that are old or too many."""

@@ -124,6 +124,18 @@ class AccessRules:
                 allowed = True
         return allowed if patterns else without_entries
 
+    def allows_only_by_wildcard(
+        self, principal: str, host: str, operation: Operation, resource_type: ResourceType, name: str
+    ) -> bool:
+        """Returns True if some entries allow this, and each of them is for all resources of its type."""
+        index = self._by_type.get(resource_type)
+        if index is None:
+            return False
+        allowing = _INCLUDED.get(operation) or (operation, Operation.ALL)
+        entries = _entries_for(index.of(name), principal, host)
+        allowed = [entry for entry in entries if entry.permission is Permission.ALLOW and entry.operation in allowing]
+        return bool(allowed) and all(map(_covers_all, allowed))
+
     def denies(self, principal: str, host: str, operation: Operation, resource_type: ResourceType, name: str) -> bool:
         """Returns True if an entry forbids this, which is more than that none allows it."""
         index = self._by_type.get(resource_type)
@@ -181,8 +193,8 @@ def _entries_for(patterns: Iterable[_ByPrincipal], principal: str, host: str) ->
                 yield entry
 
 
-def _covers_all(denial: AccessControlEntry) -> bool:
-    return denial.name == ANYTHING and denial.pattern_type is PatternType.LITERAL
+def _covers_all(entry: AccessControlEntry) -> bool:
+    return entry.name == ANYTHING and entry.pattern_type is PatternType.LITERAL
 
 
 def _covers(denial: AccessControlEntry, permission: AccessControlEntry) -> bool:

@@ -13,7 +13,6 @@ from ...proto.command_pb2 import Command
 from ...proto.delays import BINDING
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import TopicId
-from ...proto.restores import RESTORES
 from ..delay_topics import target_name
 from ..image import MetadataImage
 from ..topic_names import is_internal_topic
@@ -22,6 +21,7 @@ from .audit_trail import Question
 from .authorization import Authorization
 from .derived_topics import is_allowed
 from .settings_access import AUTHORIZATION_FAILED, further_permissions, settings_resource
+from .tool_state import ADMINISTRATOR_SETTINGS
 
 _ON_CLUSTER: Final = {
     "add_controller": Operation.ALTER,
@@ -90,7 +90,7 @@ def _permissions(command: Command, kind: str, image: MetadataImage) -> Iterator[
             yield _RequiredPermission(Operation.CREATE, topic, created.name)
             if created.configs.get(BINDING):
                 yield _RequiredPermission(Operation.WRITE, topic, target_name(created.name))
-            if created.configs.get(RESTORES):
+            if any(map(created.configs.get, ADMINISTRATOR_SETTINGS)):
                 yield _RequiredPermission(Operation.ALTER, ResourceType.CLUSTER, CLUSTER_NAME)
             if is_internal_topic(created.name) and created.name not in image.topics:
                 # Its settings decide whether the offsets and transactions of all users last.

@@ -1,6 +1,6 @@
 """Extends the ACLs of a topic to the topics in which brokers keep copies of its records. Pure.
 
-It also protects the groups in which `klamm migrate` keeps its state.
+It also protects the resources in which Klamm's own tools keep their state (`tool_state.py`).
 """
 
 from __future__ import annotations
@@ -8,7 +8,6 @@ from __future__ import annotations
 from typing import Final
 
 from ...proto.copies import COPY_OF, FOR_DELAYS
-from ...proto.copy_notes import changes_copier_state
 from ...proto.delays import SUFFIXES
 from ..dead_letter_topic import dead_letter_sources
 from ..delay_topics import target_name, target_of
@@ -16,6 +15,7 @@ from ..image import MetadataImage
 from .acls import CLUSTER_NAME, Operation, ResourceType
 from .audit_trail import Question
 from .authorization import Authorization
+from .tool_state import Guard, guard_of
 
 _ON_RECORDS: Final = (Operation.READ, Operation.WRITE, Operation.DELETE)
 """For an inbox or a ladder, only an ACL of its topic can allow these."""
@@ -24,12 +24,11 @@ _ON_RECORDS: Final = (Operation.READ, Operation.WRITE, Operation.DELETE)
 def is_allowed(question: Question, image: MetadataImage, authorization: Authorization) -> bool:
     """Decides like `Authorization.allows`, but lets inboxes, ladders and dead letters follow their topics."""
     rules = image.access_rules
-    if changes_copier_state(question.operation, question.resource_type, question.name):
-        on_cluster = question._replace(operation=Operation.ALTER, resource_type=ResourceType.CLUSTER, name=CLUSTER_NAME)
-        return authorization.allows(rules, *question) and authorization.allows(rules, *on_cluster)
-
-    is_checked = authorization.enabled and question.principal not in authorization.super_users
-    if not is_checked or question.resource_type is not ResourceType.TOPIC:
+    if not authorization.enabled or question.principal in authorization.super_users:
+        return True
+    if not _passes_guard(question, image, authorization):
+        return False
+    if question.resource_type is not ResourceType.TOPIC:
         return authorization.allows(rules, *question)
 
     main_topic = _main_topic(image, question.name)
@@ -41,6 +40,16 @@ def is_allowed(question: Question, image: MetadataImage, authorization: Authoriz
     if authorization.allows(rules, *question._replace(name=main_topic)):
         return True
     return question.operation not in _ON_RECORDS and rules.allows(*question)
+
+
+def _passes_guard(question: Question, image: MetadataImage, authorization: Authorization) -> bool:
+    """Returns False if the operation changes the state of a tool, and the usual permission is not enough for that."""
+    rules = image.access_rules
+    guard = guard_of(question.operation, question.resource_type, question.name, image)
+    if guard is Guard.NONE or (guard is Guard.BY_NAME and not rules.allows_only_by_wildcard(*question)):
+        return True
+    on_cluster = question._replace(operation=Operation.ALTER, resource_type=ResourceType.CLUSTER, name=CLUSTER_NAME)
+    return authorization.allows(rules, *on_cluster)
 
 
 def _main_topic(image: MetadataImage, name: str) -> str:

@@ -8,7 +8,6 @@ from typing import Final, NamedTuple
 from ...proto.command_pb2 import ALTER_CONFIG_DELETE, ALTER_CONFIG_SET, AlterableConfig, AlterConfigsResource, Command
 from ...proto.delays import BINDING
 from ...proto.errors import ErrorCode
-from ...proto.restores import RESTORES
 from ..delay_topics import target_name
 from ..dynamic_keys import is_of_security
 from ..group_settings import AUTHOR_KEYS, DEAD_LETTER_TOPIC, QUEUE_TOPICS, queue_topics
@@ -21,6 +20,7 @@ from ..records import (
 )
 from . import audit_trail
 from .acls import CLUSTER_NAME, Operation, ResourceType
+from .tool_state import ADMINISTRATOR_SETTINGS
 
 AUTHORIZATION_FAILED: Final = {
     ResourceType.TOPIC: ErrorCode.TOPIC_AUTHORIZATION_FAILED,
@@ -71,12 +71,10 @@ def further_permissions(resource: AlterConfigsResource, image: MetadataImage) ->
         if any(config.name == BINDING and config.value for config in resource.configs):
             refusal = f"To set {BINDING}, you need Write on the topic that gets the records"
             yield FurtherPermission(Operation.WRITE, ResourceType.TOPIC, target_name(resource.resource_name), refusal)
-        # Sinks, schema ids and the epochs of all groups follow this note. Some tools send back all settings unchanged.
-        restores = image.topic_overrides(resource.resource_name).get(RESTORES, "")
+        stored = image.topic_overrides(resource.resource_name)
         for config in resource.configs:
-            new_value = "" if config.operation == ALTER_CONFIG_DELETE else config.value
-            if config.name == RESTORES and new_value != restores:
-                yield FurtherPermission(*on_cluster, f"To change {RESTORES}, you need Alter on the cluster")
+            if config.name in ADMINISTRATOR_SETTINGS and not _keeps_value(config, stored.get(config.name, "")):
+                yield FurtherPermission(*on_cluster, f"To change {config.name}, you need Alter on the cluster")
     elif kind == CONFIG_RESOURCE_GROUP:
         for config in resource.configs:
             if names_author(resource, config):
@@ -88,6 +86,13 @@ def further_permissions(resource: AlterConfigsResource, image: MetadataImage) ->
                 refusal = f"To list a topic in {QUEUE_TOPICS}, you need Write on it"
                 for topic in queue_topics(resource.resource_name, config.value):
                     yield FurtherPermission(Operation.WRITE, ResourceType.TOPIC, topic, refusal)
+
+
+def _keeps_value(config: AlterableConfig, value: str) -> bool:
+    """Returns True if a setting stays as it is. Some tools send back all settings, also those that they keep."""
+    if config.operation == ALTER_CONFIG_DELETE:
+        return not value
+    return config.operation == ALTER_CONFIG_SET and config.value == value
 
 
 def names_author(resource: AlterConfigsResource, config: AlterableConfig) -> bool:

@@ -35,6 +35,7 @@ from ...cluster.records import (
 )
 from ...cluster.remote_log import tiering_error
 from ...cluster.security.settings_access import names_author
+from ...cluster.security.tool_state import ADMINISTRATOR_SETTINGS
 from ...cluster.topic_config import (
     CLUSTER_CONFIG_KEYS,
     CLUSTER_ONLY_KEYS,
@@ -46,7 +47,7 @@ from ...cluster.topic_config import (
 from ...cluster.topic_names import is_internal_topic, topic_name_error
 from ...proto import command_pb2
 from ...proto.command_pb2 import CommandResponse
-from ...proto.copies import COPY_OF, TOPIC_IDS, copy_setting_error
+from ...proto.copies import copy_setting_error
 from ...proto.delays import INBOX_SUFFIX, SIZE_LIMITS
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import BrokerId, LeaderEpoch, PartitionEpoch
@@ -164,7 +165,7 @@ def _changes(
         wanted[config.name] = value
     if resource.replace:
         # No copy is promoted by accident, and no topic forgets its sources or its restores.
-        wanted |= dict.fromkeys(stored.keys() - wanted.keys() - {COPY_OF, TOPIC_IDS, RESTORES})
+        wanted |= dict.fromkeys(stored.keys() - wanted.keys() - ADMINISTRATOR_SETTINGS)
     for name, author_key in AUTHOR_KEYS.items():
         copied_author = wanted.pop(author_key, None)  # it changes only with its setting
         if name in wanted:

@@ -29,6 +29,7 @@ _SASL_LOGIN: Final = "broker/kafka/sasl_login.py"
 _PARTITIONS: Final = "broker/access/partitions.py"
 _NODES: Final = "transport/node_identity.py"
 _NODE_CONFIG: Final = "cluster/settings/node_config.py"
+_TOOL_STATE: Final = "cluster/security/tool_state.py"
 _SETTINGS_ACCESS: Final = "cluster/security/settings_access.py"
 _DEAD_LETTERS: Final = "broker/shares/dead_letter_writer.py"
 _STANDING: Final = "deploy/machine/standing_cluster.py"
@@ -225,10 +226,27 @@ OF_KLAMM: Final = (
         "False",
     ),
     Hole("56-aborted-original", "client/operations/dead_letters.py", '"read_committed"', '"read_uncommitted"'),
-    Hole("57-copier-state", "proto/copy_notes.py", "name.startswith(NOTES)", "False"),
+    Hole("57-copier-state", _TOOL_STATE, '(f"{NOTES}*",), Guard.ADMINISTRATOR', '(f"{NOTES}*",), Guard.NONE'),
     Hole(
         "58-chart-without-acls", "deploy/helm/klamm/templates/_security.tpl", "toString .Values.allowInsecure", '"true"'
     ),
+    Hole(
+        "59-new-topic",
+        "cluster/security/command_permissions.py",
+        "any(map(created.configs.get, ADMINISTRATOR_SETTINGS))",
+        "False",
+    ),
+    Hole("59-changed-setting", _SETTINGS_ACCESS, "config.name in ADMINISTRATOR_SETTINGS", "False"),
+    Hole("60-copy", _TOOL_STATE, "operation in _CHANGES_A_COPY", "False"),
+    Hole("61-wildcard", "cluster/security/derived_topics.py", "rules.allows_only_by_wildcard(*question)", "False"),
+    Hole(
+        "62-idle-calls",
+        "broker/rpc/client_memory.py",
+        "self._announced.available(user) <= 0",
+        "self._announced.held_by(user) >= self._announced.limit // 2",
+    ),
+    Hole("63-renamed-topic", "migration/survey.py", "taken.get(collision_key(pair.name), pair.name)", "pair.name"),
+    Hole("64-manifest-type", "client/operations/archive/archive.py", 'check_shape(content, Manifest, "")', "pass"),
 )
 
 HOLES: Final = (*OF_APACHE_KAFKA, *OF_KLAMM)

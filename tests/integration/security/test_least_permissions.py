@@ -196,6 +196,21 @@ def test_dramatiq(admin: Admin, new_user: NewUser, without: str, expected_runs: 
     assert (f"mails: User:{user.name} needs Write" in caplog.text) == bool(without)
 
 
+def test_sending_dead_letters_back(secure_node: LocalCluster, admin: Admin, new_user: NewUser) -> None:
+    owner = secure_node.client_settings("klamm", "admin")
+    admin.ensure_queue("parcels", partitions=1, dead_letter_topic="dlq.parcels")
+    with Producer(**owner) as producer, ShareConsumer("parcels", group_id="parcels", **owner) as queue:
+        producer.send("parcels", b'{"item": "vase"}').get()
+        next(iter(queue)).reject().get()
+    wait_for(lambda: admin.count_dead_letters("parcels") == 1)
+
+    user = new_user("Sending dead letters back", without="klamm-sent-back.parcels")
+    secure_node.allow(user.name, "all", group="*", transactional_id="*")
+    assert "an ACL for * counts only" in klamm_as(user, "queues send-back parcels --execute", exit_code=1)
+    klamm_as(new_user("Sending dead letters back"), "queues send-back parcels --execute")
+    wait_for(lambda: items("parcels", **owner) == ["vase", "vase"])
+
+
 def test_scan(new_user: NewUser) -> None:
     assert items("orders", **new_user("scan").settings) == ["gold", "tea"]
 

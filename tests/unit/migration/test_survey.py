@@ -11,7 +11,7 @@ from klamm.migration.survey import Pair, with_collisions
 SOURCE = SourceTopic(UUID(int=1), 1, {}, frozenset(), "")
 
 
-@pytest.mark.hole("62-renamed-topic")
+@pytest.mark.hole("63-renamed-topic")
 def test_a_name_that_collides_counts_as_recreated() -> None:
     pairs = [Pair(name, SOURCE, None) for name in ("team_x", "team_y", "orders")]
     renamed, *others = with_collisions(pairs, ["team.x", "team-y", "orders"])

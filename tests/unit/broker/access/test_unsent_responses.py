@@ -131,7 +131,7 @@ def test_an_announced_request_waits_until_the_earlier_ones_have_arrived(users: l
     run_as_a_broker_does(main())
 
 
-@pytest.mark.hole("61-idle-calls")
+@pytest.mark.hole("62-idle-calls")
 def test_the_idle_calls_of_two_users_leave_room_for_a_third() -> None:
     async def stay_idle(memory: GrpcMemory, user: str) -> None:
         async with memory.reserve_arrival(user, MIB):

@@ -130,7 +130,7 @@ def with_one_wrong_type(value: Any) -> Iterator[Any]:
             yield from ([*value[:index], wrong, *value[index + 1 :]] for wrong in with_one_wrong_type(item))
 
 
-@pytest.mark.hole("63-manifest-type")
+@pytest.mark.hole("64-manifest-type")
 def test_every_value_of_the_wrong_type_is_refused(tmp_path: Path) -> None:
     archive = Archive(tmp_path)
     archive.write(full_manifest())
