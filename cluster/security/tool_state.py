@@ -19,6 +19,7 @@ from ...proto.delays import BINDING, INBOX_SUFFIX, LADDER_SUFFIX, PAUSED
 from ...proto.restores import RESTORES
 from ..group_settings import AUTHOR_KEYS, DEAD_LETTER_COPY, DEAD_LETTER_TOPIC, QUEUE_TOPICS, SHARE_START
 from ..image import MetadataImage
+from ..topic_config import DEAD_LETTER_ENABLE
 from ..topic_names import INTERNAL_TOPICS
 from .acls import Operation, ResourceType
 
@@ -121,6 +122,7 @@ TOOL_STATE: Final = (
     ),
     ToolState(Kind.TOPIC_SETTING, (BINDING,), Guard.WRITE_ON_TARGET, "It makes a topic an inbox or a ladder."),
     ToolState(Kind.TOPIC_SETTING, (PAUSED,), Guard.NONE, "It holds back only the delayed records of that topic."),
+    ToolState(Kind.TOPIC_SETTING, (DEAD_LETTER_ENABLE,), Guard.NONE, "It lets that topic take dead letters."),
     ToolState(
         Kind.GROUP_SETTING,
         (DEAD_LETTER_TOPIC, QUEUE_TOPICS),

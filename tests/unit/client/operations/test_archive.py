@@ -131,6 +131,7 @@ def with_one_wrong_type(value: Any) -> Iterator[Any]:
 
 
 @pytest.mark.hole("64-manifest-type")
+@pytest.mark.job("slow")
 def test_every_value_of_the_wrong_type_is_refused(tmp_path: Path) -> None:
     archive = Archive(tmp_path)
     archive.write(full_manifest())

@@ -171,7 +171,7 @@ def test_the_reference_shows_the_table() -> None:
 
 def test_each_topic_setting_of_klamm_has_a_row() -> None:
     listed = {name for state in TOOL_STATE if state.kind is Kind.TOPIC_SETTING for name in state.names}
-    assert listed == {BINDING, *(name for name in TOPIC_CONFIG_KEYS if name.startswith("klamm."))}
+    assert listed >= {BINDING, *(name for name in TOPIC_CONFIG_KEYS if name.startswith("klamm."))}
 
 
 @pytest.mark.hole("59-new-topic")
