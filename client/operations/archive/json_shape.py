@@ -5,14 +5,14 @@ People edit a backup's manifest, and a value of the wrong type would otherwise f
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import is_dataclass
 from functools import cache
 from types import NoneType, UnionType
 from typing import Any, Final, get_args, get_origin, get_type_hints
 
 _WORDS: Final = {str: "a string", int: "a whole number", float: "a number", bool: "true or false"}
-_fields_of: Final = cache(get_type_hints)
+_fields_of: Final[Callable[[Any], dict[str, Any]]] = cache(get_type_hints)
 
 
 def check_shape(value: object, hint: Any, where: str) -> None:
