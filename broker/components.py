@@ -48,6 +48,8 @@ from .membership.producer_ids import ProducerIds
 from .membership.stall_watch import StallWatch
 from .monitoring.broker_metrics import BrokerMetrics, security_families
 from .monitoring.remote_offsets import RemoteOffsets
+from .monitoring.transaction_watch import TransactionWatch
+from .monitoring.waiting_records import WaitingRecords
 from .peers.forwarder import Forwarder
 from .peers.service import ForwardingService
 from .reconfiguration import ReconfigurableParts
@@ -425,9 +427,13 @@ class BrokerComponents:
     def _build_metrics(self) -> None:
         config = self._config
         context = self.kafka_context
+        partitions = self.replica_manager.partitions
+        self.transaction_watch = TransactionWatch(partitions, config.transactions.max_timeout_ms)
+        waiting_records = WaitingRecords(partitions, self.forwarder.links)
+        self._forwarding.handlers["record_searches"] = waiting_records.handle
         self.metrics = BrokerMetrics(
             lifecycle=self.lifecycle,
-            partitions=self.replica_manager.partitions,
+            partitions=partitions,
             log_dirs=self._log_dirs,
             groups=self.groups,
             share_manager=self.share_manager,
@@ -435,6 +441,7 @@ class BrokerComponents:
             fetch_sessions=context.fetch_sessions,
             connections=dict if self._kafka is None else self._kafka.connection_counts,
             remote_offsets=RemoteOffsets(self.image, config.network),
+            waiting_records=waiting_records,
             client_warnings=context.client_warnings,
             budgets=self._budgets(),
             per_partition=config.monitoring.per_partition,

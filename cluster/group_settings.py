@@ -44,6 +44,7 @@ DEAD_LETTER_COPY: Final = "errors.deadletterqueue.copy.record.enable"
 DEAD_LETTER_PREFIX: Final = "errors.deadletterqueue.topic.name.prefix"
 DEAD_LETTER_AUTO_CREATE: Final = "errors.deadletterqueue.auto.create.topics.enable"
 QUEUE_TOPICS: Final = "share.queue.topics"
+STALL_WARNING: Final = "stall.warning.ms"
 SHARE_START: Final = "share.auto.offset.reset"
 AUTHOR_KEYS: Final = {
     name: f"{name}.author" for name in (DEAD_LETTER_TOPIC, DEAD_LETTER_COPY, QUEUE_TOPICS, SHARE_START)
@@ -320,6 +321,14 @@ class GroupSettings:
         "attempt. Each pause is up to a fifth shorter, so that records that failed together do not return together.",
     )
     share_session_timeout_ms: int = _session_timeout("share")
+    stall_warning_ms: int = _group_setting(
+        STALL_WARNING,
+        integer(minimum=0),
+        default=1_800_000,
+        is_klamm_only=True,
+        doc="The status names a group with members, or a queue, that makes no progress for this long while records "
+        "wait, and a job that is in work for this long. With 0, it never does.",
+    )
     streams_acceptable_recovery_lag: int = _group_setting(
         "streams.acceptable.recovery.lag",
         long(minimum=0),

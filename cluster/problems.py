@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import heapq
 from collections import Counter, deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Final, NamedTuple
 
 from ..proto.identifiers import NONE_ID
@@ -21,6 +21,17 @@ PROBLEMS_MAX: Final = 100
 """How many problems of one node are passed on. The others are only counted."""
 EVENTS_MAX: Final = 20
 MESSAGE_LENGTH_MAX: Final = 600
+GROUP_ID_LENGTH_MAX: Final = 256
+"""Longer ids are cut, so one of this length may be incomplete."""
+
+
+class Finding(NamedTuple):
+    """One of the problems that `Problems.replace_all` reports. The fields are those of `Problems.report`."""
+
+    topic: str
+    partition: int
+    message: str
+    group_id: str = ""
 
 
 class _Key(NamedTuple):
@@ -28,13 +39,14 @@ class _Key(NamedTuple):
     partition: int
     kind: ProblemKind.ValueType
     broker_id: int
+    finding: Finding | None = None
 
 
 class Problems:
     """The problems of one broker or one controller. Lives on one event loop.
 
-    There is at most one problem of each kind for a partition and a broker. A problem of the node itself has the topic
-    "" and the partition -1. Nothing is logged here: that is the caller's business.
+    `report` keeps at most one problem of each kind for a partition and a broker. A problem of the node itself has the
+    topic "" and the partition -1. Nothing is logged here: that is the caller's business.
     """
 
     def __init__(self, clock: Clock, *, broker_id: int = NONE_ID, controller_id: int = NONE_ID) -> None:
@@ -59,6 +71,7 @@ class Problems:
         first_offset: int = NONE_ID,
         end_offset: int = NONE_ID,
         broker_id: int | None = None,
+        group_id: str = "",
     ) -> None:
         """Reports a problem that lasts until `clear` is called. A repeated report replaces the earlier one.
 
@@ -66,8 +79,10 @@ class Problems:
             in front of them. Keep it the same while nothing changes: each new text is sent to the controllers.
         :param end_offset: the first offset after those concerned.
         :param broker_id: the broker that a controller speaks of.
+        :param group_id: the group that the message names. Users who may not describe it do not get the message.
         """
         problem = self._problem(topic, partition, kind, message, first_offset, end_offset, broker_id)
+        problem.group_id = group_id[:GROUP_ID_LENGTH_MAX]
         key = _Key(topic, partition, kind, problem.broker_id)
         earlier = self._problems.get(key)
         if earlier is not None:
@@ -75,6 +90,19 @@ class Problems:
         if problem != earlier:
             self._problems[key] = problem
             self._changed()
+
+    def replace_all(self, kind: ProblemKind.ValueType, findings: Iterable[Finding]) -> None:
+        """Makes these the only problems of their kind. Several of them may concern the same partition."""
+        wanted = {_Key(each.topic, each.partition, kind, self._broker_id, each): each for each in findings}
+        for key in [key for key in self._problems if key.kind == kind and key not in wanted]:
+            del self._problems[key]
+            self._changed()
+        for key, finding in wanted.items():
+            if key not in self._problems:
+                problem = self._problem(key.topic, key.partition, kind, finding.message, NONE_ID, NONE_ID, None)
+                problem.group_id = finding.group_id[:GROUP_ID_LENGTH_MAX]
+                self._problems[key] = problem
+                self._changed()
 
     def clear(self, topic: str, partition: int, kind: ProblemKind.ValueType, *, broker_id: int | None = None) -> None:
         """Ends a problem. Does nothing if there is none."""

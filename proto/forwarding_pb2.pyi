@@ -205,6 +205,7 @@ class ForwardedRequest(_message.Message):
     MOVED_FIELD_NUMBER: _builtins.int
     ROUND_FIELD_NUMBER: _builtins.int
     MEASURE_FIELD_NUMBER: _builtins.int
+    RECORD_SEARCHES_FIELD_NUMBER: _builtins.int
     LOST_TAKE_FIELD_NUMBER: _builtins.int
     REQUESTER_FIELD_NUMBER: _builtins.int
     IS_INTERRUPTED_FIELD_NUMBER: _builtins.int
@@ -257,6 +258,10 @@ class ForwardedRequest(_message.Message):
         """asks how many bytes wait in a partition of an inbox or a ladder"""
 
     @_builtins.property
+    def record_searches(self) -> Global___RecordSearches:
+        """to the leader of every partition in the request"""
+
+    @_builtins.property
     def requester(self) -> Global___ForwardedRequest.Requester:
         """with read, wait and open_session"""
 
@@ -280,15 +285,16 @@ class ForwardedRequest(_message.Message):
         moved: Global___ForwardedMove | None = ...,
         round: _rounds_pb2.RoundRequest | None = ...,
         measure: Global___ForwardedPartition | None = ...,
+        record_searches: Global___RecordSearches | None = ...,
         lost_take: _builtins.int = ...,
         requester: Global___ForwardedRequest.Requester | None = ...,
         is_interrupted: _builtins.bool = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["acknowledge", b"acknowledge", "append", b"append", "cancel", b"cancel", "check_partitions", b"check_partitions", "close_session", b"close_session", "content", b"content", "heartbeat", b"heartbeat", "measure", b"measure", "moved", b"moved", "open_session", b"open_session", "partitions_added", b"partitions_added", "read", b"read", "requester", b"requester", "round", b"round", "share_state", b"share_state", "take", b"take", "wait", b"wait", "write_markers", b"write_markers"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["acknowledge", b"acknowledge", "append", b"append", "cancel", b"cancel", "check_partitions", b"check_partitions", "close_session", b"close_session", "content", b"content", "heartbeat", b"heartbeat", "measure", b"measure", "moved", b"moved", "open_session", b"open_session", "partitions_added", b"partitions_added", "read", b"read", "record_searches", b"record_searches", "requester", b"requester", "round", b"round", "share_state", b"share_state", "take", b"take", "wait", b"wait", "write_markers", b"write_markers"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledge", b"acknowledge", "append", b"append", "cancel", b"cancel", "check_partitions", b"check_partitions", "close_session", b"close_session", "content", b"content", "heartbeat", b"heartbeat", "is_interrupted", b"is_interrupted", "lost_take", b"lost_take", "measure", b"measure", "moved", b"moved", "number", b"number", "open_session", b"open_session", "partitions_added", b"partitions_added", "read", b"read", "requester", b"requester", "round", b"round", "share_state", b"share_state", "take", b"take", "wait", b"wait", "write_markers", b"write_markers"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledge", b"acknowledge", "append", b"append", "cancel", b"cancel", "check_partitions", b"check_partitions", "close_session", b"close_session", "content", b"content", "heartbeat", b"heartbeat", "is_interrupted", b"is_interrupted", "lost_take", b"lost_take", "measure", b"measure", "moved", b"moved", "number", b"number", "open_session", b"open_session", "partitions_added", b"partitions_added", "read", b"read", "record_searches", b"record_searches", "requester", b"requester", "round", b"round", "share_state", b"share_state", "take", b"take", "wait", b"wait", "write_markers", b"write_markers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_content: _TypeAlias = _typing.Literal["cancel", "append", "read", "wait", "heartbeat", "open_session", "take", "acknowledge", "close_session", "share_state", "check_partitions", "write_markers", "partitions_added", "moved", "round", "measure"]  # noqa: Y015
+    _WhichOneofReturnType_content: _TypeAlias = _typing.Literal["cancel", "append", "read", "wait", "heartbeat", "open_session", "take", "acknowledge", "close_session", "share_state", "check_partitions", "write_markers", "partitions_added", "moved", "round", "measure", "record_searches"]  # noqa: Y015
     _WhichOneofArgType_content: _TypeAlias = _typing.Literal["content", b"content"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_content) -> _WhichOneofReturnType_content | None: ...
 
@@ -336,6 +342,7 @@ class ForwardedResponse(_message.Message):
     SHARE_STATE_FIELD_NUMBER: _builtins.int
     ROUND_FIELD_NUMBER: _builtins.int
     WAITING_BYTES_FIELD_NUMBER: _builtins.int
+    RECORD_SEARCHES_FIELD_NUMBER: _builtins.int
     number: _builtins.int
     error_code: _builtins.int
     error_message: _builtins.str
@@ -373,6 +380,10 @@ class ForwardedResponse(_message.Message):
     def share_state(self) -> _share_state_pb2.ShareStateResponse: ...
     @_builtins.property
     def round(self) -> _rounds_pb2.RoundResponse: ...
+    @_builtins.property
+    def record_searches(self) -> Global___RecordSearches:
+        """where each search has ended, in the order of the request"""
+
     def __init__(
         self,
         *,
@@ -391,10 +402,11 @@ class ForwardedResponse(_message.Message):
         share_state: _share_state_pb2.ShareStateResponse | None = ...,
         round: _rounds_pb2.RoundResponse | None = ...,
         waiting_bytes: _builtins.int = ...,
+        record_searches: Global___RecordSearches | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["read", b"read", "round", b"round", "share_state", b"share_state"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["read", b"read", "record_searches", b"record_searches", "round", b"round", "share_state", b"share_state"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["base_offset", b"base_offset", "error_code", b"error_code", "error_codes", b"error_codes", "error_message", b"error_message", "failures", b"failures", "heartbeat_interval_ms", b"heartbeat_interval_ms", "jobs", b"jobs", "member_epoch", b"member_epoch", "number", b"number", "read", b"read", "round", b"round", "share_state", b"share_state", "too_large_bytes", b"too_large_bytes", "waiting_bytes", b"waiting_bytes", "warnings", b"warnings"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["base_offset", b"base_offset", "error_code", b"error_code", "error_codes", b"error_codes", "error_message", b"error_message", "failures", b"failures", "heartbeat_interval_ms", b"heartbeat_interval_ms", "jobs", b"jobs", "member_epoch", b"member_epoch", "number", b"number", "read", b"read", "record_searches", b"record_searches", "round", b"round", "share_state", b"share_state", "too_large_bytes", b"too_large_bytes", "waiting_bytes", b"waiting_bytes", "warnings", b"warnings"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -428,6 +440,60 @@ class ForwardedPartition(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ForwardedPartition: _TypeAlias = ForwardedPartition  # noqa: Y015
+
+@_typing.final
+class RecordSearches(_message.Message):
+    """Searches for the first record that waits for a group. Transaction markers and aborted records are skipped."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    SEARCHES_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def searches(self) -> _containers.RepeatedCompositeFieldContainer[Global___RecordSearch]: ...
+    def __init__(
+        self,
+        *,
+        searches: _abc.Iterable[Global___RecordSearch] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["searches", b"searches"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RecordSearches: _TypeAlias = RecordSearches  # noqa: Y015
+
+@_typing.final
+class RecordSearch(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TOPIC_FIELD_NUMBER: _builtins.int
+    PARTITION_FIELD_NUMBER: _builtins.int
+    OFFSET_FIELD_NUMBER: _builtins.int
+    IS_RECORD_FIELD_NUMBER: _builtins.int
+    topic: _builtins.str
+    """only in a request"""
+    partition: _builtins.int
+    """only in a request"""
+    offset: _builtins.int
+    """-1 in a response: the broker does not lead the partition"""
+    is_record: _builtins.bool
+    """a record is known to be at this offset"""
+    def __init__(
+        self,
+        *,
+        topic: _builtins.str = ...,
+        partition: _builtins.int = ...,
+        offset: _builtins.int = ...,
+        is_record: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["is_record", b"is_record", "offset", b"offset", "partition", b"partition", "topic", b"topic"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RecordSearch: _TypeAlias = RecordSearch  # noqa: Y015
 
 @_typing.final
 class ForwardedAppend(_message.Message):

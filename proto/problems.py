@@ -70,6 +70,9 @@ URGENCIES: Final = {
     ProblemKind.CERTIFICATE_EXPIRES: Urgency(WARNING, "operations/troubleshooting.md#a-certificate-expires"),
     ProblemKind.CERTIFICATE_NOT_RENEWED: Urgency(WARNING, "operations/troubleshooting.md#a-certificate-expires"),
     ProblemKind.SINGLE_CONTROLLER: Urgency(INFO, "operations/maintenance.md#change-the-controllers"),
+    ProblemKind.GROUP_STALLED: Urgency(WARNING, "operations/troubleshooting.md#a-group-or-a-queue-stands-still"),
+    ProblemKind.TRANSACTION_HANGS: Urgency(WARNING, "operations/troubleshooting.md#a-transaction-hangs"),
+    ProblemKind.CLIENT_LIMIT_NEAR: Urgency(WARNING, "operations/troubleshooting.md#a-broker-is-near-a-limit"),
     ProblemKind.ACCESS_CLOSED: Urgency(WARNING, "operations/troubleshooting.md#lost-controllers"),
     ProblemKind.RECORDS_IN_DOUBT: Urgency(WARNING, "internals/durability.md#the-best-log-leads"),
     ProblemKind.DISK_FILLS_UP: Urgency(WARNING, "operations/disks.md#a-full-disk"),
@@ -117,6 +120,7 @@ def retention_warnings(queue: str, deleted: int, *, is_expiring: bool) -> list[s
         warnings.append(f"The queue {queue!r} has lost jobs that were deleted before they were done: {deleted} so far.")
     if is_expiring:
         warnings.append(
-            f"The oldest job of {queue!r} has reached half of its topic's retention.ms. Add workers, or raise that."
+            f"The oldest job of {queue!r} has reached half of its topic's retention.ms or retention.bytes. "
+            "Add workers, or raise that."
         )
     return warnings

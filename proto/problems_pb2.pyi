@@ -88,6 +88,12 @@ class _ProblemKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ProblemKi
     """a recovered topic deletes nothing until its settings are given again"""
     RETENTION_DIFFERS: _ProblemKind.ValueType  # 34
     """the nodes disagree about a setting that can delete data"""
+    GROUP_STALLED: _ProblemKind.ValueType  # 35
+    """a group or a queue stands still although records wait, or a job is in work for long"""
+    TRANSACTION_HANGS: _ProblemKind.ValueType  # 36
+    """a transaction is open for longer than any may be, and blocks consumers with read_committed"""
+    CLIENT_LIMIT_NEAR: _ProblemKind.ValueType  # 37
+    """a broker will soon refuse new groups, transactional ids, sessions or connections"""
     CERTIFICATE_EXPIRES: _ProblemKind.ValueType  # 38
     """a node uses a certificate that expires within two weeks, or whose authority does"""
     CERTIFICATE_NOT_RENEWED: _ProblemKind.ValueType  # 39
@@ -209,6 +215,12 @@ SETTINGS_LOST: ProblemKind.ValueType  # 33
 """a recovered topic deletes nothing until its settings are given again"""
 RETENTION_DIFFERS: ProblemKind.ValueType  # 34
 """the nodes disagree about a setting that can delete data"""
+GROUP_STALLED: ProblemKind.ValueType  # 35
+"""a group or a queue stands still although records wait, or a job is in work for long"""
+TRANSACTION_HANGS: ProblemKind.ValueType  # 36
+"""a transaction is open for longer than any may be, and blocks consumers with read_committed"""
+CLIENT_LIMIT_NEAR: ProblemKind.ValueType  # 37
+"""a broker will soon refuse new groups, transactional ids, sessions or connections"""
 CERTIFICATE_EXPIRES: ProblemKind.ValueType  # 38
 """a node uses a certificate that expires within two weeks, or whose authority does"""
 CERTIFICATE_NOT_RENEWED: ProblemKind.ValueType  # 39
@@ -276,6 +288,7 @@ class Problem(_message.Message):
     FIRST_OFFSET_FIELD_NUMBER: _builtins.int
     END_OFFSET_FIELD_NUMBER: _builtins.int
     TIME_MS_FIELD_NUMBER: _builtins.int
+    GROUP_ID_FIELD_NUMBER: _builtins.int
     kind: Global___ProblemKind.ValueType
     topic: _builtins.str
     """"": about a node; or the client may not describe the topic"""
@@ -293,6 +306,8 @@ class Problem(_message.Message):
     """the first offset after those concerned"""
     time_ms: _builtins.int
     """when it was first told, by the wall clock of the node that tells it"""
+    group_id: _builtins.str
+    """the group that the message names, if any; a very long id is cut"""
     def __init__(
         self,
         *,
@@ -305,10 +320,11 @@ class Problem(_message.Message):
         first_offset: _builtins.int = ...,
         end_offset: _builtins.int = ...,
         time_ms: _builtins.int = ...,
+        group_id: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_id", b"broker_id", "controller_id", b"controller_id", "end_offset", b"end_offset", "first_offset", b"first_offset", "kind", b"kind", "message", b"message", "partition", b"partition", "time_ms", b"time_ms", "topic", b"topic"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_id", b"broker_id", "controller_id", b"controller_id", "end_offset", b"end_offset", "first_offset", b"first_offset", "group_id", b"group_id", "kind", b"kind", "message", b"message", "partition", b"partition", "time_ms", b"time_ms", "topic", b"topic"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

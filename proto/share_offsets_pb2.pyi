@@ -94,6 +94,7 @@ class ShareProgress(_message.Message):
     PROBLEM_FIELD_NUMBER: _builtins.int
     DELETED_FIELD_NUMBER: _builtins.int
     IS_EXPIRING_FIELD_NUMBER: _builtins.int
+    FIRST_OFFSET_IN_WORK_FIELD_NUMBER: _builtins.int
     start_offset: _builtins.int
     end_offset: _builtins.int
     """the high watermark, or the last stable offset under read_committed"""
@@ -110,7 +111,9 @@ class ShareProgress(_message.Message):
     deleted: _builtins.int
     """deleted from the log before they were final, since the group began or was reset"""
     is_expiring: _builtins.bool
-    """the oldest one that is not final has reached half of the topic's retention.ms"""
+    """the oldest one that is not final has reached half of the topic's retention"""
+    first_offset_in_work: _builtins.int
+    """0 if none is in work"""
     @_builtins.property
     def attempts(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """at index n: how many that are not final have been delivered n + 1 times"""
@@ -129,10 +132,11 @@ class ShareProgress(_message.Message):
         problem: _builtins.str = ...,
         deleted: _builtins.int = ...,
         is_expiring: _builtins.bool = ...,
+        first_offset_in_work: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["archiving", b"archiving", "attempts", b"attempts", "delayed", b"delayed", "deleted", b"deleted", "end_offset", b"end_offset", "in_work", b"in_work", "is_expiring", b"is_expiring", "lag", b"lag", "problem", b"problem", "start_offset", b"start_offset", "waiting", b"waiting"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["archiving", b"archiving", "attempts", b"attempts", "delayed", b"delayed", "deleted", b"deleted", "end_offset", b"end_offset", "first_offset_in_work", b"first_offset_in_work", "in_work", b"in_work", "is_expiring", b"is_expiring", "lag", b"lag", "problem", b"problem", "start_offset", b"start_offset", "waiting", b"waiting"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

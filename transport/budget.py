@@ -117,7 +117,7 @@ class Budget(Generic[Holder]):
     @property
     def is_exceeded(self) -> bool:
         """True if some user holds more than its share."""
-        return self.total > self.factor * (self.limit - self.total) and self.available(self._largest_user()) < 0
+        return self.total > self.factor * (self.limit - self.total) and self.available(self.largest_user()) < 0
 
     def admits(self, user: str, amount: int) -> bool:
         """Returns whether the user may take this much more. If necessary, closes holders of users that have far more.
@@ -128,7 +128,7 @@ class Budget(Generic[Holder]):
             held = self.held_by(user)
             if not held and amount <= self.limit - self.total:
                 break
-            largest = self._largest_user()
+            largest = self.largest_user()
             if self._close is None or self.held_by(largest) <= _UNFAIR_RATIO * (held + amount):
                 return False
             self._close_one_of(largest)
@@ -145,7 +145,7 @@ class Budget(Generic[Holder]):
     def shed(self) -> None:
         """Closes holders, always of the user who has the most, until every user is within its share."""
         while self.is_exceeded:
-            self._close_one_of(self._largest_user())
+            self._close_one_of(self.largest_user())
 
     def close(self, holder: Holder) -> None:
         """Closes a holder, and forgets it at once."""
@@ -161,7 +161,17 @@ class Budget(Generic[Holder]):
         message = "client_limit_reached buffer=%s action=%s user=%r held=%d total=%d limit=%d"
         logger.warning(message, self.name, action, shown_as or user, self.held_by(user), self.total, self.limit)
 
-    def _largest_user(self) -> str:
+    @property
+    def configured_limit(self) -> int:
+        """The limit as the operator has set it."""
+        return self.limit
+
+    def name_of(self, user: str) -> str:
+        """Returns what an operator calls this user, or "" if that is not known."""
+        return user
+
+    def largest_user(self) -> str:
+        """Returns the user who holds the most, or "" if nobody holds anything."""
         return max(self._held, key=self._held.__getitem__, default="")
 
     def _close_one_of(self, user: str) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
+from functools import partial
 
 from ...cluster.security.acls import CLUSTER_NAME, Operation, ResourceType
 from ...cluster.security.audit_trail import log_change
@@ -60,6 +61,11 @@ class Client:
     def sees_topic(self) -> Callable[[str], bool] | None:
         """Whether the client may know of a topic; None if everybody may know of everything."""
         return None if self.is_free else _SeesTopic(self)
+
+    @property
+    def sees_group(self) -> Callable[[str], bool] | None:
+        """Whether the client may know of a group; None if everybody may know of everything."""
+        return None if self.is_free else partial(self.may, Operation.DESCRIBE, ResourceType.GROUP, audited=False)
 
     def topics(self, operation: Operation, names: Iterable[str], *, audited: bool = True) -> frozenset[str]:
         """Returns those of the topics with which the client may do this."""

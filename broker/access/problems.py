@@ -6,11 +6,13 @@ from collections.abc import Callable
 from typing import Final
 
 from ...cluster.image import TopicImage
+from ...cluster.problems import GROUP_ID_LENGTH_MAX
 from ...proto.broker_pb2 import HiddenTopics
 from ...proto.identifiers import NONE_ID
 from ...proto.problems_pb2 import ProblemReport
 
 HIDDEN: Final = "It concerns a topic that you may not describe. Ask a user who may."
+HIDDEN_GROUP: Final = "It concerns a group that you may not describe. Ask a user who may."
 
 
 def hide_topics(report: ProblemReport, sees_topic: Callable[[str], bool] | None) -> None:
@@ -22,9 +24,20 @@ def hide_topics(report: ProblemReport, sees_topic: Callable[[str], bool] | None)
         return
     for problem in (*report.problems, *report.events):
         if problem.topic and not sees_topic(problem.topic):
-            problem.topic = ""
+            problem.topic = problem.group_id = ""
             problem.message = HIDDEN
             problem.partition = problem.first_offset = problem.end_offset = NONE_ID
+
+
+def hide_groups(report: ProblemReport, sees_group: Callable[[str], bool] | None) -> None:
+    """Removes all that tells of groups which the client may not describe, as `hide_topics` does for topics."""
+    if sees_group is None:
+        return
+    for problem in report.problems:
+        may_be_cut = len(problem.group_id) >= GROUP_ID_LENGTH_MAX  # then the permission cannot be checked
+        if problem.group_id and (may_be_cut or not sees_group(problem.group_id)):
+            problem.group_id = ""
+            problem.message = HIDDEN_GROUP
 
 
 def count_hidden_topic(hidden: HiddenTopics, topic: TopicImage) -> None:

@@ -113,7 +113,7 @@ class UnsentResponses(Budget[Receiver]):
             return True
         # The batch that was read last may have any size, so the largest amount is left out.
         largest_bytes = max(map(self.amount_of, self._user_of), default=0)
-        user_bytes = self.held_by(self._largest_user()) - largest_bytes
+        user_bytes = self.held_by(self.largest_user()) - largest_bytes
         total_bytes = self.total - largest_bytes
         return max(2 * user_bytes, total_bytes) > _OVERFILL_FACTOR * self.limit
 

@@ -52,9 +52,19 @@ class StateBudget(Budget[Hashable]):
         super().__init__(name, limit, factor=_SHARE_FACTOR)
         self._configured_limit = limit
         self._reserve = limit // (_SHARE_FACTOR + 1)
+        self._names: dict[str, str] = {}  # of the accounts that hold something, once their users have been active
+
+    @property
+    def configured_limit(self) -> int:
+        return self._configured_limit
+
+    def name_of(self, user: str) -> str:
+        return self._names.get(user, "")
 
     def allows(self, account: str, growth: int, user: str = "") -> bool:
         """Returns whether the account may grow by this much. A refusal is reported, with the user's name if known."""
+        if user and account in self._held:
+            self._names[account] = user
         if growth <= 0 or growth <= self.available(account):
             return True
         self.report("refused", account, shown_as=user)
@@ -68,7 +78,10 @@ class StateBudget(Budget[Hashable]):
         self._lower_limit()
 
     def release(self, holder: Hashable) -> None:
+        account = self._user_of.get(holder)
         super().release(holder)
+        if account is not None and account not in self._held:
+            self._names.pop(account, None)
         self._lower_limit()
 
     def _lower_limit(self) -> None:

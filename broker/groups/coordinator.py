@@ -208,7 +208,7 @@ class GroupCoordinator(Coordinator["GroupShard"]):
             return refuse(shard)
         entry_and_group = group_to_join(shard, request)
         if isinstance(entry_and_group, ErrorCode):
-            return refuse(entry_and_group)
+            return replace(refuse(entry_and_group), lacks_room=entry_and_group is shard.refusal)
         entry, group = entry_and_group
         return await shard.ask_committed(
             entry, group, lambda ticket, now_ms: group.join(request, ticket, now_ms), refuse
@@ -416,6 +416,13 @@ class GroupCoordinator(Coordinator["GroupShard"]):
         for shard in self._active_shards():
             for entry in tuple(shard.entries.values()):
                 yield entry.machine
+
+    def groups_with_members(self) -> Iterator[tuple[Group, OffsetsOfGroup]]:
+        """Yields the groups that have members, with their committed offsets. They may change during the iteration."""
+        for shard in self._active_shards():
+            shard.settle_offsets()
+            for entry in tuple(shard.with_members.values()):
+                yield entry.machine, shard.offsets.committed(entry.key)
 
     def offsets_of(self, group_id: str) -> OffsetsOfGroup | None:
         """Returns the committed offsets of a group, or None unless this broker coordinates it."""

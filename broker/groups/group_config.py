@@ -23,6 +23,7 @@ from ...cluster.group_settings import ASSIGNMENT_INTERVAL_DEFAULT
 from ...cluster.settings.node_config import ConfigValues, parse_int
 from ...cluster.settings.setting import build, key_of, section, setting
 from ...proto.errors import KafkaConfigurationError
+from .group_defaults import default_of
 from .share_config import BOUNDED_FIELDS, ShareGroupConfig
 from .streams_config import STREAMS_BOUNDS, StreamsGroupConfig
 
@@ -206,6 +207,7 @@ class GroupConfig:
         "The estimated memory that stored groups, committed offsets and share partitions may take in one broker. One "
         "user may have nine tenths of it.",
     )
+    stall_warning_ms: int = default_of("stall.warning.ms")
     member_metadata_bytes_max: int = 256 * 1024 * 1024  # no key: the sum of `Group.metadata_bytes` in a broker
     consumer: ConsumerGroupConfig = section(ConsumerGroupConfig)
     share: ShareGroupConfig = section(ShareGroupConfig)

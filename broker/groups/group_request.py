@@ -86,6 +86,7 @@ class JoinResult:
     leader: str = ""
     skip_assignment: bool = False
     members: tuple[JoinedMember, ...] = ()  # only the leader gets them
+    lacks_room: bool = False  # with GROUP_MAX_SIZE_REACHED: the coordinator is full, and not the group
 
 
 @dataclass(frozen=True, slots=True)

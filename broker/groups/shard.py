@@ -42,7 +42,7 @@ GroupEntry = Entry[Group]
 
 NO_ROOM: Final = (
     "This user has used up its share of the group coordinator. Delete groups that are no longer needed, or raise the "
-    "brokers' group.coordinator.max.groups or group.coordinator.max.bytes."
+    "brokers' group.coordinator.max.groups or group.coordinator.max.bytes. `klamm status` names the limit."
 )
 _OPAQUE_KINDS: Final = tuple(
     version.to_bytes(2) for version in (*OFFSET_KEY_VERSIONS, GROUP_METADATA_KEY_VERSION, SHARE_PARTITION_KEY_VERSION)

@@ -26,10 +26,13 @@ from ..shares.partition_manager import SharePartitionManager
 from .compaction_watch import CompactionWatch
 from .copy_watch import CopyWatch
 from .group_metrics import group_families
+from .limit_watch import LimitWatch
 from .partition_metrics import partition_families, replica_families, traffic_families
 from .producer_watch import ProducerWatch
+from .reader_watch import ReaderWatch
 from .remote_offsets import RemoteOffsets
 from .share_metrics import QueueMetrics, share_families
+from .waiting_records import WaitingRecords
 
 QUANTILES: Final = (0.5, 0.75, 0.95, 0.98, 0.99, 0.999)
 _BROKER_STATES: Final = {  # as numbers, from Apache Kafka's BrokerState
@@ -57,6 +60,7 @@ class BrokerMetrics:
         fetch_sessions: Sized,
         connections: Callable[[], Mapping[str, int]],
         remote_offsets: RemoteOffsets,
+        waiting_records: WaitingRecords,
         client_warnings: ClientWarnings,
         budgets: Sequence[Budget[Any]],
         per_partition: bool,
@@ -81,6 +85,10 @@ class BrokerMetrics:
         self._per_partition = per_partition
         self._security = security
         self.queues = QueueMetrics(groups, partitions.problems)
+        self.readers = ReaderWatch(
+            groups, self.queues, waiting_records.search, lambda: partitions.image, partitions.problems, partitions.clock
+        )
+        self.limits = LimitWatch(budgets, partitions.problems)
         self.copies = CopyWatch(groups, partitions, lifecycle.clock)
         self.compaction = CompactionWatch(lambda: log_dirs.managers, partitions.problems)
         self.producers = ProducerWatch(lambda: log_dirs.managers, partitions.problems, self._memory_bytes)
@@ -148,6 +156,7 @@ class BrokerMetrics:
             yield from group_families(self._groups, self._end_offset_of)
             self._remote_offsets.refresh()
             yield from self.queues.families()
+            yield from self.readers.families()
 
     def _memory_bytes(self) -> int:
         """Returns this process's part of the node's memory, which it shares with the node's other workers."""
@@ -159,7 +168,6 @@ class BrokerMetrics:
     async def close(self) -> None:
         """Asks no other brokers any more."""
         await self._remote_offsets.close()
-        await self.queues.close()
 
     def _clock(self) -> Iterator[Family]:
         clock = self._lifecycle.clock

@@ -7,12 +7,11 @@ import logging
 from collections.abc import Callable, Iterator, Mapping
 from typing import TYPE_CHECKING, Final
 
-from ...cluster.problems import Problems
+from ...cluster.problems import Finding, Problems
 from ...cluster.process.monitoring.metrics import Family, Kind, Sample, counter, gauge, label
+from ...cluster.process.time_slice import TimeSlice
 from ...proto.problems import retention_warnings
 from ...proto.problems_pb2 import ProblemKind
-from ...transport.background import start_task
-from ...transport.cancellation import end_tasks
 from ..groups.coordinator import GroupCoordinator
 from ..groups.group_request import GroupType
 from ..shares.delivery import AcknowledgeType
@@ -27,9 +26,11 @@ logger = logging.getLogger(__name__)
 _STATES: Final = {"waiting": "waiting", "in_work": "in_work", "paused": "delayed", "archiving": "archiving"}
 """The field of `Progress` for each label."""
 _GROUPS_AT_ONCE: Final = 16
-_WATCH_SECONDS: Final = 30
 _NOTICE_SECONDS: Final = 86_400
 """For how long the status names deleted jobs. Their count stays."""
+
+QueuePartition = tuple[str, str, int]
+"""A group id, a topic and a partition."""
 
 
 def share_families(share_manager: SharePartitionManager) -> Iterator[Family]:
@@ -73,7 +74,7 @@ class QueueMetrics:
     """Metrics of the share groups that this broker coordinates, and notices of the jobs that they lose to retention.
 
     The coordinator reports them, and not the leaders: it knows a group's partitions also while no member reads them,
-    and a series stays with it when leaders move. As in `remote_offsets.py`, a scrape gets cached values.
+    and a series stays with it when leaders move. A scrape gets the values of the last `refresh`.
 
     Lives on the broker's event loop.
     """
@@ -81,30 +82,47 @@ class QueueMetrics:
     def __init__(self, groups: GroupCoordinator, problems: Problems) -> None:
         self._groups = groups
         self._problems = problems
-        self._deleted: dict[tuple[str, str, int], tuple[int, float]] = {}  # the count, and when it was first seen
+        self._deleted: dict[QueuePartition, tuple[int, float]] = {}  # the count, and when it was first seen
         self._known: dict[str, Mapping[str, Progress]] = {}  # by group, and by the labels of the partition
-        self._refreshing: asyncio.Task[None] | None = None
 
-    async def watch(self) -> None:
-        """Keeps the notices current while nobody reads the metrics."""
-        while True:
-            await asyncio.sleep(_WATCH_SECONDS)
-            self._begin_refresh()
-
-    def _begin_refresh(self) -> dict[str, int]:
-        """Begins to ask the leaders, unless that is under way. Returns the number of members of each group."""
-        members = {
-            group.group_id: group.member_count for group in self._groups.groups() if group.type is GroupType.SHARE
-        }
+    async def refresh(self) -> dict[QueuePartition, Progress]:
+        """Asks the leaders, updates the metrics and the notices, and returns the answers."""
+        members = {}
+        time_slice = TimeSlice()
+        for group in self._groups.groups():
+            if group.type is GroupType.SHARE:
+                members[group.group_id] = group.member_count
+            await time_slice.pause()
+        waiting = iter(members)
         self._known = {group_id: self._known[group_id] for group_id in members if group_id in self._known}
-        if self._refreshing is None or self._refreshing.done():
-            self._refreshing = start_task(self._refresh(list(members)), name="queue-metrics")
-        return members
+        seen: dict[QueuePartition, Progress] = {}
+
+        async def ask_some() -> None:
+            for group_id in waiting:
+                described = await self._groups.share_offsets.describe(group_id, None)
+                progress = {
+                    (group_id, share.topic, share.partition): share.progress
+                    for share in described.partitions
+                    if share.progress
+                }
+                self._known[group_id] = {
+                    f"{label('group', group_id)},{labels_of(*key[1:])}": progress for key, progress in progress.items()
+                }
+                seen.update(progress)
+                await time_slice.pause()
+
+        async with asyncio.TaskGroup() as tasks:
+            for _ in range(min(_GROUPS_AT_ONCE, len(members))):
+                tasks.create_task(ask_some())
+        self._report(seen, asyncio.get_running_loop().time())
+        return seen
 
     def families(self) -> Iterator[Family]:
-        if not (members := self._begin_refresh()):
+        groups = self._groups.groups()
+        members = {group.group_id: group.member_count for group in groups if group.type is GroupType.SHARE}
+        if not members:
             return
-        rows = [row for partitions in self._known.values() for row in partitions.items()]
+        rows = [row for group_id in members for row in self._known.get(group_id, {}).items()]
 
         def samples(value_of: Callable[[Progress], int]) -> Iterator[Sample]:
             return (Sample(value_of(progress), labels) for labels, progress in rows)
@@ -144,49 +162,20 @@ class QueueMetrics:
         )
         yield gauge(
             "klamm_share_group_expiring",
-            "1 while the oldest unfinished record of the share group has reached half of the topic's retention.ms.",
+            "1 while the oldest unfinished record of the share group has reached half of the topic's retention.",
             *samples(lambda progress: int(progress.is_expiring)),
         )
 
-    async def close(self) -> None:
-        await end_tasks(self._refreshing)
-
-    async def _refresh(self, group_ids: list[str]) -> None:
-        waiting = iter(group_ids)
-        seen: dict[tuple[str, str, int], Progress] = {}
-
-        async def ask_some() -> None:
-            for group_id in waiting:
-                described = await self._groups.share_offsets.describe(group_id, None)
-                progress = {
-                    (group_id, share.topic, share.partition): share.progress
-                    for share in described.partitions
-                    if share.progress
-                }
-                self._known[group_id] = {
-                    f"{label('group', group_id)},{labels_of(*key[1:])}": progress for key, progress in progress.items()
-                }
-                seen.update(progress)
-
-        async with asyncio.TaskGroup() as tasks:
-            for _ in range(_GROUPS_AT_ONCE):
-                tasks.create_task(ask_some())
-        self._report(seen, asyncio.get_running_loop().time())
-
-    def _report(self, seen: Mapping[tuple[str, str, int], Progress], now_s: float) -> None:
+    def _report(self, seen: Mapping[QueuePartition, Progress], now_s: float) -> None:
         self._deleted = {key: old for key, old in self._deleted.items() if key in seen and seen[key].deleted == old[0]}
-        notices: dict[tuple[str, int], list[str]] = {}
-        for key, progress in sorted(seen.items()):
+        findings = []
+        for key, progress in seen.items():
             if progress.deleted and key not in self._deleted:
                 logger.warning("jobs_deleted group=%r partition=%s-%d total=%d", *key, progress.deleted)
                 self._deleted[key] = progress.deleted, now_s
             is_recent = progress.deleted and now_s < self._deleted[key][1] + _NOTICE_SECONDS
             if is_recent or progress.is_expiring:
-                texts = retention_warnings(key[0][:100], progress.deleted, is_expiring=progress.is_expiring)
-                notices.setdefault(key[1:], []).extend(texts)
-        kind = ProblemKind.JOBS_EXPIRE
-        self._problems.clear_where(
-            lambda problem: problem.kind == kind and (problem.topic, problem.partition) not in notices
-        )
-        for (topic, partition), texts in notices.items():
-            self._problems.report(topic, partition, kind, " ".join(texts))
+                group_id, topic, partition = key
+                texts = retention_warnings(group_id[:100], progress.deleted, is_expiring=progress.is_expiring)
+                findings.append(Finding(topic, partition, " ".join(texts), group_id))
+        self._problems.replace_all(ProblemKind.JOBS_EXPIRE, findings)

@@ -21,7 +21,7 @@ from ...proto.errors import ErrorCode
 from ...proto.identifiers import GRPC_MESSAGE_BYTES_MAX, NONE_ID, TopicPartition
 from ...proto.links_pb2 import LinkReport
 from ..access.client import Client
-from ..access.problems import count_hidden_topic, hide_topics
+from ..access.problems import count_hidden_topic, hide_groups, hide_topics
 from ..membership.commands import AdminCommands
 from ..membership.config_description import RESOURCE_TYPES
 from ..membership.reassignments import list_reassignments
@@ -170,6 +170,7 @@ class AdminCalls(broker_pb2_grpc.BrokerServicer):
         )
         for report in (response.own_problems, response.quorum.problems):
             hide_topics(report, client.permissions.sees_topic)
+            hide_groups(report, client.permissions.sees_group)
         return response
 
     async def ListPartitionReassignments(

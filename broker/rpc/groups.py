@@ -38,6 +38,7 @@ from ..groups.group_request import (
     TransactionOffsetCommitRequest,
 )
 from ..groups.offsets_topic import OFFSETS_TOPIC
+from ..groups.shard import NO_ROOM
 from ..replication.transactions.verification import ProducerTransaction
 from .clients import ServedParts
 from .errors import Context, check_count
@@ -160,7 +161,7 @@ class GroupCalls(broker_pb2_grpc.BrokerServicer):
         )
         return broker_pb2.JoinGroupResponse(
             error_code=result.error,
-            error_message=result.error.message,
+            error_message=NO_ROOM if result.lacks_room else result.error.message,
             generation_id=result.generation_id,
             protocol_type=result.protocol_type or "",
             protocol_name=result.protocol_name or "",

@@ -44,6 +44,10 @@ _PROTOCOL_VERSION: Final = 2
 """The transaction protocol of KIP-890."""
 _OPERATORS_VERSION: Final = 0
 """The transaction version of a marker that an operator writes, which may have the epoch of the transaction itself."""
+_NO_ROOM: Final = (
+    "This user has used up its share of the transaction coordinator. Reuse transactional ids, or raise the brokers' "
+    "transaction.coordinator.max.ids or transaction.coordinator.max.bytes. `klamm status` names the limit."
+)
 
 
 class TransactionCalls(broker_pb2_grpc.BrokerServicer):
@@ -264,7 +268,7 @@ def _init_request(request: broker_pb2.InitProducerIdRequest, context: Context) -
 def _init_response(result: ProducerResult) -> broker_pb2.InitProducerIdResponse:
     return broker_pb2.InitProducerIdResponse(
         error_code=result.error,
-        error_message=result.error.message,
+        error_message=_NO_ROOM if result.error is ErrorCode.POLICY_VIOLATION else result.error.message,
         producer_id=result.producer_id,
         producer_epoch=result.producer_epoch,
     )

@@ -105,4 +105,5 @@ class Progress(NamedTuple):
     attempts: tuple[int, ...] = ()  # at index n: how many that are not final have been delivered n + 1 times; up to 100
     problem: str = ""  # why dead letters, or copies for the ladder, cannot be written
     deleted: int = 0  # deleted from the log before they were final, since the group began or was reset
-    is_expiring: bool = False  # the oldest one that is not final has reached half of the topic's retention.ms
+    is_expiring: bool = False  # the oldest one that is not final has reached half of the topic's retention
+    first_offset_in_work: int = 0  # 0 if none is in work

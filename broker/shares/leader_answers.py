@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from ...cluster.image import MetadataImage
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import TopicIdPartition, TopicPartition
 from ...proto.share_state_pb2 import SharePartitionRequest, SharePartitionResponse
+from ..log.errors import CorruptFileError
 from ..log.log_config import LogConfig
 from ..replication.partition_request import LATEST_TIMESTAMP
 from .authors import requester_for
@@ -16,6 +18,7 @@ from .snapshot_codec import decode_snapshot
 from .state_requests import partition_of, progress_message
 
 if TYPE_CHECKING:
+    from ..replication.partition import Partition
     from ..replication.replica_manager import ReplicaManager
     from .partition_manager import SharePartitionManager
 
@@ -70,13 +73,16 @@ class LeaderAnswers:
         return SharePartitionResponse(progress=progress_message(progress._replace(is_expiring=is_expiring)))
 
     async def _is_expiring(self, partition: TopicIdPartition, offset: int) -> bool:
-        """Returns True if all records up to this offset have reached half of the topic's retention."""
+        """Returns True if the record at this offset has reached half of the topic's retention, by size or by time."""
         named = TopicPartition(self._image().topic_names.get(partition.topic_id, ""), partition.partition)
         replica = self._replicas.partitions.get(*named)
         if replica is None or not replica.log.applies_retention:
             return False
         log = replica.log
-        retention_ms = (LogConfig.of_both_tiers(replica.config) if log.config.is_tiered else log.config).retention_ms
+        config = LogConfig.of_both_tiers(replica.config) if log.config.is_tiered else log.config
+        if config.retention_bytes is not None and _has_bytes_from(replica, offset, config.retention_bytes // 2):
+            return True
+        retention_ms = config.retention_ms
         if retention_ms is None:
             return False
         since_ms = self._manager.context.clock.wall_ms() - retention_ms // 2
@@ -93,3 +99,20 @@ class LeaderAnswers:
     async def fence(self, group_id: str, request: SharePartitionRequest) -> SharePartitionResponse:
         self._manager.fence(group_id, partition_of(request), request.state_epoch)
         return SharePartitionResponse()
+
+
+def _has_bytes_from(replica: Partition, offset: int, size_bytes: int) -> bool:
+    """Returns True if the partition has at least this many bytes from the batch with this offset to its end."""
+    log = replica.log
+    segments = log.segments.from_offset(offset)
+    found_bytes = sum(segment.size for segment in segments)
+    if offset >= log.segments.base_offset:
+        with suppress(CorruptFileError, OSError):  # then the whole segment counts
+            located = segments[0].locate(offset, log.state.has_gaps)
+            found_bytes -= segments[0].size if located is None else located[0]
+    elif replica.bucket.history is not None and (listed := replica.bucket.history.known_list) is not None:
+        for block in listed.blocks_from(offset):
+            if block.base_offset >= log.segments.base_offset or found_bytes >= size_bytes:
+                break
+            found_bytes += block.records_bytes
+    return found_bytes >= size_bytes

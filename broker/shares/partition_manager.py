@@ -102,6 +102,7 @@ class SharePartitionManager:
         is_stable = settings.share_isolation_level == "read_committed"
         end_offset = replica.last_stable_offset if is_stable else replica.high_watermark
         progress = core.progress(end_offset, self.context.clock.monotonic_ms())
+        progress = progress._replace(first_offset_in_work=core.first_offset_in_work)
         if led is None or led.state.core is None:
             return progress._replace(problem=_NOT_LOADED if progress.archiving else "")
         return progress._replace(problem=led.dead_letter_problem or led.postponer.problem)
@@ -229,7 +230,8 @@ class SharePartitionManager:
             if stuck := [group_id for group_id, reason in reasons.items() if reason]:
                 others = f" (and of {len(stuck) - 1} more)" if len(stuck) > 1 else ""
                 who = f"The {what} of the share group {stuck[0][:100]!r}{others}"
-                problems.report(partition.topic, name.partition, kind, f"{who} wait. {reasons[stuck[0]]}.")
+                message = f"{who} wait. {reasons[stuck[0]]}."
+                problems.report(partition.topic, name.partition, kind, message, group_id=stuck[0])
             else:
                 problems.clear(partition.topic, name.partition, kind)
 

@@ -216,6 +216,11 @@ class SharePartition:
         self._wake_at(due_ms)
         return True
 
+    @property
+    def first_offset_in_work(self) -> int:
+        """The lowest offset that a member holds, or 0 if there is none."""
+        return min((run.first_offset for run in self._records.where(_ACQUIRED)), default=0)
+
     def is_running(self, claim: Claim) -> bool:
         """Returns True if the record is locked for the attempt that the claim names."""
         if not self.start_offset <= claim.offset < self.end_offset:

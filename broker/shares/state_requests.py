@@ -85,5 +85,5 @@ def progress_message(progress: Progress) -> ShareProgress:
 
 def progress_of(message: ShareProgress) -> Progress:
     counts = message.lag, message.waiting, message.in_work, message.delayed, message.archiving
-    rest = tuple(message.attempts), message.problem, message.deleted, message.is_expiring
+    rest = tuple(message.attempts), message.problem, message.deleted, message.is_expiring, message.first_offset_in_work
     return Progress(message.start_offset, message.end_offset, *counts, *rest)

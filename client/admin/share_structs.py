@@ -23,7 +23,7 @@ class ShareOffsets(NamedTuple):
     attempts: tuple[int, ...] = ()  # at index n: how many that are not final have been delivered n + 1 times
     problem: str = ""  # why dead letters, or copies of released jobs, cannot be written
     deleted: int = 0  # deleted from the log before they were final, since the group began or was reset
-    is_expiring: bool = False  # the oldest one that is not final has reached half of the topic's retention.ms
+    is_expiring: bool = False  # the oldest one that is not final has reached half of the topic's retention
 
 
 class ShareRecordState(IntEnum):

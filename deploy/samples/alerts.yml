@@ -83,6 +83,15 @@ groups:
           description: "A broker is down, or too slow to follow. Another failure may stop producers."
           page: docs/operations/troubleshooting.md#what-the-status-says
 
+      # KafkaProblem reports this too, but cannot name the group. The group's setting stall.warning.ms exempts it from both.
+      - alert: KafkaGroupStalled
+        expr: klamm_group_stall_seconds >= klamm_group_stall_limit_seconds
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.group }} has stood still in {{ $labels.topic }} for {{ $value | humanizeDuration }}"
+          description: "Its consumers or workers have stopped, or a handler hangs. klamm status says more."
+          page: docs/operations/troubleshooting.md#a-group-or-a-queue-stands-still
+
       - alert: KafkaLagGrows
         expr: sum by (kafka_cluster, consumergroup, topic) (delta(kafka_consumergroup_lag[5m])) > 0 and sum by (kafka_cluster, consumergroup, topic) (kafka_consumergroup_lag) > 1000
         for: 15m

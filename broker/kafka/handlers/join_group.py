@@ -17,6 +17,7 @@ from ..context import RequestContext
 from ..messages import NO_THROTTLE
 from ..typed.join_group import JoinGroupRequest, JoinGroupResponse, JoinGroupResponseMember
 from .shared.fields import milliseconds
+from .shared.full_coordinator import as_policy_violation
 
 _KNOWN_MEMBER_ID_VERSION = 4
 _NULL_PROTOCOL_VERSION = 7
@@ -54,7 +55,7 @@ def _response(result: JoinResult, context: RequestContext) -> JoinGroupResponse:
     nothing = None if context.api_version >= _NULL_PROTOCOL_VERSION else ""
     return JoinGroupResponse(
         throttle_time=NO_THROTTLE,
-        error_code=result.error,
+        error_code=as_policy_violation(result.error) if result.lacks_room else result.error,
         generation_id=result.generation_id,
         protocol_type=result.protocol_type,
         protocol_name=result.protocol_name or nothing,

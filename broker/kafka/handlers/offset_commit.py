@@ -33,6 +33,7 @@ from ..typed.offset_commit import (
 )
 from .shared.committed_topics import topic_names
 from .shared.fields import leader_epoch, milliseconds
+from .shared.full_coordinator import as_policy_violation
 
 _MEMBER_EPOCH_VERSION: Final = 9
 _TOPIC_ID_VERSION: Final = 10
@@ -56,7 +57,7 @@ async def handle(request: OffsetCommitRequest, context: RequestContext) -> Offse
         )
     )
     context.note_member_errors(request.group_id, generation_id, result.errors)
-    errors = iter(result.errors)
+    errors = map(as_policy_violation, result.errors)
     return OffsetCommitResponse(
         throttle_time=NO_THROTTLE,
         topics=tuple(

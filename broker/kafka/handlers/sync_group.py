@@ -13,6 +13,7 @@ from ...groups.group_request import SyncRequest, SyncResult
 from ..context import RequestContext
 from ..messages import NO_THROTTLE
 from ..typed.sync_group import SyncGroupRequest, SyncGroupResponse
+from .shared.full_coordinator import as_policy_violation
 
 _PROTOCOL_VERSION = 5
 
@@ -41,7 +42,7 @@ async def handle(request: SyncGroupRequest, context: RequestContext) -> SyncGrou
 def _response(result: SyncResult) -> SyncGroupResponse:
     return SyncGroupResponse(
         throttle_time=NO_THROTTLE,
-        error_code=result.error,
+        error_code=as_policy_violation(result.error),
         protocol_type=result.protocol_type,
         protocol_name=result.protocol_name,
         assignment=result.assignment,

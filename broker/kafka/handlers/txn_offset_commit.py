@@ -34,6 +34,7 @@ from ..typed.txn_offset_commit import (
 )
 from .shared.committed_topics import topic_names
 from .shared.fields import leader_epoch
+from .shared.full_coordinator import as_policy_violation
 
 _LOADING_VERSION: Final = 2
 _ABORTABLE_VERSION: Final = 4
@@ -48,7 +49,7 @@ async def handle(request: TxnOffsetCommitRequest, context: RequestContext) -> Tx
     names = topic_names(request.topics, context.broker.image(), by_id=version >= _TOPIC_ID_VERSION)
     unknown = _error_of_unknown_topics(request, context) if None in names else ErrorCode.NONE
     result = await context.groups.commit_transaction_offsets(_commit(request, await _offsets(request, names), context))
-    errors = (error_for_client(error, version) for error in result.errors)
+    errors = (error_for_client(as_policy_violation(error), version) for error in result.errors)
     return TxnOffsetCommitResponse(
         throttle_time=NO_THROTTLE,
         topics=tuple(

@@ -48,6 +48,11 @@ class OpenTransactions:
         """Returns the number of transactions without a marker."""
         return len(self._first_offsets)
 
+    @property
+    def first_offset(self) -> int | None:
+        """Where the oldest transaction without a marker begins, if there is one."""
+        return next(iter(self._first_offsets), None)
+
     def begin(self, first_offset: int) -> None:
         """Notes the first batch of a transaction."""
         self.any = True

@@ -278,7 +278,7 @@ def committed_offsets(partitions: int, metadata_bytes: int, target: Target) -> N
         response = wire.call(connection, "offset_commit", 5, group_id=group_id, member_id="", topics=topics)
         return int(response.topics[0].partitions[0].error_code)
 
-    _until_refused(ErrorCode.GROUP_MAX_SIZE_REACHED, commit)
+    _until_refused(ErrorCode.POLICY_VIOLATION, commit)
 
 
 def large_members(target: Target) -> None:
@@ -289,7 +289,7 @@ def large_members(target: Target) -> None:
     def join(name: str) -> int:
         return int(wire.call(connection, "join_group", 0, group_id=f"{name}-{uuid.uuid4()}", **member).error_code)
 
-    _until_refused(ErrorCode.GROUP_MAX_SIZE_REACHED, join)
+    _until_refused(ErrorCode.POLICY_VIOLATION, join)
 
 
 def transactions(partitions: int, target: Target) -> None:

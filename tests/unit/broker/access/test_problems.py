@@ -11,9 +11,9 @@ import pytest
 from harness.fake_clock import FakeClock
 from harness.grpc_service import Call, grpc_service
 from harness.metadata_cluster import cluster_of
-from klamm.broker.access.problems import hide_topics
+from klamm.broker.access.problems import hide_groups, hide_topics
 from klamm.broker.groups.epoch_floor import EpochFloor
-from klamm.cluster.problems import Problems
+from klamm.cluster.problems import GROUP_ID_LENGTH_MAX, Finding, Problems
 from klamm.cluster.security.acls import AccessControlEntry, Operation, PatternType, Permission, ResourceType
 from klamm.cluster.security.authorization import Authorization
 from klamm.proto.broker_pb2 import DescribeClusterRequest
@@ -69,3 +69,16 @@ def test_describe_cluster_hides_topics_in_the_reports_of_the_broker_and_of_the_c
     assert len(response.own_problems.problems) == len(response.quorum.problems.problems) == 1
     assert b"salaries" not in response.SerializeToString()
     assert problems.summary().problems[0].topic == "salaries"
+
+
+def test_a_problem_of_a_hidden_group_or_topic_does_not_name_the_group() -> None:
+    problems = Problems(FakeClock(), broker_id=1)
+    long_id = "secret" + "x" * GROUP_ID_LENGTH_MAX
+    readers = ("orders", "billing"), ("orders", "secret"), ("salaries", "payroll"), ("orders", long_id)
+    problems.replace_all(ProblemKind.GROUP_STALLED, [Finding(topic, 0, name, name) for topic, name in readers])
+    report = problems.summary()
+    hide_topics(report, {"orders"}.__contains__)
+    hide_groups(report, lambda name: name not in ("secret", long_id))
+    assert [problem.group_id for problem in report.problems] == ["billing", "", "", ""]
+    assert b"secret" not in report.SerializeToString()
+    assert b"payroll" not in report.SerializeToString()

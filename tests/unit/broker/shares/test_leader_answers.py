@@ -8,7 +8,9 @@ from uuid import UUID
 from harness.record_batches import record_batch
 from harness.share_leader import GROUP, ShareLeader, with_share_leader
 from klamm.broker.shares.leader_answers import LeaderAnswers
+from klamm.broker.shares.snapshot_codec import encode_snapshot
 from klamm.broker.shares.state_requests import partition_request
+from klamm.broker.shares.stored_state import Snapshot
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import TopicIdPartition
 
@@ -79,3 +81,19 @@ async def test_a_start_offset_comes_with_the_epoch_of_its_leader(leader: ShareLe
     answers = LeaderAnswers(leader.broker.replica_manager, leader.share_manager, lambda: cluster.image)
     answer = await answers.start(GROUP, partition_request(leader.partition(), timestamp=LATEST, leader_epoch=-1))
     assert answer.leader_epoch == cluster.partition("t").leader_epoch > 0
+
+
+@with_share_leader()
+async def test_a_job_is_expiring_when_the_records_from_it_on_fill_half_of_retention_bytes(leader: ShareLeader) -> None:
+    cluster = leader.broker.cluster
+    cluster.create_topic("small", 1, 1, **{"retention.bytes": "100000"})
+    await leader.replay()
+    for _ in range(6):
+        await leader.fill(1, topic="small", size=10_000)
+    answers = LeaderAnswers(leader.broker.replica_manager, leader.share_manager, lambda: cluster.image)
+
+    async def is_expiring(offset: int) -> bool:
+        request = partition_request(leader.partition(topic="small"), snapshot=encode_snapshot(Snapshot(offset)))
+        return (await answers.progress(GROUP, request)).progress.is_expiring
+
+    assert [await is_expiring(offset) for offset in (0, 1, 2, 6)] == [True, True, False, False]

@@ -1,0 +1,231 @@
+"""Reports the groups and queues that stand still although records wait for them, and jobs that are in work for long.
+
+Their coordinator does this. A group is not watched in a partition for which it has never committed an offset, because
+many programs keep their offsets elsewhere. Groups and queues are checked by separate tasks, so that neither waits for
+the leaders of the other's partitions.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import heapq
+from collections import Counter, defaultdict
+from collections.abc import Awaitable, Callable, Iterable, Iterator
+from typing import Final
+
+from ...cluster.clock import Clock
+from ...cluster.image import MetadataImage
+from ...cluster.problems import Finding, Problems
+from ...cluster.process.monitoring.metrics import Family, Sample, gauge, label
+from ...cluster.process.time_slice import TimeSlice
+from ...proto.identifiers import NONE_ID, TopicPartition
+from ...proto.problems_pb2 import ProblemKind
+from ..groups.coordinator import GroupCoordinator
+from .partition_metrics import labels_of
+from .share_metrics import QueueMetrics
+from .stalls import Reader, Reason, Stall, message_of
+from .waiting_records import Place
+
+STALLS_SHOWN_MAX: Final = 20
+"""Clients can invent any number of groups, and those must not push other notices out of the status."""
+_PAUSE_SECONDS_MIN: Final = 2
+_PAUSE_SECONDS_MAX: Final = 60
+_PAUSE_SECONDS_PER_OFFSET: Final = 0.002
+_PAUSE_SECONDS_PER_QUEUE_PARTITION: Final = 0.02
+_MORE: Final = "More groups stand still than the status names. `klamm groups list` and `klamm queues list` show all."
+
+Search = Callable[[Iterable[Place]], Awaitable[dict[Place, Place]]]
+
+
+class _Stalls:
+    """The stalls that one task keeps current."""
+
+    def __init__(self) -> None:
+        self.known: dict[Reader, Stall] = {}
+        self.longest: list[tuple[Reader, Stall]] = []  # at most one more than is shown
+        self._to_search: dict[Place, list[Stall]] = defaultdict(list)
+
+    def observe(self, reader: Reader, position: int, offset: int, now_ms: int, limit_ms: int) -> None:
+        """Notes a reader's position. Records from `offset` on are not finished."""
+        stall = self.known.get(reader)
+        has_moved = stall is not None and stall.position != position
+        if stall is None or has_moved:
+            stall = self.known[reader] = Stall(position, offset, now_ms, limit_ms)
+        stall.seen_ms = now_ms
+        stall.limit_ms = limit_ms
+        if reader.reason is Reason.JOB:
+            stall.searched(offset, is_record=True)
+        elif not has_moved:  # so a busy group costs the leaders nothing
+            start = Place(reader.topic, reader.partition, stall.offset, stall.since_ms is not None)
+            self._to_search[start].append(stall)
+
+    async def finish(self, search: Search, is_current: Callable[[Reader, Stall], bool]) -> None:
+        """Ends a round of observations: asks what waits, forgets what is over, and finds the longest stalls."""
+        to_search, self._to_search = self._to_search, defaultdict(list)
+        ends = await search(to_search)
+        time_slice = TimeSlice()
+        for start, end in ends.items():
+            for stall in to_search[start]:
+                stall.searched(end.offset, is_record=end.is_record)
+            await time_slice.pause()
+
+        longest: list[tuple[float, Reader]] = []
+        for reader in tuple(self.known):
+            stall = self.known[reader]
+            if not is_current(reader, stall):
+                del self.known[reader]
+            elif stall.duration_ms:
+                _keep_longest(longest, reader, stall)
+            await time_slice.pause()
+        self.longest = [(reader, self.known[reader]) for _, reader in longest]
+
+
+def _keep_longest(longest: list[tuple[float, Reader]], reader: Reader, stall: Stall) -> None:
+    """Adds a stall to a short heap, which has one partition of each group and topic at most."""
+    entry = (_urgency(stall), reader)
+    if len(longest) > STALLS_SHOWN_MAX and entry <= longest[0]:
+        return
+    for index, other in enumerate(longest):
+        if other[1]._replace(partition=reader.partition) == reader:
+            longest[index] = max(entry, other)
+            heapq.heapify(longest)
+            return
+    heapq.heappush(longest, entry)
+    if len(longest) > STALLS_SHOWN_MAX + 1:
+        heapq.heappop(longest)
+
+
+def _urgency(stall: Stall) -> float:
+    return stall.duration_ms / stall.limit_ms
+
+
+class ReaderWatch:
+    """Lives on the broker's event loop."""
+
+    def __init__(
+        self,
+        groups: GroupCoordinator,
+        queues: QueueMetrics,
+        search: Search,
+        image: Callable[[], MetadataImage],
+        problems: Problems,
+        clock: Clock,
+    ) -> None:
+        self._groups = groups
+        self._queues = queues
+        self._search = search
+        self._image = image
+        self._problems = problems
+        self._clock = clock
+        self._of_groups = _Stalls()
+        self._of_queues = _Stalls()
+
+    async def watch_groups(self) -> None:
+        """Keeps the notices of consumer groups and streams groups current. The more there are, the less often."""
+        while True:
+            await _pause(await self.check_groups() * _PAUSE_SECONDS_PER_OFFSET)
+
+    async def watch_queues(self) -> None:
+        """Keeps the notices of queues current, including those of `QueueMetrics`."""
+        while True:
+            await _pause(await self.check_queues() * _PAUSE_SECONDS_PER_QUEUE_PARTITION)
+
+    async def check_groups(self) -> int:
+        """Observes each group with members once. Returns how many offsets they have."""
+        now_ms = self._clock.monotonic_ms()
+        count = 0
+        time_slice = TimeSlice()
+        for group, offsets in self._groups.groups_with_members():
+            limit_ms = self._groups.settings.of(group.group_id).stall_warning_ms
+            for name, committed in tuple(offsets.items()) if limit_ms else ():
+                topic = self._image().topics.get(name.topic)
+                is_valid = topic is not None and topic.topic_id == committed.topic_id and committed.offset >= 0
+                if is_valid and group.is_subscribed_to(name.topic):
+                    reader = Reader(group.group_id, name.topic, name.partition, Reason.OFFSET)
+                    self._of_groups.observe(reader, committed.offset, committed.offset, now_ms, limit_ms)
+                count += 1
+                await time_slice.pause()
+            await time_slice.pause()
+
+        def is_current(reader: Reader, stall: Stall) -> bool:
+            return stall.seen_ms == now_ms or (stall.survives_absence(now_ms) and self._has_not_moved(reader, stall))
+
+        await self._of_groups.finish(self._search, is_current)
+        self._report()
+        return count
+
+    async def check_queues(self) -> int:
+        """Observes each queue once. Returns how many partitions they have."""
+        seen = await self._queues.refresh()
+        now_ms = self._clock.monotonic_ms()
+        time_slice = TimeSlice()
+        # Workers that are busy with one partition may leave another one waiting, so the whole topic counts.
+        finished: Counter[tuple[str, str]] = Counter()
+        for (group_id, topic, _), progress in seen.items():
+            finished[group_id, topic] += progress.end_offset - progress.lag - progress.deleted
+            await time_slice.pause()
+
+        for (group_id, topic, partition), progress in seen.items():
+            limit_ms = self._groups.settings.of(group_id).stall_warning_ms
+            if limit_ms and progress.waiting:
+                reader = Reader(group_id, topic, partition, Reason.QUEUE)
+                self._of_queues.observe(reader, finished[group_id, topic], progress.start_offset, now_ms, limit_ms)
+            if limit_ms and progress.in_work:
+                offset = progress.first_offset_in_work
+                reader = Reader(group_id, topic, partition, Reason.JOB)
+                self._of_queues.observe(reader, offset, offset, now_ms, limit_ms)
+            await time_slice.pause()
+
+        def is_current(reader: Reader, stall: Stall) -> bool:
+            has_no_answer = (reader.group_id, reader.topic, reader.partition) not in seen
+            return stall.seen_ms == now_ms or (has_no_answer and stall.survives_absence(now_ms))
+
+        await self._of_queues.finish(self._search, is_current)
+        self._report()
+        return len(seen)
+
+    def families(self) -> Iterator[Family]:
+        stalls = [
+            (f"{label('group', reader.group_id)},{labels_of(*reader[1:3])},{label('reason', reader.reason)}", stall)
+            for reader, stall in self._longest()[:STALLS_SHOWN_MAX]
+        ]
+        if not stalls:
+            return
+        yield gauge(
+            "klamm_group_stall_seconds",
+            "For how long a group's offset, a queue or a job in work has stood still. Only the longest are listed.",
+            *(Sample(stall.duration_ms / 1000, labels) for labels, stall in stalls),
+        )
+        yield gauge(
+            "klamm_group_stall_limit_seconds",
+            "The stall.warning.ms of those groups.",
+            *(Sample(stall.limit_ms / 1000, labels) for labels, stall in stalls),
+        )
+
+    def _has_not_moved(self, reader: Reader, stall: Stall) -> bool:
+        offsets = self._groups.offsets_of(reader.group_id) or {}
+        committed = offsets.get(TopicPartition(reader.topic, reader.partition))
+        is_watched = self._groups.settings.of(reader.group_id).stall_warning_ms > 0
+        return is_watched and committed is not None and committed.offset == stall.position
+
+    def _longest(self) -> list[tuple[Reader, Stall]]:
+        return sorted([*self._of_groups.longest, *self._of_queues.longest], key=lambda entry: -_urgency(entry[1]))
+
+    def _report(self) -> None:
+        overdue = [(reader, stall) for reader, stall in self._longest() if stall.is_overdue]
+        findings = [
+            Finding(
+                reader.topic,
+                NONE_ID if reader.reason is Reason.QUEUE else reader.partition,
+                message_of(reader, stall),
+                reader.group_id,
+            )
+            for reader, stall in overdue[:STALLS_SHOWN_MAX]
+        ]
+        if len(overdue) > STALLS_SHOWN_MAX:
+            findings.append(Finding("", NONE_ID, _MORE))
+        self._problems.replace_all(ProblemKind.GROUP_STALLED, findings)
+
+
+async def _pause(extra_seconds: float) -> None:
+    await asyncio.sleep(min(_PAUSE_SECONDS_MIN + extra_seconds, _PAUSE_SECONDS_MAX))

@@ -1,0 +1,191 @@
+"""Groups and queues that stand still become notices. The leader and its log are real, the coordinator is not."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from typing import Any
+
+from harness.fake_clock import FakeClock
+from harness.share_leader import ShareLeader, with_share_leader
+from klamm.broker.monitoring.reader_watch import STALLS_SHOWN_MAX, ReaderWatch
+from klamm.broker.monitoring.transaction_watch import TransactionWatch
+from klamm.broker.monitoring.waiting_records import WaitingRecords
+from klamm.broker.shares.delivery import Progress
+from klamm.broker.transactions.marker_writer import EndedTransaction, MarkerWriter
+from klamm.broker.transactions.requests import TransactionPartition
+from klamm.cluster.problems import Problems
+from klamm.proto.errors import ErrorCode
+from klamm.proto.identifiers import LeaderEpoch, ProducerEpoch, ProducerId, TopicPartition
+from klamm.proto.problems_pb2 import ProblemKind
+from klamm.proto.records.transaction_marker import TransactionMarker
+
+LIMIT_MS = 600_000
+
+
+class Readers:
+    """Stands in for the coordinator of groups and queues that read the topic "t"."""
+
+    def __init__(self, leader: ShareLeader) -> None:
+        self.leader = leader
+        self.clock = FakeClock()
+        self.problems = Problems(self.clock, broker_id=1)
+        self.committed: dict[str, int] = {}  # in partition 0
+        self.without_members: set[str] = set()
+        self.unsubscribed: set[str] = set()
+        self.limits_ms: dict[str, int] = {}
+        self.queue: dict[int, Progress] = {}  # by partition
+        self.settings = SimpleNamespace(of=lambda name: SimpleNamespace(stall_warning_ms=self.limit_of(name)))
+        partitions = leader.broker.replica_manager.partitions
+        records = WaitingRecords(partitions, leader.forwarder.links)
+        leader.forwarder.service.handlers["record_searches"] = records.handle
+        fake: Any = self
+        self.watch = ReaderWatch(fake, fake, records.search, lambda: partitions.image, self.problems, self.clock)
+
+    def limit_of(self, group_id: str) -> int:
+        return self.limits_ms.get(group_id, LIMIT_MS)
+
+    def offsets_of(self, group_id: str) -> dict[TopicPartition, Any]:
+        value = SimpleNamespace(offset=self.committed[group_id], topic_id=self.leader.partition().topic_id)
+        return {TopicPartition("t", 0): value}
+
+    def groups_with_members(self) -> Any:
+        for name in self.committed.keys() - self.without_members:
+            is_subscribed = name not in self.unsubscribed
+            group = SimpleNamespace(group_id=name, is_subscribed_to=lambda _, answer=is_subscribed: answer)
+            yield group, self.offsets_of(name)
+
+    async def refresh(self) -> dict[tuple[str, str, int], Progress]:
+        return {("mails", "t", number): progress for number, progress in self.queue.items()}
+
+    async def named_after(self, duration_ms: int) -> list[str]:
+        """Checks now and after this time, and returns the group of each notice."""
+        for step_ms in (0, 1, duration_ms):
+            self.clock.advance(step_ms)
+            await self.watch.check_groups()
+            await self.watch.check_queues()
+        return sorted(problem.group_id for problem in self.problems.current())
+
+
+async def begin_transaction(leader: ShareLeader, producer_id: int, count: int = 2, size: int = 1) -> None:
+    await leader.fill(count, size=size, transactional=True, producer_id=producer_id, producer_epoch=0, base_sequence=0)
+
+
+async def end_transaction(leader: ShareLeader, producer_id: int, *, commits: bool) -> None:
+    unused: Any = None
+    writer = MarkerWriter(leader.broker.replica_manager.appender, unused, lambda: leader.broker.cluster.image)
+    marker = TransactionMarker(ProducerId(producer_id), ProducerEpoch(0), LeaderEpoch(0), commits)
+    ended = EndedTransaction(marker, 1, [TransactionPartition("t", 0, None)])
+    assert list(await writer.write([ended])) == [ErrorCode.NONE]
+
+
+@with_share_leader()
+async def test_only_a_watched_group_with_members_and_waiting_records_is_named(leader: ShareLeader) -> None:
+    readers = Readers(leader)
+    await leader.fill(3)
+    readers.committed = {"stuck": 1, "done": 3, "empty": 1, "exempt": 1, "patient": 1, "elsewhere": 1}
+    readers.without_members = {"empty"}
+    readers.unsubscribed = {"elsewhere"}
+    readers.limits_ms = {"exempt": 0, "patient": 10 * LIMIT_MS}
+    assert await readers.named_after(LIMIT_MS // 2) == []
+    assert await readers.named_after(LIMIT_MS // 2) == ["stuck"]
+    readers.committed["stuck"] = 2
+    assert await readers.named_after(1) == []
+
+
+@with_share_leader()
+async def test_the_time_counts_from_the_first_waiting_record(leader: ShareLeader) -> None:
+    readers = Readers(leader)
+    readers.committed = {"idle": 0}
+    assert await readers.named_after(10 * LIMIT_MS) == []
+    await leader.fill(1)
+    assert await readers.named_after(LIMIT_MS // 2) == []
+    assert await readers.named_after(LIMIT_MS) == ["idle"]
+
+
+@with_share_leader()
+async def test_markers_aborted_records_and_open_transactions_are_no_lag(leader: ShareLeader) -> None:
+    readers = Readers(leader)
+    await begin_transaction(leader, 1)
+    await end_transaction(leader, 1, commits=True)
+    for producer_id in range(2, 8):  # more than one search reads
+        await begin_transaction(leader, producer_id, size=100_000)
+        await end_transaction(leader, producer_id, commits=False)
+    await begin_transaction(leader, 9)
+    readers.committed = {"billing": 2}
+    assert await readers.named_after(LIMIT_MS) == []
+    assert await readers.named_after(LIMIT_MS) == []
+    assert not list(readers.watch.families())
+    await end_transaction(leader, 9, commits=True)
+    assert await readers.named_after(LIMIT_MS) == ["billing"]
+
+
+@with_share_leader()
+async def test_a_consumer_that_keeps_crashing_is_named_and_one_that_has_left_is_not(leader: ShareLeader) -> None:
+    readers = Readers(leader)
+    await leader.fill(3)
+    readers.committed = {"billing": 1}
+    for _ in range(6):
+        readers.without_members = {"billing"}
+        await readers.named_after(LIMIT_MS // 10)
+        readers.without_members = set()
+        named = await readers.named_after(LIMIT_MS // 10)
+    assert named == ["billing"]
+    readers.without_members = {"billing"}
+    assert await readers.named_after(LIMIT_MS) == []
+
+
+@with_share_leader()
+async def test_many_stalled_groups_give_few_notices(leader: ShareLeader) -> None:
+    readers = Readers(leader)
+    await leader.fill(3)
+    readers.committed = {f"group-{number}": 1 for number in range(100)}
+    named = await readers.named_after(LIMIT_MS)
+    assert len(named) == STALLS_SHOWN_MAX + 1
+    assert named.count("") == 1  # says that there are more
+    report = readers.problems.summary()
+    await readers.named_after(LIMIT_MS)
+    assert readers.problems.summary() is report  # nothing new is sent to the controllers
+
+
+@with_share_leader()
+async def test_a_queue_is_named_once_if_it_finishes_nothing_in_any_partition(leader: ShareLeader) -> None:
+    readers = Readers(leader)
+    for number in (0, 1):
+        await leader.fill(9, number)
+    readers.queue[0] = Progress(0, 9, 9, 9, 0, 0, 0)
+    for done in range(4):
+        readers.queue[1] = Progress(done, 9, 9 - done, 9 - done, 0, 0, 0)
+        assert await readers.named_after(LIMIT_MS // 2) == []
+    assert await readers.named_after(LIMIT_MS) == ["mails"]
+    readers.queue = {0: Progress(0, 9, 9, 0, 0, 9, 0)}  # all pause before a retry
+    assert await readers.named_after(LIMIT_MS) == []
+
+
+@with_share_leader()
+async def test_a_job_that_stays_in_work_is_named_although_others_finish(leader: ShareLeader) -> None:
+    readers = Readers(leader)
+    for end_offset, expected in ((10, []), (20, ["mails"])):
+        readers.queue[0] = Progress(4, end_offset, 2, 0, 2, 0, 0, first_offset_in_work=4)
+        assert await readers.named_after(LIMIT_MS // 2) == expected
+    readers.queue[0] = Progress(19, 20, 1, 0, 1, 0, 0, first_offset_in_work=19)
+    assert await readers.named_after(1) == []
+
+
+@with_share_leader()
+async def test_a_transaction_hangs_if_it_alone_is_open_for_longer_than_allowed(leader: ShareLeader) -> None:
+    partitions = leader.broker.replica_manager.partitions
+    watch = TransactionWatch(partitions, LIMIT_MS)
+
+    async def hanging_at(now_ms: int) -> list[tuple[str, int]]:
+        await watch.check(now_ms)
+        hanging = [each for each in partitions.problems.current() if each.kind == ProblemKind.TRANSACTION_HANGS]
+        return [(problem.topic, problem.partition) for problem in hanging]
+
+    await begin_transaction(leader, 1)
+    assert await hanging_at(0) == []
+    await begin_transaction(leader, 2)
+    await end_transaction(leader, 1, commits=True)
+    assert await hanging_at(LIMIT_MS + 1) == []
+    assert await hanging_at(2 * LIMIT_MS + 2) == [("t", 0)]
+    await end_transaction(leader, 2, commits=False)
+    assert await hanging_at(2 * LIMIT_MS + 3) == []
