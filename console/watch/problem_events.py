@@ -258,6 +258,15 @@ _STORIES: Final = {
     ),
     "history_pinned": _Story("info", "the bucket keeps old records for a restored cluster", "", "waiting"),
     "jobs_expire": _Story("info", "a queue is too far behind in {who}", "", "waiting"),
+    "group_stalled": _Story("info", "a group or a queue stands still", "", "waiting"),
+    "transaction_hangs": _Story(
+        "info",
+        "a transaction hangs",
+        "Consumers with read_committed wait at its first record until it ends.",
+        "waiting",
+        "the hanging transaction has ended",
+    ),
+    "client_limit_near": _Story("info", "{who} is near a limit for its clients", "", "words"),
     "many_producers": _Story("info", "{who} needs much memory to remember producers", "", "words"),
     "access_closed": _Story(
         "info",

@@ -114,6 +114,7 @@ def test_the_stored_state_of_one_user_leaves_room_for_another(add: Add) -> None:
 def test_the_groups_of_one_user_leave_room_for_another() -> None:
     async def scenario(broker: CoordinatorUnderTest) -> None:
         assert await fill(broker.coordinator, classic_group) == 9
+        assert (await broker.coordinator.join(replace(join_request("more"), user="greedy"))).lacks_room
         await broker.failover()
         assert await consumer_member(broker.coordinator, "greedy", 0) is FULL
         assert await consumer_member(broker.coordinator, "modest", 0) is NONE

@@ -169,6 +169,12 @@ def test_a_refused_join(version: int) -> None:
     assert response.protocol_name == (None if version >= 7 else "")
 
 
+def test_a_full_coordinator_is_not_reported_as_a_full_group() -> None:
+    results = [JoinResult(ErrorCode.GROUP_MAX_SIZE_REACHED, lacks_room=lacks_room) for lacks_room in (False, True)]
+    errors = [call("join_group", 5, result, **join_fields(5))[1].error_code for result in results]
+    assert errors == [ErrorCode.GROUP_MAX_SIZE_REACHED, ErrorCode.POLICY_VIOLATION]
+
+
 def sync_fields(version: int, **changes: Any) -> dict[str, Any]:
     assignment = request_schema("sync_group", version).SyncGroupRequestAssignment
     return {
