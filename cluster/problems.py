@@ -93,7 +93,7 @@ class Problems:
 
     def replace_all(self, kind: ProblemKind.ValueType, findings: Iterable[Finding]) -> None:
         """Makes these the only problems of their kind. Several of them may concern the same partition."""
-        wanted = {_Key(each.topic, each.partition, kind, self._broker_id, each): each for each in findings}
+        wanted = {_Key(found.topic, found.partition, kind, self._broker_id, found): found for found in findings}
         for key in [key for key in self._problems if key.kind == kind and key not in wanted]:
             del self._problems[key]
             self._changed()

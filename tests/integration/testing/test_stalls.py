@@ -36,7 +36,8 @@ def test_a_consumer_that_commits_no_more_is_named_until_it_is_exempt(klamm: Kit)
             consumer.commit()
             producer.send("orders", b"tea", partition=0).get()
             klamm.wait_until(lambda: "'billing'" in stalls(admin))
-            assert 'group="billing"' in metric(klamm, "klamm_group_stall_seconds")[0]
+            for name in ("klamm_group_stall_seconds", "klamm_group_stall_limit_seconds"):
+                assert 'group="billing"' in metric(klamm, name)[0]
             set_limit(klamm, "billing", 0)
             klamm.wait_until(lambda: not stalls(admin))
 
