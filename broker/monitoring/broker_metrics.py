@@ -84,7 +84,7 @@ class BrokerMetrics:
         self.budgets = list(budgets)
         self._per_partition = per_partition
         self._security = security
-        self.queues = QueueMetrics(groups, partitions.problems)
+        self.queues = QueueMetrics(groups, partitions.problems, partitions.clock)
         self.readers = ReaderWatch(
             groups, self.queues, waiting_records.search, lambda: partitions.image, partitions.problems, partitions.clock
         )

@@ -40,7 +40,8 @@ Search = Callable[[Iterable[Place]], Awaitable[dict[Place, Place]]]
 class _Stalls:
     """The stalls that one task keeps current."""
 
-    def __init__(self) -> None:
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
         self.known: dict[Reader, Stall] = {}
         self.longest: list[tuple[Reader, Stall]] = []  # at most one more than is shown
         self._to_search: dict[Place, list[Stall]] = defaultdict(list)
@@ -63,7 +64,7 @@ class _Stalls:
         """Ends a round of observations: asks what waits, forgets what is over, and finds the longest stalls."""
         to_search, self._to_search = self._to_search, defaultdict(list)
         ends = await search(to_search)
-        time_slice = TimeSlice()
+        time_slice = TimeSlice(self._clock)
         for start, end in ends.items():
             for stall in to_search[start]:
                 stall.searched(end.offset, is_record=end.is_record)
@@ -117,8 +118,8 @@ class ReaderWatch:
         self._image = image
         self._problems = problems
         self._clock = clock
-        self._of_groups = _Stalls()
-        self._of_queues = _Stalls()
+        self._of_groups = _Stalls(clock)
+        self._of_queues = _Stalls(clock)
 
     async def watch_groups(self) -> None:
         """Keeps the notices of consumer groups and streams groups current. The more there are, the less often."""
@@ -134,7 +135,7 @@ class ReaderWatch:
         """Observes each group with members once. Returns how many offsets they have."""
         now_ms = self._clock.monotonic_ms()
         count = 0
-        time_slice = TimeSlice()
+        time_slice = TimeSlice(self._clock)
         for group, offsets in self._groups.groups_with_members():
             limit_ms = self._groups.settings.of(group.group_id).stall_warning_ms
             for name, committed in tuple(offsets.items()) if limit_ms else ():
@@ -158,7 +159,7 @@ class ReaderWatch:
         """Observes each queue once. Returns how many partitions they have."""
         seen = await self._queues.refresh()
         now_ms = self._clock.monotonic_ms()
-        time_slice = TimeSlice()
+        time_slice = TimeSlice(self._clock)
         # Workers that are busy with one partition may leave another one waiting, so the whole topic counts.
         finished: Counter[tuple[str, str]] = Counter()
         for (group_id, topic, _), progress in seen.items():

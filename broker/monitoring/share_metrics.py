@@ -7,6 +7,7 @@ import logging
 from collections.abc import Callable, Iterator, Mapping
 from typing import TYPE_CHECKING, Final
 
+from ...cluster.clock import Clock
 from ...cluster.problems import Finding, Problems
 from ...cluster.process.monitoring.metrics import Family, Kind, Sample, counter, gauge, label
 from ...cluster.process.time_slice import TimeSlice
@@ -79,7 +80,8 @@ class QueueMetrics:
     Lives on the broker's event loop.
     """
 
-    def __init__(self, groups: GroupCoordinator, problems: Problems) -> None:
+    def __init__(self, groups: GroupCoordinator, problems: Problems, clock: Clock) -> None:
+        self._clock = clock
         self._groups = groups
         self._problems = problems
         self._deleted: dict[QueuePartition, tuple[int, float]] = {}  # the count, and when it was first seen
@@ -88,7 +90,7 @@ class QueueMetrics:
     async def refresh(self) -> dict[QueuePartition, Progress]:
         """Asks the leaders, updates the metrics and the notices, and returns the answers."""
         members = {}
-        time_slice = TimeSlice()
+        time_slice = TimeSlice(self._clock)
         for group in self._groups.groups():
             if group.type is GroupType.SHARE:
                 members[group.group_id] = group.member_count
@@ -114,7 +116,7 @@ class QueueMetrics:
         async with asyncio.TaskGroup() as tasks:
             for _ in range(min(_GROUPS_AT_ONCE, len(members))):
                 tasks.create_task(ask_some())
-        self._report(seen, asyncio.get_running_loop().time())
+        self._report(seen, self._clock.monotonic_ms() / 1000)
         return seen
 
     def families(self) -> Iterator[Family]:

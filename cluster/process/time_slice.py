@@ -6,6 +6,8 @@ import asyncio
 import time
 from typing import Final
 
+from ..clock import Clock
+
 TIME_SLICE_SECONDS: Final = 0.005
 """Other tasks wait no longer than this plus one piece."""
 
@@ -13,15 +15,20 @@ TIME_SLICE_SECONDS: Final = 0.005
 class TimeSlice:
     """The time slice of one request. It begins when this is created; `await time_slice.pause()` after each piece."""
 
-    __slots__ = ("_ends",)
+    __slots__ = ("_clock", "_ends")
 
-    def __init__(self) -> None:
-        self._ends = time.monotonic() + TIME_SLICE_SECONDS
+    def __init__(self, clock: Clock | None = None) -> None:
+        """Begins the slice. Periodic work passes the node's clock, so that a simulation repeats itself exactly."""
+        self._clock = clock
+        self._ends = self._now() + TIME_SLICE_SECONDS
 
     async def pause(self) -> bool:
         """Lets other tasks run if the time slice is over, and begins a new one. Returns True if others could run."""
-        if time.monotonic() <= self._ends:
+        if self._now() <= self._ends:
             return False
         await asyncio.sleep(0)
-        self._ends = time.monotonic() + TIME_SLICE_SECONDS
+        self._ends = self._now() + TIME_SLICE_SECONDS
         return True
+
+    def _now(self) -> float:
+        return time.monotonic() if self._clock is None else self._clock.monotonic_ms() / 1000
