@@ -64,7 +64,7 @@ def listed(handlers: Handlers, kind: int) -> list[str]:
 
 def test_a_group_has_its_own_value_before_those_of_the_broker() -> None:
     handlers, name = broker({"group.consumer.assignment.interval.ms": "4"}), "consumer.assignment.interval.ms"
-    assert len(describe(handlers, GROUP, "g")) == 25
+    assert len(describe(handlers, GROUP, "g")) == 26
     assert alter(handlers, BROKER, "", {f"group.{name}": "3"}) == ""
     assert alter(handlers, GROUP, "g", {name: "1", SESSION: "50000", "streams.num.warmup.replicas": "3"}) == ""
     own, other = describe(handlers, GROUP, "g"), describe(handlers, GROUP, "other")
