@@ -93,7 +93,9 @@ class Problems:
 
     def replace_all(self, kind: ProblemKind.ValueType, findings: Iterable[Finding]) -> None:
         """Makes these the only problems of their kind. Several of them may concern the same partition."""
-        wanted = {_Key(found.topic, found.partition, kind, self._broker_id, found): found for found in findings}
+        wanted = {
+            _Key(finding.topic, finding.partition, kind, self._broker_id, finding): finding for finding in findings
+        }
         for key in [key for key in self._problems if key.kind == kind and key not in wanted]:
             del self._problems[key]
             self._changed()

@@ -68,7 +68,7 @@ def test_a_group_has_its_own_value_before_those_of_the_broker() -> None:
     assert alter(handlers, BROKER, "", {f"group.{name}": "3"}) == ""
     assert alter(handlers, GROUP, "g", {name: "1", SESSION: "50000", "streams.num.warmup.replicas": "3"}) == ""
     own, other = describe(handlers, GROUP, "g"), describe(handlers, GROUP, "other")
-    assert (own[SESSION].value, own[SESSION].config_source, own[SESSION].read_only, len(own)) == ("50000", 8, False, 26)
+    assert (own[SESSION].value, own[SESSION].config_source, own[SESSION].read_only, len(own)) == ("50000", 8, False, 27)
     of_broker = f"group.{name}"
     assert sources(own[name]) == [(name, "1", 8), (of_broker, "3", 3), (of_broker, "4", 4), (of_broker, "0", 5)]
     assert (other[name].value, other[SESSION].value) == ("3", "45000")
