@@ -93,6 +93,7 @@ URGENCIES: Final = {
     ProblemKind.LOG_SHORTENED: Urgency(INFO, "internals/durability.md#a-log-that-has-lost-its-end"),
     ProblemKind.BEST_LOG_ELECTED: Urgency(INFO, "internals/durability.md#the-best-log-leads"),
     ProblemKind.UNCLEAN_ELECTION: Urgency(CRITICAL, "internals/durability.md#the-best-log-leads"),
+    ProblemKind.JOBS_DELETED: Urgency(CRITICAL, "operations/queues.md#jobs-that-retention-deletes"),
     ProblemKind.SET_ASIDE_DROPPED: Urgency(INFO, "internals/durability.md#records-that-were-set-aside"),
     ProblemKind.RECORDS_GIVEN_UP: Urgency(INFO, "internals/durability.md#damaged-records-are-repaired"),
 }

@@ -142,6 +142,8 @@ class _ProblemKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ProblemKi
     """a leader was chosen by comparing the logs"""
     UNCLEAN_ELECTION: _ProblemKind.ValueType  # 68
     """a leader was elected that may lack committed records"""
+    JOBS_DELETED: _ProblemKind.ValueType  # 69
+    """jobs of a share group were just deleted before they were done"""
     SET_ASIDE_DROPPED: _ProblemKind.ValueType  # 80
     """records that were set aside as a precaution have made room for newer ones"""
     RECORDS_GIVEN_UP: _ProblemKind.ValueType  # 96
@@ -269,6 +271,8 @@ BEST_LOG_ELECTED: ProblemKind.ValueType  # 67
 """a leader was chosen by comparing the logs"""
 UNCLEAN_ELECTION: ProblemKind.ValueType  # 68
 """a leader was elected that may lack committed records"""
+JOBS_DELETED: ProblemKind.ValueType  # 69
+"""jobs of a share group were just deleted before they were done"""
 SET_ASIDE_DROPPED: ProblemKind.ValueType  # 80
 """records that were set aside as a precaution have made room for newer ones"""
 RECORDS_GIVEN_UP: ProblemKind.ValueType  # 96

@@ -85,6 +85,7 @@ class QueueMetrics:
         self._groups = groups
         self._problems = problems
         self._deleted: dict[QueuePartition, tuple[int, float]] = {}  # the count, and when it was first seen
+        self._last_counts: dict[QueuePartition, int] = {}  # of deleted jobs, also while a leader does not answer
         self._known: dict[str, Mapping[str, Progress]] = {}  # by group, and by the labels of the partition
 
     async def refresh(self) -> dict[QueuePartition, Progress]:
@@ -170,6 +171,7 @@ class QueueMetrics:
 
     def _report(self, seen: Mapping[QueuePartition, Progress], now_s: float) -> None:
         self._deleted = {key: old for key, old in self._deleted.items() if key in seen and seen[key].deleted == old[0]}
+        self._note_deletions(seen)
         findings = []
         for key, progress in seen.items():
             if progress.deleted and key not in self._deleted:
@@ -181,3 +183,17 @@ class QueueMetrics:
                 texts = retention_warnings(group_id[:100], progress.deleted, is_expiring=progress.is_expiring)
                 findings.append(Finding(topic, partition, " ".join(texts), group_id))
         self._problems.replace_all(ProblemKind.JOBS_EXPIRE, findings)
+
+    def _note_deletions(self, seen: Mapping[QueuePartition, Progress]) -> None:
+        """Notes an event if a count of deleted jobs has grown.
+
+        The first count that a coordinator sees may be old, and would page somebody at every restart.
+        """
+        counts = {key: count for key, count in self._last_counts.items() if key[0] in self._known}
+        for key, progress in seen.items():
+            if progress.deleted > counts.get(key, progress.deleted):
+                _, topic, partition = key
+                message = f"Jobs of a queue were deleted before they were done: {progress.deleted} so far."
+                self._problems.note(topic, partition, ProblemKind.JOBS_DELETED, message)
+            counts[key] = progress.deleted
+        self._last_counts = counts

@@ -92,6 +92,7 @@ groups:
           description: "Its consumers or workers have stopped, or a handler hangs. klamm status says more."
           page: docs/operations/troubleshooting.md#a-group-or-a-queue-stands-still
 
+      # A trend needs a history, which only Prometheus has. So the status does not show the next two.
       - alert: KafkaLagGrows
         expr: sum by (kafka_cluster, consumergroup, topic) (delta(kafka_consumergroup_lag[5m])) > 0 and sum by (kafka_cluster, consumergroup, topic) (kafka_consumergroup_lag) > 1000
         for: 15m
@@ -109,14 +110,6 @@ groups:
           summary: "The queue {{ $labels.group }} grows"
           description: "Its workers have been slower than the producers for 15 minutes, or have stopped."
           page: docs/operations/queues.md#autoscale-workers
-
-      - alert: KafkaJobsDeleted
-        expr: sum by (kafka_cluster, group) (increase(klamm_share_group_deleted_jobs_total[1h])) > 0
-        labels: {severity: critical}
-        annotations:
-          summary: "Jobs of {{ $labels.group }} were deleted before they were done"
-          description: "`klamm queues describe` says how many."
-          page: docs/operations/queues.md#jobs-that-retention-deletes
 
       - alert: KafkaCertificateExpires
         expr: klamm_certificate_expiry_seconds - time() < 14 * 86400
