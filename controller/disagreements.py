@@ -91,8 +91,8 @@ class Disagreements:
 
         for kind, broker_id in self._reported - phrases.keys():
             self._problems.clear("", NONE_ID, kind, broker_id=broker_id)
-        for (kind, broker_id), found in phrases.items():
-            message = _MESSAGES[kind].format(phrases=_some_of(found))
+        for (kind, broker_id), of_node in phrases.items():
+            message = _MESSAGES[kind].format(phrases=_some_of(of_node))
             self._problems.report("", NONE_ID, kind, message, broker_id=broker_id)
         self._reported = set(phrases)
 
