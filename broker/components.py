@@ -265,6 +265,8 @@ class BrokerComponents:
             are_logs_ahead=self.replica_manager.partitions.are_logs_ahead,
         )
         self.metadata.add_listener(self.lifecycle.metadata_applied)
+        if self._kafka is not None:
+            self.metadata.add_listener(self._kafka.metadata_applied)
 
     def _build_admin_commands(self, workers: Workers | NoWorkers) -> None:
         config = self._config

@@ -30,7 +30,6 @@ from .terminal.output import (
 commands = command_group()
 
 PASSWORD_LENGTH_MAX: Final = 4096
-_STILL_CONNECTED: Final = "Kafka clients that have already logged in stay connected, and keep the user's permissions."
 
 User = Annotated[str, typer.Argument(help="The name of the user, without User: in front.")]
 Mechanism = Annotated[
@@ -75,6 +74,7 @@ def set_password(
     """Create a user, or give it a new password.
 
     The new password applies to all of the user's mechanisms, or with --mechanism only to that one.
+    Clients that have logged in with the old password are disconnected.
 
     A password cannot be given as an option, because every user of a machine can read command lines.
     """
@@ -90,9 +90,6 @@ def set_password(
     others = [other for other in known if wanted not in (None, other)]
     if others:
         print(f"Its password for {' and '.join(others)} has not changed.")
-    replaces_password = len(others) < len(known)
-    if replaces_password:
-        say(_STILL_CONNECTED)
     own = settings_in_file()
     if own.get("sasl_plain_username") == name and wanted in (None, own.get("sasl_mechanism", "SCRAM-SHA-512")):
         print(f"This command logs in as {name}, too: write the new password into {os.environ[FILE_VARIABLE]}.")
@@ -105,7 +102,7 @@ def delete_user(
 ) -> None:
     """Delete a user, or with --mechanism only one way to log in.
 
-    Its ACLs stay: remove them with `klamm acls remove`.
+    Its clients are disconnected. Its ACLs stay: remove them with `klamm acls remove`.
     """
     with connected_admin(bootstrap_servers) as admin:
         known = admin.describe_user_scram_credentials()
@@ -116,7 +113,6 @@ def delete_user(
         confirm(f"Delete {what}", bootstrap_servers, yes=yes)
         admin.delete_password(name, mechanism.upper() if mechanism else None)
     say(f"Deleted {what} on {cluster_at(bootstrap_servers)}.")
-    say(_STILL_CONNECTED)
     if mechanism is None or len(mechanisms) == 1:
         command = f"klamm acls list --principal {shlex.quote(f'User:{name}')}"
         say(f"Remove its ACLs, if it has any, or a new user of this name will inherit them. To see them: {command}")

@@ -2,6 +2,7 @@
 
 The console has the permissions of whoever started it, so a visitor must show the token in the address that it printed.
 With `--login`, visitors log in to the cluster as users of their own instead. Either way, a cookie then names the visit.
+A user's visit ends when the cluster no longer accepts its password.
 
 Other web sites cannot use a visit: their requests come without the cookie (SameSite), their forms lack its token, and a
 name that they have pointed at this machine is refused.
@@ -20,11 +21,12 @@ import secrets
 import time
 from collections import Counter
 from collections.abc import AsyncIterator, Mapping
+from functools import partial
 from typing import Any, Final, NamedTuple
 
 from ..client import AsyncAdmin
 from ..proto.errors import KafkaError
-from ..transport.background import keep_running
+from ..transport.background import keep_running, start_task
 from ..transport.cancellation import end_tasks
 from ..transport.login_rate_limit import Attempt, LoginRateLimit
 from .load import Load
@@ -167,6 +169,7 @@ class Visitors:
         self._settings = settings
         self._own = Workspace(settings, nodes, self._contents)  # of whoever started the console
         self._visits: dict[str, Visit] = {}
+        self._leaving: set[asyncio.Task[None]] = set()
 
     def begin(self) -> None:
         """Lets the charts fill before anybody looks. With logins, the console has no permissions to do that."""
@@ -221,7 +224,15 @@ class Visitors:
             await workspace.close()
             raise
         self._rate_limit.succeeded(attempt)
-        return await self._enter(Visit(workspace, user))
+        visit = Visit(workspace, user)
+        workspace.watcher.on_login_ended = partial(self._expel, visit)
+        return await self._enter(visit)
+
+    def _expel(self, visit: Visit) -> None:
+        # The watcher cannot await this, because leaving cancels the watcher.
+        task = start_task(self.leave(visit.cookie), name="end-visit")
+        self._leaving.add(task)
+        task.add_done_callback(self._leaving.discard)
 
     async def _enter(self, visit: Visit) -> Visit:
         for old in tuple(self._visits.values()):
@@ -247,5 +258,6 @@ class Visitors:
     async def close(self) -> None:
         for cookie in tuple(self._visits):
             await self.leave(cookie)
+        await asyncio.gather(*self._leaving)
         await self._own.close()
         await self._contents.close()

@@ -53,6 +53,10 @@ _CLOSE_DELAY_SECONDS: Final = 0.2
 """The delay between the response to a failed login and closing the connection."""
 _PRODUCE: Final = b"\0\0"
 _PIPELINED: Final = {key: struct.pack(">h", key) for key, api in APIS.items() if api.pipelined}
+_ANSWERED_AFTER_LOGIN: Final = frozenset({"produce", "alter_user_scram_credentials"})
+"""Running requests that get their response although their login has ended. Otherwise, a producer might write its
+records twice, and a user who sets its own password would never hear that this has worked.
+"""
 
 
 class Connection(asyncio.BufferedProtocol):
@@ -365,6 +369,16 @@ class Connection(asyncio.BufferedProtocol):
         self._outbox.flush()
         self._outbox.close()
 
+    def close_if_revoked(self) -> None:
+        """Closes the connection if the credential of its login was removed or changed. Queued requests are dropped."""
+        reason = None if self._login is None else self._login.end_if_revoked()
+        if reason is None:
+            return
+        if self._running and self._running[0].route.api.name in _ANSWERED_AFTER_LOGIN:
+            self._drop_queue()  # `_finish` closes the connection after the last response
+        else:
+            self.close(reason)
+
     def log_end(self, reason: str) -> None:
         """Logs why the connection is closed."""
         self._limits.log.info("kafka_connection_closed peer=%s reason=%s", self.peer, reason)
@@ -523,7 +537,7 @@ class Connection(asyncio.BufferedProtocol):
         self._send_ready()
         self._pump()
         self._settle()
-        if self._login is not None and self._login.failure is not None and not self._closing:
+        if self._login is not None and self._login.failure is not None and not self._closing and not self._running:
             # kafka-python discards a response if the connection closes right after it.
             # client case: close-delay
             delay = 0 if slot.parts is None else _CLOSE_DELAY_SECONDS

@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Final, Protocol
 
+from ...cluster.image import MetadataImage
 from ...cluster.memory_scale import MEMORY_SCALE
 from ...cluster.process.held_port import hold_port, release_port
 from ...proto.errors import KafkaError
@@ -65,6 +66,7 @@ class KafkaListener:
         self._sockets: dict[str, list[socket.socket]] = {}
         self._servers: list[_Server] = []
         self._ids = itertools.count(1)
+        self._credentials_seen: object = None
 
     def bind(self) -> dict[str, int]:
         """Reserves the ports and returns them by the listeners' names, but accepts no connections yet.
@@ -168,6 +170,21 @@ class KafkaListener:
             if context is not None and settings is not None and settings != context.config:
                 context.config = settings
                 context.mechanisms = _mechanisms(settings, self.broker)
+                self._close_revoked()
+
+    def metadata_applied(self, image: MetadataImage) -> None:
+        """Closes the connections whose credentials this image has changed. Call it before another request is served.
+
+        Apache Kafka keeps them open, so a deleted administrator can give itself a new password there.
+        """
+        if self._sasl and image.scram_credentials is not self._credentials_seen:
+            self._credentials_seen = image.scram_credentials
+            self._close_revoked()
+
+    def _close_revoked(self) -> None:
+        for connection in tuple(self.limits.connections):
+            if isinstance(connection, Connection):
+                connection.close_if_revoked()
 
     def is_connected(self, connection_id: int) -> bool:
         """Returns True while the connection is open, as far as this side knows. Looks at every connection."""

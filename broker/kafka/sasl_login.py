@@ -44,6 +44,7 @@ class SaslLogin:
         "_exchange",
         "_frames",
         "_listener_name",
+        "_login",
         "_requests_left",
         "_sasl",
         "_state",
@@ -67,6 +68,7 @@ class SaslLogin:
         self._transport = transport
         self._state = LoginState(sasl.config.mechanisms, sasl.config.lifetimes_ms)
         self._exchange: Exchange | None = None
+        self._login: Login | None = None  # the latest one that has succeeded
         self._requests_left = REQUESTS_BEFORE_LOGIN_MAX
         self._counted: UnauthenticatedConnection | None = None  # the connection, while those limits count it
         self.is_unauthenticated = True  # until the first login
@@ -194,6 +196,8 @@ class SaslLogin:
             waiting = start_awaited(self._wait_for(response, version))
             waiting.add_done_callback(partial(_close, response))
             return waiting
+        except LoginPostponedError as error:  # clients connect again
+            raise WireError(f"login postponed: {error}") from error
         except LoginError as error:
             return self._refuse_token(error, version)
 
@@ -247,7 +251,10 @@ class SaslLogin:
 
     def _logged_in(self, login: Login) -> int:
         """Begins to serve the user. Returns the lifetime of the login in ms; 0: it does not expire."""
+        if self._sasl.mechanisms.is_revoked(login):  # the exchange has begun under older settings
+            raise LoginPostponedError(f"the password of user {login.user!r} has just changed")
         lifetime_ms = self._state.finish(login, self._now_ms())
+        self._login = login
         self._broker.login_counts.successful[self._listener_name] += 1
         self._exchange = None
         self._dispatcher.logged_in(login.user)
@@ -256,6 +263,19 @@ class SaslLogin:
         self._stop_counting()
         self._frames.set_limit(self._sasl.request_bytes_max, "socket.request.max.bytes")
         return lifetime_ms
+
+    def end_if_revoked(self) -> str | None:
+        """Ends the login if its credential was removed or changed, so that no further request is served.
+
+        Returns the reason if it has ended the login now.
+        """
+        login = self._login
+        if login is None or self.failure is not None or not self._sasl.mechanisms.is_revoked(login):
+            return None
+        self._state.fail()
+        self.is_permanent = False
+        self.failure = f"the password of user {login.user!r} was changed or removed"
+        return self.failure
 
     # --- failures --------------------------------------------------------------------------------------------
 

@@ -201,6 +201,8 @@ class GrpcLogins:
             await end_call(
                 context, grpc.StatusCode.UNAVAILABLE, "nobody can log in until the controllers answer; try again"
             )
+        if self._mechanisms.is_revoked(result.login):  # during that wait; the token would get the new credential
+            raise LoginPostponedError("the password has just changed")
         token = self._tokens.issue(result.login.user, expires_ms, of_provider=begun.mechanism == OAUTHBEARER)
         self.counts.successful[self.listener] += 1
         self._on_login(context.peer())

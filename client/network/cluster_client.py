@@ -58,6 +58,10 @@ class WrongPortError(NodeNotReadyError):
     retriable = False
 
 
+class LoginEndedError(NodeNotReadyError):
+    """The brokers refuse a password that has worked before. It may work again, so clients retry."""
+
+
 _NOT_LET_IN: Final = (IllegalSaslStateError, SaslAuthenticationFailedError, UnsupportedSaslMechanismError)
 NEVER_CONNECTED: Final = (WrongPortError, *_NOT_LET_IN)
 """What `refresh` raises if the arguments of a new client are wrong, so that no retry helps."""
@@ -232,6 +236,8 @@ class ClusterClient:
             if isinstance(error, _NOT_LET_IN) and not self.cache.brokers:
                 raise error
         self._report_no_metadata(message)
+        if any(isinstance(error, SaslAuthenticationFailedError) for error in errors):
+            raise LoginEndedError(message)
         raise NodeNotReadyError(message)
 
     def _report_no_metadata(self, reason: str) -> None:

@@ -93,14 +93,14 @@ async def _set_password(request: Request, form: FormData) -> str:
     user, password = text_of(form, "user"), str(form["password"])  # spaces at its ends are part of it
     visit = visit_of(request)
     await visit.admin().set_password(user, password)
-    return f"{user} can log in with the new password.{' Log out, and log in with it.' if user == visit.user else ''}"
+    return f"{user} can log in with the new password.{' Log in again with it.' if user == visit.user else ''}"
 
 
 async def _delete_user(request: Request, form: FormData) -> str:
     user = text_of(form, "user")
     mechanism = text_of(form, "mechanism")
     await visit_of(request).admin().delete_password(user, mechanism)
-    return f"{user} can no longer log in by {mechanism}. Its ACLs remain, and its Kafka clients stay connected."
+    return f"{user} can no longer log in by {mechanism}. Its ACLs remain."
 
 
 async def _replace_secret(request: Request, _: FormData) -> str:

@@ -12,6 +12,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Final, NamedTuple
 
 from ...client import AsyncAdmin
+from ...client.network.cluster_client import LoginEndedError
 from ...client.operations.status.cluster_status import UNREACHABLE
 from ...client.operations.status.health import is_under_replicated
 from ...client.operations.status.outages import REACHABLE, outages
@@ -91,6 +92,8 @@ class Watcher:
         self.problem = "The console is looking for the cluster."
         """What does not work now, and why there is no newer view if there is none. Empty if all is well."""
         self.moments: Final[deque[Moment]] = deque(maxlen=MOMENTS_MAX)
+        self.on_login_ended: Callable[[], None] = lambda: None
+        """Called when the cluster refuses the user's password."""
 
     async def run(self) -> None:
         """Asks again and again, until it is cancelled."""
@@ -100,6 +103,8 @@ class Watcher:
                     seen = await self._look()
             except (KafkaError, OSError, TimeoutError) as error:
                 self.problem = f"The cluster does not answer: {error or 'it took too long'}"
+                if isinstance(error, LoginEndedError):
+                    self.on_login_ended()
             except Exception:
                 self.problem = "The console has met an unexpected error, so this view may be old. See its log."
                 raise

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final, Protocol
+
+from ....cluster.security.scram_credential import ScramCredential
 
 LIFETIME_MS_MAX: Final = 3_600_000
 """The longest time for which a login over gRPC is valid."""
@@ -27,6 +29,8 @@ class Login:
 
     user: str
     lifetime_ms: int | None = None  # how long the proof is valid; None: without an end
+    credential: ScramCredential | str | None = field(default=None, repr=False, compare=False)
+    """What the proof was checked against: a stored credential, or a password in JAAS. None for a provider's token."""
 
 
 @dataclass(frozen=True, slots=True)

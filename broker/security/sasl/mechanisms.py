@@ -6,10 +6,10 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Final
 
-from ....cluster.security.scram_credential import ScramMechanism
+from ....cluster.security.scram_credential import ScramCredential, ScramMechanism
 from .config import OAUTHBEARER, PLAIN, OAuthConfig
 from .credentials import Credentials
-from .exchange import Exchange
+from .exchange import Exchange, Login
 from .plain import JaasPlainExchange, PasswordChecker, PlainExchange
 from .scram import ScramExchange
 
@@ -43,6 +43,16 @@ class Mechanisms:
         if name == PLAIN:
             return PlainExchange(self._credentials, self._checker)
         return ScramExchange(self._credentials, _SCRAM[name])
+
+    def is_revoked(self, login: Login) -> bool:
+        """Returns True if the credential that a login has used was removed or changed.
+
+        Setting the same password again counts too, because it gets a new salt.
+        """
+        used = login.credential
+        if isinstance(used, ScramCredential):
+            return self._credentials.find(login.user, used.mechanism) != used
+        return used is not None and (self._jaas_users or {}).get(login.user) != used
 
 
 def _prepare_oauth(oauth: OAuthConfig) -> Callable[[], Exchange] | None:

@@ -68,8 +68,8 @@ class PlainExchange:
         if known is None or not is_right:
             raise LoginError(f"wrong password for user {user!r}, or no such user")
         if self._credentials.strongest(user) != known:
-            raise LoginError(f"the password of user {user!r} has just changed")
-        return Response(b"", Login(user))
+            raise LoginPostponedError(f"the password of user {user!r} has just changed")
+        return Response(b"", Login(user, credential=known))
 
 
 class JaasPlainExchange:
@@ -86,7 +86,7 @@ class JaasPlainExchange:
         )
         if not hmac.compare_digest(given, right):
             raise LoginError(f"wrong password for user {user!r}, or no such user in sasl.jaas.config")
-        return Response(b"", Login(user))
+        return Response(b"", Login(user, credential=self._passwords[user]))
 
 
 def _user_and_password(token: bytes) -> tuple[str, str]:

@@ -21,7 +21,7 @@ from typing import Final
 
 from ....cluster.security.scram_credential import ScramCredential, ScramMechanism
 from .credentials import Credentials
-from .exchange import Login, LoginError, Response
+from .exchange import Login, LoginError, LoginPostponedError, Response
 
 _NAME: Final = r"(?:[^=,\x00]|=2C|=3D)+"
 _NONCE: Final = r"[\x21-\x2B\x2D-\x7E]+"
@@ -48,7 +48,7 @@ class ScramExchange:
         self._credentials = credentials
         self._mechanism = mechanism
         self._new_nonce = new_nonce
-        self._begun: tuple[str, str, str, str] | None = None  # user, header, nonce, messages so far
+        self._begun: tuple[ScramCredential, str, str, str] | None = None  # with header, nonce, messages so far
 
     def take(self, token: bytes) -> Response:
         if len(token) > _TOKEN_BYTES_MAX:
@@ -71,10 +71,10 @@ class ScramExchange:
         credential = self._known(user)
         nonce = match["nonce"] + self._new_nonce()
         response = f"r={nonce},s={base64.b64encode(credential.salt).decode()},i={credential.iterations}"
-        self._begun = user, match["header"], nonce, f"{match['bare']},{response}"
+        self._begun = credential, match["header"], nonce, f"{match['bare']},{response}"
         return Response(response.encode())
 
-    def _last(self, text: str, user: str, header: str, nonce: str, messages: str) -> Response:
+    def _last(self, text: str, credential: ScramCredential, header: str, nonce: str, messages: str) -> Response:
         match = _FINAL.fullmatch(text)
         if match is None:
             raise LoginError("the last message is not valid")
@@ -85,7 +85,7 @@ class ScramExchange:
             raise LoginError("the last message has another nonce than the first")
         if match["header"] != base64.b64encode(header.encode()).decode():
             raise LoginError("the last message has another header than the first")
-        credential = self._known(user)
+        user = credential.user
         about = f"{messages},{match['without']}".encode()
         digest = self._mechanism.digest
         try:
@@ -99,8 +99,10 @@ class ScramExchange:
         is_right = hmac.compare_digest(hashlib.new(digest, client_key).digest(), credential.stored_key)
         if not is_right or self._credentials.find(user, self._mechanism) is None:
             raise LoginError(f"wrong password for user {user!r}, or no such user")
+        if self._known(user) != credential:  # the password may be the same, with another salt
+            raise LoginPostponedError(f"the password of user {user!r} has just changed")
         response = base64.b64encode(hmac.digest(credential.server_key, about, digest)).decode()
-        return Response(f"v={response}".encode(), Login(user))
+        return Response(f"v={response}".encode(), Login(user, credential=credential))
 
     def _known(self, user: str) -> ScramCredential:
         credential = self._credentials.find(user, self._mechanism)

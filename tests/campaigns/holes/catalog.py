@@ -247,6 +247,11 @@ OF_KLAMM: Final = (
     ),
     Hole("63-renamed-topic", "migration/survey.py", "taken.get(collision_key(pair.name), pair.name)", "pair.name"),
     Hole("64-manifest-type", "client/operations/archive/archive.py", 'check_shape(content, Manifest, "")', "pass"),
+    Hole(
+        "65-open-connection", "broker/components.py", "self.metadata.add_listener(self._kafka.metadata_applied)", "pass"
+    ),
+    Hole("65-queued-request", "broker/kafka/connection.py", "self._login.end_if_revoked()", "None"),
+    Hole("65-console-visit", "console/watch/watcher.py", "self.on_login_ended()", "pass"),
 )
 
 HOLES: Final = (*OF_APACHE_KAFKA, *OF_KLAMM)

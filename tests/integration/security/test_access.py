@@ -71,8 +71,7 @@ def test_users_are_created_and_deleted_and_their_passwords_come_from_files_or_st
 ) -> None:
     secret = tmp_path / "password"
     secret.write_text("correct horse\n")
-    created = klamm(cluster, "users", "set", "ann", "--password-file", str(secret))
-    assert "stay connected" not in created
+    klamm(cluster, "users", "set", "ann", "--password-file", str(secret))
     klamm(cluster, "users", "set", "ann", "--mechanism", "SCRAM-SHA-256", "--iterations", "8192", answer="battery\n")
     listed: Any = json.loads(klamm(cluster, "users", "list", "--json"))
     assert [(each["user"], each["mechanism"], each["iterations"]) for each in listed] == [
@@ -87,11 +86,9 @@ def test_users_are_created_and_deleted_and_their_passwords_come_from_files_or_st
     assert [each["iterations"] for each in listed] == [5000, 5000]
     only = klamm(cluster, "users", "set", "ann", "--mechanism", "scram-sha-256", answer="newer\n")
     assert "password for SCRAM-SHA-512 has not changed" in only
-    assert "stay connected" in only
     assert "did you mean 'ann'" in klamm(cluster, "users", "delete", "anne", code=1)
     assert "the password is empty" in klamm(cluster, "users", "set", "bob", code=1)
     deleted = klamm(cluster, "users", "delete", "ann")
-    assert "stay connected" in deleted
     assert f"klamm acls list --bootstrap-servers {cluster.bootstrap_servers} --principal User:ann" in deleted
     assert "There are no users" in klamm(cluster, "users", "list")
 

@@ -14,9 +14,7 @@ from klamm.console.visitors import Visit, Visitors
 from klamm.proto.errors import ErrorCode, error_for
 
 
-@pytest.mark.parametrize(
-    ("user", "said"), [("bob", "new password."), ("ann", "new password. Log out, and log in with it.")]
-)
+@pytest.mark.parametrize(("user", "said"), [("bob", "new password."), ("ann", "new password. Log in again with it.")])
 def test_a_password_is_taken_as_it_is(user: str, said: str, monkeypatch: pytest.MonkeyPatch) -> None:
     given = []
 
