@@ -231,6 +231,7 @@ class Attempts:
         suspect.attempts_as_oldest += is_oldest
         counted = suspect.attempts if is_isolated else suspect.attempts_as_oldest
         is_last = suspect.is_bad or counted >= attempts_max
+        suspect.waits_for_turn = suspect.attempts >= attempts_max and not is_oldest and not is_last
         logger.log(
             logging.WARNING if is_oldest or is_last else logging.INFO,  # an outage must not flood the log
             "record_failed record=%r attempt=%d error=%s%s",

@@ -51,7 +51,6 @@ class WindowCalls:
         """The first error with which the service must end."""
         self._group_id = core.config.group_id
         self._clock = core.cluster.clock
-        self._attempts_max = options.attempts
         self._window = window
         self._attempts = attempts
         self._watchdog = watchdog
@@ -65,6 +64,12 @@ class WindowCalls:
 
     def start(self, now_ms: int) -> None:
         """Starts as many records as the window allows."""
+        self._start_ready(now_ms)
+        if (entry := self._whose_turn_has_come()) is not None:
+            self._window.pause(entry, 0)
+            self._start_ready(now_ms)
+
+    def _start_ready(self, now_ms: int) -> None:
         while (entry := self._window.start(now_ms)) is not None:
             task = asyncio.create_task(self._call(entry, now_ms, is_oldest=self.guard.is_oldest(entry)))
             task.add_done_callback(self._on_task_done)
@@ -115,8 +120,6 @@ class WindowCalls:
         error = await self._attempt(entry, began_ms, results)
         if error is None:
             self._finish(entry, results)
-            if suspect is not None and (suspect.attempts_as_oldest or suspect.final_error is not None):
-                self._pass_turn()
         elif fault_of(error) is Fault.RECORD:
             self._blame(entry, error, began_ms, is_oldest=is_oldest)
         elif fault_of(error) is Fault.OUTAGE:
@@ -173,11 +176,10 @@ class WindowCalls:
         suspect = self._attempts.blame(entry.record, error, is_oldest=is_oldest, is_isolated=is_isolated)
         self._window.pause(entry, 0 if suspect.final_error is not None else suspect.retry_at_ms)
 
-    def _pass_turn(self) -> None:
-        """Ends the pause of the next failing record, if it only waits for its turn to use up its attempts."""
+    def _whose_turn_has_come(self) -> Entry | None:
+        """Returns the failing record that only pauses because older ones were unfinished, once they no longer are."""
         entry = self.guard.oldest_failing()
-        if entry is None or entry.retry_at_ms is None:
-            return
+        if entry is None or entry.retry_at_ms is None or not self.guard.is_oldest(entry):
+            return None
         suspect = self._attempts.suspects.get(entry.record)
-        if suspect is not None and suspect.attempts >= self._attempts_max and not suspect.attempts_as_oldest:
-            self._window.pause(entry, 0)
+        return entry if suspect is not None and suspect.waits_for_turn else None

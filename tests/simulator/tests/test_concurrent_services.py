@@ -300,6 +300,31 @@ def test_a_task_of_a_failed_attempt_adds_no_result_to_the_retry() -> None:
     play(story)
 
 
+def test_hopeless_records_in_a_backlog_with_few_keys_take_no_longer_than_without_concurrency() -> None:
+    def seconds_with(concurrency: int) -> float:
+        durations = []
+
+        async def story(shop: Shop) -> None:
+            async def store(order: int) -> None:
+                await asyncio.sleep(0.03)
+                if order in hopeless:
+                    raise LookupError
+
+            await shop.order(range(200), keys=10)
+            service = await shop.service("billing-1")
+            began_s = shop.world.loop.time()
+            service.start(store, concurrency=concurrency, attempts=4, retry_backoff_ms=10)
+            await service.stop_at(200)
+            durations.append(shop.world.loop.time() - began_s)
+            assert await shop.dead_offsets() == sorted(hopeless)
+
+        play(story)
+        return durations[0]
+
+    hopeless = set(Random(0).sample(range(200), 20))
+    assert seconds_with(50) < seconds_with(1)
+
+
 def test_hopeless_records_that_are_the_last_ones_left_do_not_end_it() -> None:
     async def story(shop: Shop) -> None:
         async def store(order: int) -> None:
