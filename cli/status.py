@@ -59,7 +59,15 @@ def _local(folder: Path) -> Callable[[], ClusterStatus]:
 
 
 def _with_registry(ask: Callable[[], ClusterStatus], registry: RegistryClient | None) -> Callable[[], ClusterStatus]:
-    return ask if registry is None else lambda: replace(ask(), registry_problems=registry.problems())
+    if registry is None:
+        return ask
+
+    def ask_both() -> ClusterStatus:
+        cluster_status = ask()
+        health = registry.health()
+        return replace(cluster_status, registry_problems=health.problems, registry_warnings=health.warnings)
+
+    return ask_both
 
 
 def _remote(bootstrap_servers: str) -> Callable[[], ClusterStatus]:

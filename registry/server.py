@@ -111,7 +111,8 @@ class RegistryServer:
         if self._agent is not None:
             await self._agent.start()
         app = self._app() if self._agent is None else self._agent.wrap(self._app())
-        self._listeners.serve(with_cors(with_readiness(app, self.not_ready), self._settings))
+        app = with_readiness(app, self.not_ready, self._store.is_nearly_full)
+        self._listeners.serve(with_cors(app, self._settings))
         self._problem = None
         if not self._settings.is_open:
             self._tasks.append(keep_running(self._watch_brokers, name="watch-brokers"))

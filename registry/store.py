@@ -38,6 +38,7 @@ _RECENT_WAIT_S: Final = 0.5
 _UPKEEP_S: Final = 1.0
 _BACKOFF_S_MAX: Final = 0.1
 _TOMBSTONES_MAX: Final = 1000
+_NEARLY_FULL: Final = 0.8  # as in deploy/samples/registry-alerts.yml
 _NOBODY: Final = Author()
 COUNTERS: Final = ("writes", "write_conflicts", "odd_records", "void_records", "reloads", "warnings")
 
@@ -124,6 +125,10 @@ class Store:
         """Stops reading, and closes the log."""
         await end_tasks(*self._tasks)
         await self._log.close()
+
+    def is_nearly_full(self) -> bool:
+        """Returns True if an operator should make room, because new schemas will soon be refused."""
+        return self.stored_bytes > _NEARLY_FULL * self.bytes_max
 
     async def current(self) -> State:
         """Returns a state with every change that was acknowledged before this call.

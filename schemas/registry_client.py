@@ -15,16 +15,27 @@ import time
 from collections.abc import Iterator, Mapping
 from contextlib import closing, contextmanager
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 from urllib.parse import quote, urlencode, urlsplit
 
 from ..proto.severity import Severity
 
 READY_PATH: Final = "/readyz"
 """Klamm's registry says here, without a login, whether it can serve."""
+NEARLY_FULL: Final = "nearlyFull"
+"""The field of that response which is true while the registry is near its limit of size."""
 _CONTENT_TYPE: Final = "application/vnd.schemaregistry.v1+json"
 _MESSAGE_MAX: Final = 4000
 _PORTS: Final = {"http": 80, "https": 443}
+
+
+class RegistryHealth(NamedTuple):
+    """What `klamm status` says about the instances of a registry."""
+
+    problems: dict[str, Severity]
+    """A reason and its severity for each instance that cannot serve."""
+    warnings: tuple[str, ...] = ()
+    """What needs a person, although the instances serve."""
 
 
 class RegistryError(Exception):
@@ -178,29 +189,36 @@ class RegistryClient:
                     raise
         raise AssertionError("there is always a URL")
 
-    def problems(self) -> dict[str, Severity]:
-        """Asks every instance whether it can serve. Returns a reason and its severity for each that cannot.
+    def health(self) -> RegistryHealth:
+        """Asks every instance whether it can serve, and whether it is nearly full.
 
         As in the sample alerts, a dead instance is a warning. One that runs and is not ready is critical, because the
         cause is usually the topic that all instances share.
         """
         problems = {}
+        warnings = []
         for url in self._urls:
             try:
-                self._check_ready(url)
+                readiness = self._readiness(url)
             except RegistryUnavailableError as error:
                 problems[str(error)] = Severity.CRITICAL if error.status else Severity.WARNING
             except RegistryError as error:
                 problems[f"it is not known whether the schema registry can serve: {error}"] = Severity.WARNING
-        return problems
+            else:
+                if isinstance(readiness, dict) and readiness.get(NEARLY_FULL):
+                    warnings.append(
+                        f"the registry at {without_login(url)} has used most of max.stored.bytes. Delete unused "
+                        "versions permanently, or raise that setting"
+                    )
+        return RegistryHealth(problems, tuple(warnings))
 
-    def _check_ready(self, url: str) -> None:
+    def _readiness(self, url: str) -> Any:
         try:
-            self._ask(url, "GET", READY_PATH, None)
+            return self._ask(url, "GET", READY_PATH, None)
         except RegistryUnavailableError:
             raise
         except RegistryError:  # other registries lack that path
-            self._ask(url, "GET", "/subjects?limit=1", None)
+            return self._ask(url, "GET", "/subjects?limit=1", None)
 
     def _ask(self, url: str, method: str, path: str, content: bytes | None) -> Any:
         name = f"the registry at {without_login(url)}"

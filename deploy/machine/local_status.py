@@ -7,7 +7,6 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from ...client.operations.status.cluster_status import RUNNING, ClusterStatus, NodeStatus, cluster_status, newest_quorum
-from ...proto.severity import Severity
 from .cluster_processes import ClusterProcesses
 from .layout import CONTROLLER, ClusterLayout, NodeSpec
 from .security_files import authority_path
@@ -73,17 +72,18 @@ def local_status(layout: ClusterLayout, processes: ClusterProcesses, observer: C
         replace(_of_process(spec, processes), address=url, data_folder=None)
         for spec, url in zip(layout.registries, layout.registry_urls, strict=True)
     )
-    return replace(status, registries=registries, registry_problems=_registry_problems(layout, registries))
+    return _with_registry_health(replace(status, registries=registries), layout)
 
 
-def _registry_problems(layout: ClusterLayout, registries: tuple[NodeStatus, ...]) -> dict[str, Severity]:
+def _with_registry_health(status: ClusterStatus, layout: ClusterLayout) -> ClusterStatus:
     """Asks the running instances whether they are ready. The others are reported by the state of their processes."""
-    if not (urls := ",".join(registry.address for registry in registries if registry.process == RUNNING)):
-        return {}
+    if not (urls := ",".join(registry.address for registry in status.registries if registry.process == RUNNING)):
+        return status
     from ...schemas.registry_client import RegistryClient, RegistrySettings  # most clusters need no HTTP client
 
     ca_file = str(authority_path(layout.folder)) if layout.is_secure else None
-    return RegistryClient(RegistrySettings(url=urls, ca_file=ca_file, timeout_s=REGISTRY_TIMEOUT_S)).problems()
+    health = RegistryClient(RegistrySettings(url=urls, ca_file=ca_file, timeout_s=REGISTRY_TIMEOUT_S)).health()
+    return replace(status, registry_problems=health.problems, registry_warnings=health.warnings)
 
 
 def _controller(

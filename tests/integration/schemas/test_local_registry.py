@@ -22,7 +22,7 @@ def test_a_secure_cluster_has_instances_with_logins_and_permissions_that_keep_th
         assert [url.partition(":")[0] for url in cluster.registry_urls] == ["https", "https"]
         settings = cluster.client_settings("schema-registry")
         without_login = RegistrySettings(url=settings["url"], ca_file=settings["ssl.ca.location"])
-        assert RegistryClient(without_login).problems() == {}
+        assert RegistryClient(without_login).health().problems == {}
         with SchemaRegistryClient(settings) as registry:
             with pytest.raises(SchemaRegistryError) as refusal:
                 registry.register_schema("orders-value", Schema('"int"'))

@@ -94,9 +94,9 @@ def test_only_the_registry_of_the_profile_may_get_the_passwords_of_visitors(
     ("statuses", "code", "message"),
     [
         ({"/readyz": 200}, 0, "The cluster is healthy."),
-        ({"/readyz": 503}, 1, f"not healthy: the registry at {OWN} has failed"),
+        ({"/readyz": 503}, 1, f"not healthy: [critical] the registry at {OWN} has failed"),
         ({"/readyz": 404, "/subjects?limit=1": 200}, 0, "The cluster is healthy."),
-        ({"/readyz": 401, "/subjects?limit=1": 500}, 1, f"not healthy: the registry at {OWN} has failed"),
+        ({"/readyz": 401, "/subjects?limit=1": 500}, 1, f"not healthy: [critical] the registry at {OWN} has failed"),
     ],
 )
 def test_the_status_asks_the_registry_of_a_profile(
