@@ -134,6 +134,14 @@ def operations(job: Job) -> None:
 
 
 @job_in("areas")
+def drills(job: Job) -> None:
+    """Incidents on real nodes, and what the status, the alerts and their pages say about them."""
+    job.install("prometheus")
+    job.require("promtool")
+    job.tests(workers=4)  # these tests mostly wait
+
+
+@job_in("areas")
 def testing(job: Job) -> None:
     """The test kit."""
     job.install("kcat")

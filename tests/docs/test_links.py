@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 from harness.repository import ROOT
+from harness.sections import prose_of, sections
 from klamm.proto.problems import URGENCIES
 
 PAGES = [
@@ -20,22 +21,15 @@ PAGES = [
     *sorted((ROOT / "docs").rglob("*.md")),
 ]
 
-_CODE = re.compile(r"^ *```.*?^ *```$", re.DOTALL | re.MULTILINE)
 _LINK = re.compile(r"\]\((?!https?:)([^)#]*)(?:#([^)]+))?\)")
-
-
-def anchors(page: Path) -> set[str]:
-    """The names that GitHub gives to the headings of a page."""
-    headings = re.findall(r"^#+ (.+)$", _CODE.sub("", page.read_text(encoding="utf-8")), re.MULTILINE)
-    return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
 def test_links_lead_to_a_heading(page: Path) -> None:
-    for name, anchor in _LINK.findall(_CODE.sub("", page.read_text(encoding="utf-8"))):
+    for name, anchor in _LINK.findall(prose_of(page)):
         target = page.parent / name if name else page
         assert target.exists(), name
-        assert not anchor or anchor in anchors(target), f"{name}#{anchor}"
+        assert not anchor or anchor in sections(target), f"{name}#{anchor}"
 
 
 def test_problems_and_alerts_name_a_section_that_exists() -> None:
@@ -43,4 +37,4 @@ def test_problems_and_alerts_name_a_section_that_exists() -> None:
     for link in {*of_alerts, *(urgency.page for urgency in URGENCIES.values())}:
         name, _, anchor = link.partition("#")
         assert (ROOT / name).exists(), link
-        assert not anchor or anchor in anchors(ROOT / name), link
+        assert not anchor or anchor in sections(ROOT / name), link

@@ -28,6 +28,7 @@ JOB_OF_FOLDER: Final = {
     "unit/transport": "quick",
     "docs": "slow",
     "docs/readme": "readme",
+    "drills": "drills",
     "harness": "slow",
     "packaging": "slow",
     "packaging/containers": "containers",

@@ -2,16 +2,13 @@
 
 from __future__ import annotations
 
-import functools
 import os
-import shlex
-import subprocess
-import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 
 import pytest
 from harness.raw_client import node_log, raw_broker
 from harness.record_batches import YESTERDAY_MS, record_batch
+from harness.small_disks import on_small_disk, skip_without_small_disks
 from harness.waiting import WAIT_S
 from integration.acked_records import AckedRecords, wait_for_isr
 from kafka import KafkaProducer
@@ -19,43 +16,19 @@ from klamm.cli.app import app
 from klamm.client import Admin, Consumer, NewTopic, TopicPartition
 from klamm.client.structs import OffsetAndMetadata
 from klamm.deploy.local import LocalCluster
-from klamm.deploy.machine.layout import NodeSpec
-from klamm.deploy.machine.node_process import node_command
 from klamm.proto.errors import ErrorCode
 from typer.testing import CliRunner
 
-pytestmark = [
-    pytest.mark.skipif(sys.platform != "linux" or os.geteuid() != 0, reason="only root may mount a tmpfs"),
-]
-
 BROKERS = (1, 2, 3)
-SIZE_MB = 12
 BATCH = 100_000
-
-
-@functools.cache
-def _may_mount() -> bool:
-    mount = ["unshare", "--mount", "sh", "-c", "mount -t tmpfs -o size=1m tmpfs /mnt"]
-    return subprocess.run(mount, capture_output=True, check=False).returncode == 0
-
-
-def _on_small_disk(spec: NodeSpec, *, new_quorum: bool) -> Sequence[str]:
-    """Each broker gets a tmpfs of its own, which goes with its process."""
-    command = node_command(spec, new_quorum=new_quorum)
-    if spec.role == "controller":
-        return command
-    spec.data_folder.mkdir(exist_ok=True)
-    mount = f"mount -t tmpfs -o size={SIZE_MB}m tmpfs {shlex.quote(str(spec.data_folder))}"
-    return ["unshare", "--mount", "sh", "-c", f"{mount} && exec {shlex.join(command)}"]
 
 
 @pytest.fixture
 def cluster() -> Iterator[LocalCluster]:
-    if not _may_mount():
-        pytest.skip("may not mount a tmpfs here")
+    skip_without_small_disks()
     # The records are older than retention allows, so that nothing goes unless a test asks for it.
     config = {"log.min.free.bytes": "2000000", "log.retention.ms": "-1"}
-    with LocalCluster(brokers=3, controllers=1, command=_on_small_disk, broker_config=config) as started:
+    with LocalCluster(brokers=3, controllers=1, command=on_small_disk, broker_config=config) as started:
         yield started
         for broker in BROKERS:
             assert "Traceback" not in node_log(started, broker)

@@ -1,0 +1,13 @@
+"""The drills need Prometheus's tools."""
+
+from __future__ import annotations
+
+import shutil
+
+import pytest
+
+
+@pytest.fixture(autouse=True)
+def needs_promtool() -> None:
+    if shutil.which("promtool") is None:
+        pytest.skip("promtool is not installed")
