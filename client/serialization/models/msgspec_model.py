@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from datetime import date, datetime, time
+from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from functools import partial
 from typing import Any, Final, get_origin
@@ -16,6 +16,16 @@ from .model import DataModel, without_none
 from .places import ClassShape, Every, Shape, places_of
 
 _KEPT_CLASSES: Final = (bytes, bytearray, date, datetime, time, Decimal, UUID)
+_SCALARS: Final[dict[type, type]] = {
+    inspect.IntType: int,
+    inspect.FloatType: float,
+    inspect.DecimalType: Decimal,
+    inspect.StrType: str,
+    inspect.DateType: date,
+    inspect.TimeType: time,
+    inspect.DateTimeType: datetime,
+    inspect.TimeDeltaType: timedelta,
+}
 
 
 class MsgspecModel(DataModel):
@@ -47,6 +57,8 @@ def _shapes_of(kind: inspect.Type, is_discriminated: bool = False) -> Iterator[S
     match kind:
         case inspect.AnyType():
             yield Shape(is_any=True)
+        case _ if type(kind) in _SCALARS:
+            yield Shape(scalar=_SCALARS[type(kind)])
         case inspect.Metadata():
             yield from _shapes_of(kind.type, is_discriminated)
         case inspect.UnionType():

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterable
 from dataclasses import dataclass, field
+from decimal import Decimal
 from enum import Enum, auto
 from functools import cached_property
 from itertools import combinations
@@ -26,6 +27,8 @@ class Shape:
 
     parts: dict[Hashable, Any] = field(default_factory=dict)
     """The library's description of each part, by the name of a field, the index in a tuple, or `Every`."""
+    scalar: type | None = None
+    """The class of a number, a text or a time."""
     is_any: bool = False
     has_serializer: bool = False
 
@@ -62,6 +65,7 @@ class Place:
     classes: list[ClassShape] = field(default_factory=list)
     contents: dict[Hashable, Place] = field(default_factory=dict)
     """The places inside its containers."""
+    scalars: set[type] = field(default_factory=set)
     is_any: bool = False
     has_serializer: bool = False
 
@@ -97,6 +101,28 @@ ANYTHING: Final = Place("", is_any=True)
 """A place about which the type says nothing."""
 
 
+def places_in(places: list[Place], key: Hashable, classes: list[ClassShape] | None = None) -> list[Place]:
+    """Returns the places that a part of a value may have, if the value has one of `places`.
+
+    :param key: the part's name or index
+    :param classes: those that the value can be, if not all classes of these places
+    """
+    if classes is None:
+        classes = [shape for place in places for shape in place.classes]
+    every = Every.ITEM if isinstance(key, int) else Every.VALUE
+    owners = [place.contents for place in places] + [shape.fields for shape in classes]
+    inner = [parts.get(key) or parts.get(every) for parts in owners]
+    if any(place.is_any for place in places):
+        inner.append(ANYTHING)
+    return [place for place in dict.fromkeys(inner) if place is not None]
+
+
+def wants_decimal(places: list[Place]) -> bool:
+    """Returns True if a JSON number with a fraction becomes a `Decimal`. In `Decimal | float`, it becomes a float."""
+    takes_float = any(place.is_any or float in place.scalars for place in places)
+    return not takes_float and any(Decimal in place.scalars for place in places)
+
+
 def places_of(root: Any, name: str, shapes_of: Callable[[Any], Iterable[Shape]]) -> list[Place]:
     """Returns all places of a type, beginning with that of the whole value.
 
@@ -115,6 +141,8 @@ def places_of(root: Any, name: str, shapes_of: Callable[[Any], Iterable[Shape]])
         for shape in shapes:
             place.is_any |= shape.is_any
             place.has_serializer |= shape.has_serializer
+            if shape.scalar is not None:
+                place.scalars.add(shape.scalar)
             if not isinstance(shape, ClassShape):
                 for key, part in shape.parts.items():
                     contents.setdefault(key, []).append(part)

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import json
+from collections.abc import Callable
+from decimal import Decimal
 from typing import Any
 
 import pydantic
 
+from .exact_decimals import with_exact_decimals
 from .model import DataModel, without_none
 from .places import places_of
 from .pydantic_shapes import PydanticShapes
@@ -32,14 +36,27 @@ class PydanticModel(DataModel):
         self._missing_tag = missing_tag(self.places)
         self._serializer = self._adapter.serializer
         self.encode = self._to_json
-        self.decode = self.from_json = self._adapter.validator.validate_json
+        self._validate_json: Callable[[bytes], Any] = self._adapter.validator.validate_json
+        with_decimals = [place for place in self.places if Decimal in place.scalars]
+        self._has_decimal_or_text = any(str in place.scalars for place in with_decimals)
+        if with_decimals:
+            self._validate_json = self._from_json_with_decimals
+        self.decode = self.from_json = self._validate_json
         if self.places[0].contains_plain_union:
             self._parse_json = pydantic.TypeAdapter(object).validator.validate_json  # faster than `json.loads`
             self.decode = self.from_json = self._from_json_with_tags
 
+    def _from_json_with_decimals(self, data: bytes) -> Any:
+        content = with_exact_decimals(data, self.places[0])
+        if content is None:
+            return self._adapter.validator.validate_json(data)
+        # As a string, a decimal keeps its digits, and a strict model still applies its rules for JSON.
+        value = self._adapter.validator.validate_json(json.dumps(content, default=str))
+        return self.from_python(content) if self._has_decimal_or_text else value  # `Decimal | str` took it for text
+
     def _from_json_with_tags(self, data: bytes) -> Any:
         self.check_json()
-        value = self._adapter.validator.validate_json(data)
+        value = self._validate_json(data)
         check_tags(self._parse_json(data), self.places[0])
         return value
 

@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Hashable, Iterator
+from datetime import date, datetime, time, timedelta
+from decimal import Decimal
 from enum import Enum
 from functools import cache
-from typing import Any
+from typing import Any, Final
 
 from .places import ClassShape, Every, Shape
-from .pydantic_survey import CoreSchema, fields_in, inner_schemas, read_names
+from .pydantic_survey import CoreSchema, alias_paths, fields_in, inner_schemas, read_names
+
+_SCALARS: Final = {cls.__name__.lower(): cls for cls in (int, float, Decimal, str, date, time, datetime, timedelta)}
 
 
 class PydanticShapes:
@@ -27,6 +31,10 @@ class PydanticShapes:
         match schema["type"]:
             case "any":
                 yield Shape(is_any=True)
+            case kind if kind in _SCALARS:
+                yield Shape(scalar=_SCALARS[kind])
+            case "alias-path":  # from `_along`
+                yield Shape(parts={schema["key"]: schema["schema"]})
             case "definition-ref":
                 yield from self.shapes_of(self._definitions[schema["schema_ref"]], is_discriminated)
             case "model" | "dataclass" | "typed-dict" if not schema.get("root_model"):
@@ -59,13 +67,18 @@ class PydanticShapes:
         body = schema
         while "schema" in body:  # validators can lie between a class and its fields
             body = body["schema"]
-        parts: dict[Hashable, Any] = {}
+        parts: dict[Hashable, Any] = {Every.VALUE: body["extras_schema"]} if "extras_schema" in body else {}
         literals = {}
         for name, field in fields_in(body).items():
             for read_name in read_names(name, field, schema.get("config", {})):
                 parts[read_name] = field["schema"]
                 if values := self._literal_values(field["schema"]):
                     literals[read_name] = values
+        for name, field in fields_in(body).items():
+            for first, *rest in alias_paths(field.get("validation_alias", name)):
+                if rest:
+                    inner = _along(rest, field["schema"])
+                    parts[first] = {"type": "union", "choices": [parts[first], inner]} if first in parts else inner
 
         @cache
         def validator() -> Any:
@@ -86,6 +99,13 @@ class PydanticShapes:
         if schema["type"] in ("default", "function-after", "function-before", "function-wrap"):
             return self._literal_values(schema["schema"])
         return [value.value if isinstance(value, Enum) else value for value in schema.get("expected", ())]
+
+
+def _along(path: list[Any], schema: CoreSchema) -> CoreSchema:
+    """Describes the objects and lists through which an `AliasPath` leads to a field."""
+    for key in reversed(path):
+        schema = {"type": "alias-path", "key": key, "schema": schema}
+    return schema
 
 
 def _argument_schemas(call: CoreSchema) -> list[CoreSchema]:

@@ -118,7 +118,11 @@ def read_names(name: str, field: CoreSchema, config: CoreSchema) -> list[str]:
 
 def _alias_names(alias: str | list[Any]) -> list[str]:
     """Returns the plain names in an alias, which is a name, a path, or a list of paths."""
+    return [path[0] for path in alias_paths(alias) if len(path) == 1]
+
+
+def alias_paths(alias: str | list[Any]) -> list[list[Any]]:
+    """Returns the names and indexes that lead to a field, for each way in which an alias finds it."""
     if isinstance(alias, str):
-        return [alias]
-    paths = alias if isinstance(alias[0], list) else [alias]
-    return [path[0] for path in paths if len(path) == 1]
+        return [[alias]]
+    return alias if isinstance(alias[0], list) else [alias]

@@ -81,13 +81,18 @@ def with_members_chosen(content: Any, place: Place) -> Any:
     return shape.build(fields) if is_chosen_by_name else fields
 
 
+def classes_for(fields: dict[str, Any], place: Place) -> list[ClassShape]:
+    """Returns the classes of a place that the tags among these fields allow."""
+    tags = {name: fields[name] for name in place.tags if name in fields}
+    return [shape for shape in place.classes if _allows(shape, tags)]
+
+
 def _class_without_name(record: NamedRecord, place: Place) -> ClassShape | None:
     """Returns the class of a record whose name does not decide, or None to leave that to the library."""
     if len(place.classes) == 1 and not record.has_alternatives:
         return place.classes[0]
-    tags = {name: record.fields[name] for name in place.tags if name in record.fields}
-    with_tags = [shape for shape in place.classes if _allows(shape, tags)]
-    if len(with_tags) == 1 and tags.keys() & with_tags[0].literals.keys():
+    with_tags = classes_for(record.fields, place)
+    if len(with_tags) == 1 and place.tags & record.fields.keys() & with_tags[0].literals.keys():
         return with_tags[0]
     takes_any_dict = place.is_any or Every.VALUE in place.contents
     if takes_any_dict or all(shape.is_discriminated for shape in place.classes):
