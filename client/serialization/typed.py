@@ -9,6 +9,7 @@ from typing import Any
 from ...proto.errors import ArgumentTypeError, IllegalArgumentError, KafkaConfigurationError
 from .conversion import Conversion, HeaderList, Part
 from .lookups import Lookups
+from .models.connect_envelope import plain_decoder
 from .models.model import Model
 from .models.text_model import TextModel
 from .registry import SchemaRegistry, SchemaSource
@@ -35,7 +36,7 @@ def typed_reading(model: Model, part: Part, registry: SchemaRegistry | None, sch
     """Returns the conversion of a consumer."""
     if registry is not None and (model.classes != (bytes,) or schema is not None):
         return replace(registry.reader(model, part, schema), allows_none=model.allows_none)
-    decode = model.decode
+    decode = plain_decoder(model)
 
     def read(content: bytes, _topic: str, _headers: HeaderList) -> Any:
         try:

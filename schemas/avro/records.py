@@ -19,7 +19,7 @@ from fastavro.io.binary_encoder import BinaryEncoder
 
 from ..schema import InvalidRecordError
 from .bare_bytes import from_avro, to_avro
-from .model import INTEGERS, NO_DEFAULT, Type, is_default_of
+from .model import INTEGERS, NO_DEFAULT, Field, Type, is_default_of
 from .printer import text_of
 from .scalars import expectation, json_of, notation, raw_of, shown
 
@@ -85,6 +85,11 @@ class AvroCodec:
         except RecursionError:
             raise InvalidRecordError("it is nested too deeply") from None
         return from_avro(encoded, self._schema)
+
+
+def encoded_default(field: Field) -> bytes:
+    """Returns the default of a field in Avro's encoding. It must be a value of the field's type."""
+    return _encoded(field.default, field.type, field.name, form="default")
 
 
 class _Reader:

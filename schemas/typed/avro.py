@@ -6,7 +6,6 @@ back and compared before it is sent, unless it fits its schema exactly.
 
 from __future__ import annotations
 
-import json
 from collections.abc import Callable
 from datetime import date, time
 from enum import Enum
@@ -20,13 +19,13 @@ from ...client.serialization.models.comparison import fields_of
 from ...client.serialization.models.model import DataModel
 from ...client.serialization.models.unions import with_members_chosen
 from ..avro.bare_bytes import from_avro, to_avro
-from ..avro.model import INTEGERS, Type
+from ..avro.model import INTEGERS, Type, is_default_of
 from ..avro.parser import parse
-from ..avro.printer import text_of
 from ..avro.records import AvroCodec
-from ..schema import InvalidRecordError, InvalidSchemaError, Schema, SchemaType
+from ..schema import InvalidRecordError, Schema, SchemaType
 from .avro_fit import Fits, exact_fit
 from .avro_names import records_of, with_names
+from .avro_values import Conversions, counted_type, default_of, for_fastavro
 
 _SEQUENCES = (list, tuple, set, frozenset)
 
@@ -37,19 +36,23 @@ class AvroEvents:
     def __init__(self, model: DataModel, schema: Schema, reader_schema: Schema | None) -> None:
         self._model = model
         self._root = parse(schema).root
-        self._parsed = _for_fastavro(self._root)
+        self._parsed = for_fastavro(self._root)
         self._roots = [self._root]
         self._parsed_for_reader = None
         if reader_schema is not None and reader_schema.type is SchemaType.AVRO:
             reader_root = parse(reader_schema).root
             self._roots.append(reader_root)
-            self._parsed_for_reader = _for_fastavro(reader_root)
+            self._parsed_for_reader = for_fastavro(reader_root)
         self._strict_codec = AvroCodec(self._root)  # much slower, but has limits, and its errors name the field
         self._is_first = True
         types = _types_in(self._root)
         self._needs_limits = any(map(_is_unbounded, types))
         self._needs_classes = any(len(records_of(inner)) > 1 for inner in types)
         self._needs_names = self._needs_classes or any(len(place.classes) > 1 for place in model.places)
+        # Without names, a record in a union looks like a map, and a default does not say which record it is.
+        self._needs_names |= any(map(_has_several_objects, _types_in(*self._roots)))
+        conversions = Conversions(with_names=self._needs_names)
+        self._convert = conversions.plan(self._root, self._roots[-1], model.places[:1], self._root.root_path)
 
     def encoder(self) -> Callable[[Any], bytes]:
         """Returns the function that writes a value."""
@@ -97,16 +100,11 @@ class AvroEvents:
         )
         if stream.tell() < len(data):
             raise InvalidRecordError("it has more bytes than its schema says")
+        if self._convert is not None:
+            content = self._convert(content)
         if self._needs_names:
             content = with_members_chosen(with_names(content, self._roots), self._model.places[0])
         return self._model.from_python(content)
-
-
-def _for_fastavro(root: Type) -> Any:
-    try:
-        return fastavro.parse_schema(json.loads(text_of(root)))
-    except fastavro.schema.SchemaParseException as error:
-        raise InvalidSchemaError(f"fastavro refuses the schema: {error}") from None
 
 
 def _prepared(content: Any, original: Any, schema: Type, path: str) -> Any:
@@ -123,6 +121,8 @@ def _prepared(content: Any, original: Any, schema: Type, path: str) -> Any:
         for name, field in schema.fields.items():
             if name in content:
                 prepared[name] = _prepared(content[name], originals.get(name), field.type, f"{path}.{name}")
+            elif is_default_of(field.default, field.type):  # fastavro would take the default of bytes for a string
+                prepared[name] = default_of(field, with_names=True)
         return prepared
     if kind == "union":
         return _prepared_branch(content, original, schema, path)
@@ -141,6 +141,8 @@ def _prepared(content: Any, original: Any, schema: Type, path: str) -> Any:
         return content if type(content) is str else _text(content)
     if isinstance(content, Enum):
         content = content.value
+    if counted := counted_type(schema):
+        content = counted.count_of(content)
     # fastavro would write a larger number and read it back, but other readers cannot.
     if kind == "int" and type(content) is int and content not in INTEGERS["int"]:
         raise InvalidRecordError(f"{path} does not fit into the 32 bits of an int")
@@ -201,6 +203,10 @@ def _types_in(*roots: Type) -> set[Type]:
             seen.add(schema)
             waiting += _children(schema)
     return seen
+
+
+def _has_several_objects(union: Type) -> bool:
+    return sum(branch.kind in ("record", "map") for branch in union.members) > 1
 
 
 def _is_unbounded(schema: Type) -> bool:

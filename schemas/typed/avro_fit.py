@@ -12,6 +12,7 @@ from typing import Any, Final
 from uuid import UUID
 
 from ..avro.model import INTEGERS, Type
+from .avro_values import counted_type
 
 Fits = Callable[[Any], bool]
 
@@ -40,6 +41,8 @@ _BY_KIND_AND_LOGICAL_TYPE: Final[dict[tuple[str, str], Fits]] = {
 def exact_fit(schema: Type, outer_records: tuple[Type, ...] = ()) -> Fits:
     """Returns the test for the values of one type."""
     members = [exact_fit(member, outer_records) for member in schema.members if member.kind != "null"]
+    if counted_type(schema):
+        return lambda _value: False
     match schema.kind, members:
         case "record", _ if schema not in outer_records:
             return _record_fit(schema, outer_records)

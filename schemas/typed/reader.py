@@ -7,6 +7,7 @@ from typing import Any
 
 from ...client.serialization.conversion import HeaderList
 from ...client.serialization.lookups import Lookups
+from ...client.serialization.models.connect_envelope import plain_decoder
 from ...client.serialization.models.model import DataModel, Model
 from ..wire_format import Part, SchemaId, subject_of, unframe
 from .codecs import Decode
@@ -21,6 +22,7 @@ class Reader:
             return find_decoder(subject_of(topic, part), schema_id)
 
         self._model = model
+        self._decode_plain = plain_decoder(model)
         self._part = part
         self._decoders = Lookups(look_up)
 
@@ -43,4 +45,4 @@ class Reader:
         """Reads a key in plain text, or JSON from before the topic had a schema."""
         if not isinstance(self._model, DataModel):
             raise ValueError("it names no schema, so it could be any Protobuf message")
-        return self._model.decode(content)
+        return self._decode_plain(content)

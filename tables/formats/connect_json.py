@@ -13,9 +13,10 @@ from typing import Any, Final, NamedTuple
 
 import pyarrow as pa
 
+from ...client.serialization.models.semantic_types import DECIMAL
 from ...schemas.schema import InvalidRecordError, InvalidSchemaError
 from .casts import has_repeated_keys, map_items, require
-from .connect_types import DECIMAL, logical_type, unscaled_bytes
+from .connect_types import logical_type, unscaled_bytes
 from .json_reader import JsonReader
 from .json_types import DEPTH_MAX, Part, are_column_names
 from .json_values import array_of, converted

@@ -1,6 +1,6 @@
 """The logical types of Kafka Connect and Debezium, which both Connect's JSON and Avro name.
 
-Sources: the package `org.apache.kafka.connect.data`, and "Data type mappings" of Debezium's connector for PostgreSQL.
+What each name means is in `semantic_types.py`, which typed consumers use too. This module converts whole columns.
 """
 
 from __future__ import annotations
@@ -15,19 +15,23 @@ from typing import Any, Final, NamedTuple
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from ...client.serialization.models.semantic_types import (
+    COUNTED,
+    DECIMAL,
+    FINITE_TIMESTAMPS,
+    POSTGRESQL_DAYS,
+    VARIABLE_SCALE_DECIMAL,
+    ZONED_TIMESTAMP,
+    Counted,
+)
 from ...schemas.schema import InvalidRecordError
 from .casts import cast, require
 from .times_of_day import DAY_IN
 
-DECIMAL: Final = "org.apache.kafka.connect.data.Decimal"
 _DIGITS_MAX: Final = 38  # polars and DuckDB refuse decimal256
 _TEXT_DIGITS_MAX: Final = 150_000  # a little more than PostgreSQL's numeric can have
 _SCALE_MAX: Final = 1000  # that of PostgreSQL's numeric(p, s)
 _ADDED_ZEROS_MAX: Final = 100
-_POSTGRESQL_DAYS: Final = (-2_440_588, 2_145_042_905)
-"""Its first and last date. Debezium sends infinity as a day beyond them."""
-_FINITE_TIMESTAMPS: Final = (-92 * 10**17, 92 * 10**17)
-"""Debezium sends infinity as a number near the ends of 64 bits, whatever the unit."""
 _ZONED: Final = pa.timestamp("us", "UTC")
 _VARIABLE_SCALE: Final = pa.struct({"scale": pa.int32(), "value": pa.binary()})
 
@@ -79,6 +83,20 @@ def logical_type(name: Any, parameters: Any, wire_type: pa.DataType) -> LogicalT
 # --- times -----------------------------------------------------------------------------------------------------------
 
 
+def _counted_type(counted: Counted) -> LogicalType:
+    timezone = "UTC" if counted.kind == "timestamp" else None
+    match counted.kind:
+        case "date":
+            return _date()
+        case "time":
+            return _time(counted.unit)
+        case "duration":
+            return _counted(pa.duration(counted.unit))
+    return (
+        _timestamp(counted.unit, timezone) if counted.has_infinity else _counted(pa.timestamp(counted.unit, timezone))
+    )
+
+
 def _counted(arrow_type: pa.DataType, finite: Callable[[pa.Array], pa.Array] = lambda counts: counts) -> LogicalType:
     """Returns a type whose values are a number of days or of some unit of time."""
     wire_type = pa.int32() if arrow_type.bit_width == 32 else pa.int64()
@@ -98,14 +116,14 @@ def _without_infinity(counts: pa.Array, finite: tuple[int, int], first: pa.Scala
 
 
 def _date() -> LogicalType:
-    finite = partial(_without_infinity, finite=_POSTGRESQL_DAYS, first=pa.scalar(date.min), last=pa.scalar(date.max))
+    finite = partial(_without_infinity, finite=POSTGRESQL_DAYS, first=pa.scalar(date.min), last=pa.scalar(date.max))
     return _counted(pa.date32(), finite)
 
 
 def _timestamp(unit: str, timezone: str | None = None) -> LogicalType:
     first = pa.scalar(datetime.min, pa.timestamp(unit))
     last = pa.scalar(datetime.max, pa.timestamp(unit))
-    finite = partial(_without_infinity, finite=_FINITE_TIMESTAMPS, first=first, last=last)
+    finite = partial(_without_infinity, finite=FINITE_TIMESTAMPS, first=first, last=last)
     return _counted(pa.timestamp(unit, timezone), finite)
 
 
@@ -206,20 +224,7 @@ def _map(values: pa.Array, convert: Callable[[Any], Any], arrow_type: pa.DataTyp
 
 
 _TYPES: Final = {
-    "org.apache.kafka.connect.data.Date": _date(),
-    "org.apache.kafka.connect.data.Time": _time("ms"),
-    "org.apache.kafka.connect.data.Timestamp": _timestamp("ms", "UTC"),
-    "io.debezium.time.Date": _date(),
-    "io.debezium.time.Time": _time("ms"),
-    "io.debezium.time.MicroTime": _time("us"),
-    "io.debezium.time.NanoTime": _time("ns"),
-    "io.debezium.time.Timestamp": _timestamp("ms"),
-    "io.debezium.time.MicroTimestamp": _timestamp("us"),
-    "io.debezium.time.NanoTimestamp": _counted(pa.timestamp("ns")),
-    "io.debezium.time.ZonedTimestamp": LogicalType(pa.string(), _ZONED, _from_zoned, _to_zoned),
-    "io.debezium.time.MicroDuration": _counted(pa.duration("us")),
-    "io.debezium.time.NanoDuration": _counted(pa.duration("ns")),
-    "io.debezium.data.VariableScaleDecimal": LogicalType(
-        _VARIABLE_SCALE, pa.string(), _from_variable_scale, _to_variable_scale
-    ),
+    **{name: _counted_type(counted) for name, counted in COUNTED.items()},
+    ZONED_TIMESTAMP: LogicalType(pa.string(), _ZONED, _from_zoned, _to_zoned),
+    VARIABLE_SCALE_DECIMAL: LogicalType(_VARIABLE_SCALE, pa.string(), _from_variable_scale, _to_variable_scale),
 }
