@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 from harness.kit_monitoring import metric
 from harness.klamm_command import run_klamm
+from harness.samples import run_shell, sample
 from harness.waiting import WAIT_MS
 from klamm.client import Admin, Consumer, Producer, ShareConsumer
 from klamm.testing import Kit
@@ -20,14 +23,14 @@ def stalls(admin: Admin) -> str:
     return " ".join(notice.message for notice in notices if notice.kind == "group_stalled")
 
 
-def test_a_consumer_that_commits_no_more_is_named_until_it_is_exempt(klamm: Kit) -> None:
-    set_limit(klamm, "billing", 1)
+def test_a_consumer_that_commits_no_more_is_named_until_it_is_exempt(klamm: Kit, tmp_path: Path) -> None:
+    set_limit(klamm, "nightly-report", 1)
     with Admin() as admin, Producer() as producer:
         for _ in range(2):
             producer.send("orders", b"tea", partition=0).get()
         with Consumer(
             "orders",
-            group_id="billing",
+            group_id="nightly-report",
             auto_offset_reset="earliest",
             enable_auto_commit=False,
             consumer_timeout_ms=WAIT_MS,
@@ -35,10 +38,10 @@ def test_a_consumer_that_commits_no_more_is_named_until_it_is_exempt(klamm: Kit)
             next(consumer)
             consumer.commit()
             producer.send("orders", b"tea", partition=0).get()
-            klamm.wait_until(lambda: "'billing'" in stalls(admin))
+            klamm.wait_until(lambda: "'nightly-report'" in stalls(admin))
             for name in ("klamm_group_stall_seconds", "klamm_group_stall_limit_seconds"):
-                assert 'group="billing"' in metric(klamm, name)[0]
-            set_limit(klamm, "billing", 0)
+                assert 'group="nightly-report"' in metric(klamm, name)[0]
+            run_shell(sample("exempt-from-stalls"), tmp_path, {"KLAMM_BOOTSTRAP_SERVERS": klamm.grpc_bootstrap_servers})
             klamm.wait_until(lambda: not stalls(admin))
 
 

@@ -34,7 +34,9 @@ class Client:
 
     def __init__(self, cluster: ReplicaWorld, quotas: ClientQuotas | None = None) -> None:
         commands = SimpleNamespace(image=lambda: cluster.image)
-        self.service = grpc_service(commands=commands, replica_manager=manager(cluster, 1), quotas=quotas)
+        self.service = grpc_service(
+            commands=commands, replica_manager=manager(cluster, 1), image=commands.image, quotas=quotas
+        )
         self._requests: asyncio.Queue[FetchRequest | None] = asyncio.Queue()
         test = asyncio.current_task()
         assert test is not None
