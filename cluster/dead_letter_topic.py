@@ -38,6 +38,8 @@ def dead_letter_problem(settings: GroupSettings, image: MetadataImage) -> str | 
         )
     if not image.topic_config(name).errors_deadletterqueue_group_enable:
         return f"The topic {name!r} takes no dead letters: give it the setting {DEAD_LETTER_ENABLE}=true"
+    if image.topic_config(name).compacted:  # it refuses records without a key, and keeps only one for each key
+        return f"The dead-letter topic {name!r} is compacted, and would lose records: give it cleanup.policy=delete"
     return None
 
 

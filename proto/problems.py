@@ -82,6 +82,7 @@ URGENCIES: Final = {
     ProblemKind.RECORDS_KEPT: Urgency(INFO, "internals/durability.md#wrong-clocks"),
     ProblemKind.COMPACTION_WAITS: Urgency(INFO, "internals/durability.md#compaction-waits-for-every-replica"),
     ProblemKind.DEAD_LETTERS_WAIT: Urgency(WARNING, "operations/queues.md#see-what-is-waiting"),
+    ProblemKind.DEAD_LETTER_TOPIC_UNFIT: Urgency(WARNING, "operations/troubleshooting.md#a-dead-letter-topic-is-unfit"),
     ProblemKind.JOBS_EXPIRE: Urgency(WARNING, "operations/queues.md#jobs-that-retention-deletes"),
     ProblemKind.HISTORY_PINNED: Urgency(INFO, "internals/durability.md#what-the-status-says"),
     ProblemKind.OPEN_TO_CLIENTS: Urgency(INFO, "security/client-logins.md#set-up-tls-and-passwords"),

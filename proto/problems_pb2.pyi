@@ -102,6 +102,8 @@ class _ProblemKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ProblemKi
     """several brokers depend on one controller"""
     SECURITY_DIFFERS: _ProblemKind.ValueType  # 41
     """the nodes disagree about a setting that decides who gets in"""
+    DEAD_LETTER_TOPIC_UNFIT: _ProblemKind.ValueType  # 42
+    """a queue's dead-letter topic was changed, and can no longer take dead letters"""
     ACCESS_CLOSED: _ProblemKind.ValueType  # 43
     """a recovered cluster denies everything until its ACLs are checked"""
     RECORDS_IN_DOUBT: _ProblemKind.ValueType  # 44
@@ -231,6 +233,8 @@ SINGLE_CONTROLLER: ProblemKind.ValueType  # 40
 """several brokers depend on one controller"""
 SECURITY_DIFFERS: ProblemKind.ValueType  # 41
 """the nodes disagree about a setting that decides who gets in"""
+DEAD_LETTER_TOPIC_UNFIT: ProblemKind.ValueType  # 42
+"""a queue's dead-letter topic was changed, and can no longer take dead letters"""
 ACCESS_CLOSED: ProblemKind.ValueType  # 43
 """a recovered cluster denies everything until its ACLs are checked"""
 RECORDS_IN_DOUBT: ProblemKind.ValueType  # 44

@@ -220,7 +220,7 @@ def _with_dead_letter_settings(command: Command, image: MetadataImage) -> Metada
     for resource in command.incremental_alter_configs.resources:
         kind, name = _identity(resource)
         if kind == CONFIG_RESOURCE_TOPIC and name in image.topics:
-            keys = {DEAD_LETTER_ENABLE}
+            keys = {DEAD_LETTER_ENABLE, "cleanup.policy"}
         elif (kind, name) == (CONFIG_RESOURCE_BROKER, CLUSTER_RESOURCE_NAME):
             keys = {DEAD_LETTER_AUTO_CREATE, DEAD_LETTER_PREFIX}
         else:

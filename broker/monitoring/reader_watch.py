@@ -2,7 +2,7 @@
 
 Their coordinator does this. A group is not watched in a partition for which it has never committed an offset, because
 many programs keep their offsets elsewhere. Groups and queues are checked by separate tasks, so that neither waits for
-the leaders of the other's partitions.
+the leaders of the other's partitions. The check of a queue includes its dead-letter topic.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator
 from typing import Final
 
 from ...cluster.clock import Clock
+from ...cluster.dead_letter_topic import dead_letter_problem
 from ...cluster.image import MetadataImage
 from ...cluster.problems import Finding, Problems
 from ...cluster.process.monitoring.metrics import Family, Sample, gauge, label
@@ -21,6 +22,7 @@ from ...cluster.process.time_slice import TimeSlice
 from ...proto.identifiers import NONE_ID, TopicPartition
 from ...proto.problems_pb2 import ProblemKind
 from ..groups.coordinator import GroupCoordinator
+from ..groups.group_request import GroupType
 from .partition_metrics import labels_of
 from .share_metrics import QueueMetrics
 from .stalls import Reader, Reason, Stall, message_of
@@ -183,6 +185,7 @@ class ReaderWatch:
 
         await self._of_queues.finish(self._search, is_current)
         self._report()
+        await self._check_dead_letter_topics()
         return len(seen)
 
     def families(self) -> Iterator[Family]:
@@ -202,6 +205,20 @@ class ReaderWatch:
             "The stall.warning.ms of those groups.",
             *(Sample(stall.limit_ms / 1000, labels) for labels, stall in stalls),
         )
+
+    async def _check_dead_letter_topics(self) -> None:
+        """Reports the topics that were changed after a queue had named them, before a dead letter has to wait."""
+        findings: dict[str, Finding] = {}
+        time_slice = TimeSlice(self._clock)
+        for group in self._groups.groups():
+            if group.type is GroupType.SHARE and len(findings) < STALLS_SHOWN_MAX:
+                settings = self._groups.settings.of(group.group_id)
+                topic = settings.errors_deadletterqueue_topic_name
+                if topic in self._image().topics and (reason := dead_letter_problem(settings, self._image())):
+                    message = f"The queue {group.group_id[:100]!r} cannot write dead letters. {reason}."
+                    findings.setdefault(topic, Finding(topic, NONE_ID, message, group.group_id))
+            await time_slice.pause()
+        self._problems.replace_all(ProblemKind.DEAD_LETTER_TOPIC_UNFIT, findings.values())
 
     def _has_not_moved(self, reader: Reader, stall: Stall) -> bool:
         offsets = self._groups.offsets_of(reader.group_id) or {}

@@ -12,10 +12,34 @@ from typing import Final
 from ...proto.errors import KafkaError
 from ...proto.records.batch import COMPRESSION_MASK, Buffer, RecordBatchHeader, signed_batch
 from ...proto.records.compression import records_of
-from ...proto.records.scan import read_varint
+from ...proto.records.scan import read_varint, scan_records
 
 RECORDS_BYTES_MAX: Final = 8 * 1024 * 1024
 """A batch whose uncompressed size exceeds this is sent uncut: cutting it would block the event loop."""
+_RANGE_BYTES: Final = 128
+
+
+def record_ranges(batch: Buffer, header: RecordBatchHeader) -> tuple[list[tuple[int, int]], int]:
+    """Returns the first and last offset of each run of records in a batch, and how many bytes it had to scan for that.
+
+    There are several runs only if compaction has removed records. A batch that is too large to scan, or whose records
+    cannot be read, counts as one run, so its members have to report the gaps.
+    """
+    whole: list[tuple[int, int]] = [(header.base_offset, header.last_offset)]
+    if header.record_count > header.last_offset_delta:
+        return whole, 0
+    ranges: list[tuple[int, int]] = []
+    try:
+        records = records_of(bytes(batch), header, RECORDS_BYTES_MAX)
+        for _, _, delta, _, _ in scan_records(records, header.record_count):
+            offset = header.base_offset + delta
+            if ranges and ranges[-1][1] == offset - 1:
+                ranges[-1] = (ranges[-1][0], offset)
+            else:
+                ranges.append((offset, offset))
+    except KafkaError:
+        return whole, RECORDS_BYTES_MAX
+    return ranges, len(records)
 
 
 class BatchExcerpts:
@@ -24,6 +48,7 @@ class BatchExcerpts:
     def __init__(self, batch: Buffer, header: RecordBatchHeader) -> None:
         self.header: Final = header
         self.batch: Final = bytes(batch)
+        self.ranges: Final = record_ranges(batch, header)[0]
         self._records = b""  # stays empty if it cannot be cut
         self._positions = array("i", (0,))
         if header.record_count == header.last_offset_delta + 1:
@@ -35,7 +60,8 @@ class BatchExcerpts:
     @property
     def size_bytes(self) -> int:
         """The memory that this takes, roughly."""
-        return len(self.batch) + len(self._records) + self._positions.itemsize * self.header.record_count
+        index_bytes = self._positions.itemsize * self.header.record_count + _RANGE_BYTES * len(self.ranges)
+        return len(self.batch) + len(self._records) + index_bytes
 
     def excerpt(self, first_offset: int, last_offset: int) -> bytes:
         """Returns a batch with at least these records: the whole one, unless one without compression is smaller."""

@@ -152,6 +152,7 @@ class DeadLetterWriter:
     async def _create_topic(self, name: str, author: Author) -> None:
         topic = CreatableTopic(name=name, num_partitions=NONE_ID, replication_factor=NONE_ID)
         topic.configs[DEAD_LETTER_ENABLE] = "true"
+        topic.configs["cleanup.policy"] = "delete"  # whatever the cluster's default is
         command = Command(request_id=uuid.uuid4().bytes, create_topics=CreateTopicsCommand(topics=[topic]))
         command.principal, command.client_host = author  # the controllers check the permission to create it
         response = await self._submit(command, self._timeout_ms)

@@ -69,7 +69,8 @@ class LogSlice(NamedTuple):
 
     start_offset: int  # where the read began: what `next_offset` returned
     end_offset: int  # after the last batch that was read
-    batches: Sequence[tuple[int, int]]  # first and last offsets; without control, empty and aborted batches
+    # First and last offsets, without control, empty and aborted batches. A compacted batch has a pair for each part.
+    batches: Sequence[tuple[int, int]]
 
 
 class Demand(NamedTuple):

@@ -1,13 +1,16 @@
 """Reads a partition for one share group: about as much as a member asks for, and only what it may receive.
 
 It reads as consumers do, so a damaged batch is an error and never a gap. Unlike consumers, members are sent neither
-markers nor, under read_committed, aborted batches.
+markers nor, under read_committed, aborted batches. Offsets that compaction has removed are not handed out either,
+because a member that does not report them as gaps would use up their attempts.
 """
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Iterator, Sequence
 from functools import partial
+from operator import itemgetter
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from ...proto.errors import ErrorCode, InvalidRecordError, KafkaError, OffsetNotAvailableError
@@ -20,7 +23,7 @@ from ..delays.ladder import RETRY_FLAG
 from ..delays.retry_copy import attempts_in
 from ..log.errors import LargeBatchError
 from ..replication.partition_request import Fetch, FetchOutcome, PartitionFetch, end_of
-from .batch_excerpt import RECORDS_BYTES_MAX, BatchExcerpts
+from .batch_excerpt import RECORDS_BYTES_MAX, BatchExcerpts, record_ranges
 from .delivery import AcquiredRange, LogSlice
 from .share_partition import SharePartition
 
@@ -48,11 +51,12 @@ class Read(NamedTuple):
 
 def with_copies(core: SharePartition, read: Read, group_id: str) -> LogSlice:
     """Tells the state of the copies from the ladder. The result ends before those for which it has no room."""
-    for index, (header, batch) in enumerate(read.batches):
+    for header, batch in read.batches:
         if header.attributes & RETRY_FLAG:
             attempts = partial(attempts_in, batch, header, group_id)
             if not core.adopt(header.base_offset, header.last_offset, attempts):
-                return LogSlice(read.offsets.start_offset, header.base_offset, read.offsets.batches[:index])
+                earlier = [offsets for offsets in read.offsets.batches if offsets[0] < header.base_offset]
+                return LogSlice(read.offsets.start_offset, header.base_offset, earlier)
     return read.offsets
 
 
@@ -97,7 +101,7 @@ class ShareReader:
         kept = self._cut.get(self)
         if kept is not None and kept.header.base_offset <= offset <= kept.header.last_offset:
             fits = min_one_batch or len(kept.batch) <= max_bytes
-            return _read_of(offset, kept.header.next_offset, [(kept.header, kept.batch)]) if fits else None
+            return _read_of_kept(offset, kept) if fits else None
         wanted_bytes = min((record_count - 1) * self._record_bytes + self._batch_bytes, READ_BYTES_MAX, max_bytes)
         outcome = self._fetch(offset, wanted_bytes, requester)
         self.lacks_memory = outcome.lacks_memory
@@ -183,8 +187,22 @@ async def read_copies(
 
 
 def _read_of(start_offset: int, end_offset: int, deliverable: Sequence[tuple[RecordBatchHeader, Buffer]]) -> Read:
-    offsets = [(header.base_offset, header.last_offset) for header, _ in deliverable]
+    """Finds the offsets that have records. It ends early if scanning more batches would block the event loop."""
+    offsets: list[tuple[int, int]] = []
+    scanned_bytes = 0
+    for index, (header, batch) in enumerate(deliverable):
+        if scanned_bytes >= READ_BYTES_MAX:
+            return Read(LogSlice(start_offset, header.base_offset, offsets), deliverable[:index])
+        ranges, size_bytes = record_ranges(batch, header)
+        offsets += ranges
+        scanned_bytes += size_bytes
     return Read(LogSlice(start_offset, end_offset, offsets), deliverable)
+
+
+def _read_of_kept(start_offset: int, kept: BatchExcerpts) -> Read:
+    passed_count = bisect_left(kept.ranges, start_offset, key=itemgetter(1))
+    offsets = LogSlice(start_offset, kept.header.next_offset, kept.ranges[passed_count:])
+    return Read(offsets, [(kept.header, kept.batch)])
 
 
 def _deliverable(

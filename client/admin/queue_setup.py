@@ -35,7 +35,7 @@ from .delay_setup import COUNT_MS_MAX, AsyncDelayAdmin, create_topic, find_topic
 logger = logging.getLogger(__name__)
 
 _JOB_TOPIC: Final = {"retention.ms": str(14 * 86_400_000)}
-_DEAD_LETTERS: Final = {"retention.ms": str(30 * 86_400_000), TAKES_DEAD_LETTERS: "true"}
+_DEAD_LETTERS: Final = {"retention.ms": str(30 * 86_400_000), "cleanup.policy": "delete", TAKES_DEAD_LETTERS: "true"}
 _BATCH_BYTES: Final = "max.message.bytes"
 _HEADERS_BYTES: Final = 16 * 1024
 """Room for the headers that a dead letter has beyond those of its record."""

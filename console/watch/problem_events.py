@@ -258,6 +258,7 @@ _STORIES: Final = {
     ),
     "history_pinned": _Story("info", "the bucket keeps old records for a restored cluster", "", "waiting"),
     "jobs_deleted": _Story("bad", "a queue has lost jobs in {who}", "", "waiting"),
+    "dead_letter_topic_unfit": _Story("info", "{who} cannot take dead letters", "", "waiting"),
     "jobs_expire": _Story("info", "a queue is too far behind in {who}", "", "waiting"),
     "group_stalled": _Story("info", "a group or a queue stands still", "", "waiting"),
     "transaction_hangs": _Story(

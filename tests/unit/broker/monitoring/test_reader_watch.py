@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any
 
 from harness.fake_clock import FakeClock
 from harness.share_leader import ShareLeader, with_share_leader
+from klamm.broker.groups.group_request import GroupType
 from klamm.broker.monitoring.reader_watch import STALLS_SHOWN_MAX, ReaderWatch
 from klamm.broker.monitoring.transaction_watch import TransactionWatch
 from klamm.broker.monitoring.waiting_records import WaitingRecords
 from klamm.broker.shares.delivery import Progress
 from klamm.broker.transactions.marker_writer import EndedTransaction, MarkerWriter
 from klamm.broker.transactions.requests import TransactionPartition
+from klamm.cluster.group_settings import GroupSettings
 from klamm.cluster.problems import Problems
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import LeaderEpoch, ProducerEpoch, ProducerId, TopicPartition
@@ -34,15 +37,23 @@ class Readers:
         self.unsubscribed: set[str] = set()
         self.limits_ms: dict[str, int] = {}
         self.queue: dict[int, Progress] = {}  # by partition
-        self.settings = SimpleNamespace(of=lambda name: SimpleNamespace(stall_warning_ms=self.limit_of(name)))
+        self.dead_letter_topic = ""
+        self.settings = SimpleNamespace(of=self.settings_of)
         partitions = leader.broker.replica_manager.partitions
         records = WaitingRecords(partitions, leader.forwarder.links)
         leader.forwarder.service.handlers["record_searches"] = records.handle
         fake: Any = self
         self.watch = ReaderWatch(fake, fake, records.search, lambda: partitions.image, self.problems, self.clock)
 
-    def limit_of(self, group_id: str) -> int:
-        return self.limits_ms.get(group_id, LIMIT_MS)
+    def settings_of(self, group_id: str) -> GroupSettings:
+        return replace(
+            self.leader.settings,
+            stall_warning_ms=self.limits_ms.get(group_id, LIMIT_MS),
+            errors_deadletterqueue_topic_name=self.dead_letter_topic,
+        )
+
+    def groups(self) -> Any:
+        return [SimpleNamespace(group_id="mails", type=GroupType.SHARE)]
 
     def offsets_of(self, group_id: str) -> dict[TopicPartition, Any]:
         value = SimpleNamespace(offset=self.committed[group_id], topic_id=self.leader.partition().topic_id)
@@ -169,6 +180,17 @@ async def test_a_job_that_stays_in_work_is_named_although_others_finish(leader: 
         assert await readers.named_after(LIMIT_MS // 2) == expected
     readers.queue[0] = Progress(19, 20, 1, 0, 1, 0, 0, first_offset_in_work=19)
     assert await readers.named_after(1) == []
+
+
+@with_share_leader()
+async def test_an_idle_queue_is_named_while_its_dead_letter_topic_is_compacted(leader: ShareLeader) -> None:
+    readers = Readers(leader)
+    readers.dead_letter_topic = "dlq.t"
+    leader.broker.cluster.create_topic("dlq.t", 1, 1, errors_deadletterqueue_group_enable="true")
+    for policy, expected in (("delete", []), ("compact", ["mails"]), ("delete", [])):
+        leader.broker.cluster.configure("dlq.t", cleanup_policy=policy)
+        await leader.replay()
+        assert await readers.named_after(1) == expected
 
 
 @with_share_leader()

@@ -139,6 +139,21 @@ async def test_records_wait_for_an_unfit_topic_and_the_reason_is_shown(leader: S
 
 @pytest.mark.rules("S7")
 @with_share_leader()
+async def test_dead_letters_wait_for_a_compacted_topic_even_if_they_have_keys(leader: ShareLeader) -> None:
+    await prepare(leader, cleanup_policy="compact,delete", **FIT)
+    for value in (b"first", b"second"):
+        await produce(leader, b"same key", value)
+    (await reject_all(leader)).close()
+    progress = await until(leader, lambda it: it.problem or not it.lag)
+    assert (progress.archiving, "cleanup.policy=delete" in progress.problem) == (2, True)
+    leader.broker.cluster.configure("dlq.t", cleanup_policy="delete")
+    await leader.replay()
+    await until(leader, lambda it: not it.lag and not it.problem)
+    assert [dead_letter.value for dead_letter in await dead_letters(leader)] == [b"first", b"second"]
+
+
+@pytest.mark.rules("S7")
+@with_share_leader()
 async def test_a_copy_that_is_too_large_waits_and_holds_no_other_up(leader: ShareLeader) -> None:
     await prepare(leader, max_message_bytes="1000", **FIT)
     values = [os.urandom(2_000), b"small", b"compressible" * 1_000]
