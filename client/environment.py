@@ -10,6 +10,20 @@ from typing import Final
 BOOTSTRAP_SERVERS_VARIABLE: Final = "KLAMM_BOOTSTRAP_SERVERS"
 REGISTRY_VARIABLE: Final = "KLAMM_REGISTRY_URL"
 REGISTRY_KEY: Final = "registry_url"
+TEST_SERVERS_VARIABLE: Final = "KLAMM_TEST_SERVERS"
+
+_servers_of_kits: Final[set[str]] = set()
+
+
+def choose_for_tests(servers: str) -> None:
+    """Notes that a test in this process has started a kit with these servers."""
+    _servers_of_kits.add(servers)
+
+
+def is_chosen_for_tests(servers: str) -> bool:
+    """Returns True if the servers belong to a kit of this process, or to the cluster in KLAMM_TEST_SERVERS."""
+    chosen = [os.environ.get(TEST_SERVERS_VARIABLE, ""), *_servers_of_kits]
+    return share_a_broker(servers, ",".join(chosen))
 
 
 def registry_in_variable(servers: str | None) -> str | None:

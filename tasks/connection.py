@@ -13,11 +13,13 @@ from typing import Any, Final
 
 from ..client import Admin, AsyncAdmin, AsyncProducer, KafkaConfigurationError, ShareConsumer
 from ..client.arguments import CommonArguments, ProducerArguments, ShareConsumerArguments, invalid
+from ..client.config import parse_bootstrap_servers
 from ..client.produce.config import ProducerConfig, producer_config
 from ..client.produce.inbox import to_inbox
 from ..client.produce.producer_core import check_size
 from ..client.structs import Headers
 from ..proto.delays import SUFFIXES
+from . import django_tests
 from .job_sender import JobSender
 
 SEND_TIMEOUT_MS: Final = 4_500
@@ -36,6 +38,9 @@ _connections: Final[weakref.WeakSet[Connection]] = weakref.WeakSet()
 
 class Connection:
     """The queues of one application. Nothing connects before the first use, so a server may fork until then.
+
+    In the tests of a Django site, each method that needs the cluster raises `ClusterNotChosenError` unless the test has
+    chosen that cluster. So does `check`.
 
     :param prefix: is put before the name of each queue, to give the name of its topic and its share group
     :param queue_options: keywords for `Admin.ensure_queue`
@@ -73,6 +78,7 @@ class Connection:
             **_declared_by(ProducerArguments, arguments),
         }
         self._sender: JobSender | None = None
+        self._sender_servers = ""
         self._lock = threading.Lock()
         _connections.add(self)
 
@@ -91,6 +97,7 @@ class Connection:
 
     def admin(self) -> Admin:
         """Returns a new admin client, which the caller must close."""
+        self._guard_tests()
         return Admin(**self._admin_arguments)
 
     def ensure(self, queue: str) -> str:
@@ -108,6 +115,7 @@ class Connection:
         :raises KafkaError: `at` has no time zone, or is too far away
         """
         self._check(queue, value, None, at, headers)
+        self._guard_tests()
 
     def send(self, queue: str, value: bytes, *, delay: float | None = None, at: datetime | None = None) -> None:
         """Sends a job, and waits until the brokers have stored it. See `check` and `Producer.send` for other errors.
@@ -131,10 +139,23 @@ class Connection:
     def _producer_config(self) -> ProducerConfig:
         return producer_config(self._producer_arguments)
 
+    def _servers(self) -> str:
+        """Returns the servers that a new client would use."""
+        return ",".join(map(str, parse_bootstrap_servers(self._admin_arguments.get("bootstrap_servers"))))
+
+    def _guard_tests(self) -> None:
+        if django_tests.is_running():
+            servers = self._servers()
+            django_tests.refuse_unless_chosen(servers)
+            if self._sender is not None and self._sender_servers != servers:  # it is older than the test's choice
+                self.close()
+
     def _open_sender(self) -> JobSender:
+        self._guard_tests()
         with self._lock:
             if self._sender is None or self._sender.is_inherited:
                 producer = self._producer_class()(**self._producer_arguments)
+                self._sender_servers = self._servers()
                 self._sender = JobSender(self._admin_arguments, producer, self._queue_options, self._send_timeout_ms)
             return self._sender
 

@@ -121,7 +121,7 @@ class Kit(Assertions):
 
         kit = cls(AttachedCluster(folder or default_folder()))
         kit.core.is_attached = True
-        kit.core.watch.start()
+        kit.core.start()
         return kit
 
     def __repr__(self) -> str:

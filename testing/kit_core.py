@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING
 
+from ..client.environment import choose_for_tests
 from ..deploy.local import LocalCluster
 from ..faults.messages import FINISH_CREATIONS
 from .cleaning import Baseline, Kept, clean, shapes, snapshot, user_topics
@@ -74,6 +75,7 @@ class KitCore:
         """Starts the cluster if it is the kit's own, and begins to watch for unnoticed failures."""
         if self._owns_cluster:
             self.cluster.start()
+        choose_for_tests(self.cluster.bootstrap_servers)
         self.watch.start()
 
     def take_problems(self) -> list[str]:

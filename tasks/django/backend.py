@@ -79,6 +79,7 @@ class KlammBackend(BaseTaskBackend):
 
         :raises KafkaError: the task is too large or too far in the future. Without that app, also if it may not be
             stored; in a transaction, the commit raises that error
+        :raises ClusterNotChosenError: a test calls this, and has not chosen the backend's cluster
         """
         self.validate_task(task)
         result = self._new_result(task, Message(task.module_path, args, kwargs, _new_id(), timezone.now(), None))

@@ -138,6 +138,23 @@ assert normalize_json({"pair": (1, 2)}) == {"pair": [1, 2]}
     subprocess.run([site.python, "-c", program], cwd=site.folder, check=True)
 
 
+@pytest.mark.parametrize("runner", ["pytest", "django", "fork", "spawn"])
+def test_a_test_cannot_reach_a_cluster_that_it_has_not_chosen(
+    site: Site, monkeypatch: pytest.MonkeyPatch, runner: str
+) -> None:
+    program = f"""
+import multiprocessing
+from django.core.management import execute_from_command_line
+multiprocessing.set_start_method({runner!r})
+execute_from_command_line(["manage.py", "test", "unchosen_cases", "--parallel=2"])
+"""
+    commands = {"pytest": ["-m", "pytest", "unchosen_cases.py"], "django": ["-m", "django", "test", "unchosen_cases"]}
+    monkeypatch.setenv("DJANGO_SETTINGS_MODULE", "more_settings")
+    monkeypatch.setenv("KLAMM_BOOTSTRAP_SERVERS", "production.invalid:9192")
+    monkeypatch.setenv("PYTEST_ADDOPTS", "")
+    subprocess.run([site.python, *commands.get(runner, ["-c", program])], cwd=site.folder, check=True)
+
+
 def test_the_permissions_in_the_access_guide_are_enough(secure_node: LocalCluster, site: Site) -> None:
     sender = User(secure_node, site.folder, documented_permissions("Enqueueing in Django"))
     worker = User(secure_node, site.folder, documented_permissions("A Django worker"))

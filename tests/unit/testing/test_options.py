@@ -23,6 +23,7 @@ def test_variables() -> None:
         "BROKERS": "k:1",
         "KAFKA_BOOTSTRAP_SERVERS": "k:1",
         "KLAMM_BOOTSTRAP_SERVERS": "g:2",
+        "KLAMM_TEST_SERVERS": "g:2",
         "SDK": "g:2",
         "URL": "kafka://k:1?a={b}",
     }

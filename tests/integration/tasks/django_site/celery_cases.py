@@ -161,7 +161,9 @@ def test_a_compressed_task_fits_into_a_small_batch(queue, settings):
 def test_the_options_name_the_brokers_and_limit_the_wait(klamm, settings, monkeypatch):
     monkeypatch.setattr(KlammBackend, "supports_get_result", False)
     with socket.create_server(("127.0.0.1", 0)) as silent:
-        use_options(settings, bootstrap_servers=f"127.0.0.1:{silent.getsockname()[1]}", send_timeout_ms=100)
+        servers = f"127.0.0.1:{silent.getsockname()[1]}"
+        monkeypatch.setenv("KLAMM_TEST_SERVERS", servers)
+        use_options(settings, bootstrap_servers=servers, send_timeout_ms=100)
         with pytest.raises(KafkaTimeoutError, match="send_timeout_ms=100"):
             say.enqueue("hello")
 
