@@ -16,7 +16,7 @@ import math
 import threading
 import time
 import weakref
-from collections.abc import Coroutine, Iterable, Mapping
+from collections.abc import Coroutine, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager, suppress
 from types import TracebackType
 from typing import Any, Generic, Self, Unpack
@@ -25,9 +25,10 @@ from ..proto.errors import BadRecordError, IllegalArgumentError, IllegalStateErr
 from ..transport.shielding import shielded
 from .arguments import ShareConsumerArguments
 from .consumer_record import K, V
+from .network.cluster_client import ClusterClient
 from .network.waiter import Waiter
 from .serialization.conversion import refuse_async
-from .share.config import share_consumer_config
+from .share.config import ShareConsumerConfig, share_consumer_config
 from .share.job import Job, Receipt, setter_of
 from .share.runtime import ShareRuntime
 from .share.share_core import UNCLAIMED_MS, Taker
@@ -43,7 +44,7 @@ class _ShareConsumerBase:
         self._open()
 
     def _open(self) -> None:
-        self._runtime = ShareRuntime(self._config)
+        self._runtime = ShareRuntime(self._config, _set_up_queue)
         self._topics: list[str] = []
         self._is_closed = False
         # The background loop keeps the runtime alive, so a forgotten consumer would otherwise stay in its group.
@@ -86,6 +87,9 @@ class ShareConsumer(_ShareConsumerBase, Generic[V, K]):
 
     `for job in consumer` waits for jobs until `stop_taking`, `close` or `consumer_timeout_ms` ends it. Several threads
     may do so at once.
+
+    If the group has neither settings nor start offsets, the consumer first sets it up as `Admin.ensure_queue` does, but
+    creates no topic of jobs. Without the permissions for that, it logs a warning and runs.
 
     Example:
 
@@ -368,6 +372,12 @@ class AsyncShareConsumer(_ShareConsumerBase, Generic[V, K]):
             work.close()
             raise
         return asyncio.wrap_future(asyncio.run_coroutine_threadsafe(work, self._runtime.thread.loop))
+
+
+async def _set_up_queue(config: ShareConsumerConfig, cluster: ClusterClient, topics: Sequence[str]) -> None:
+    from .admin import AsyncAdmin  # only the first worker of a queue needs it
+
+    await AsyncAdmin._sharing(config, cluster)._set_up_for_worker(config.group_id, topics)
 
 
 async def _wait(event: asyncio.Event, seconds: float) -> bool:

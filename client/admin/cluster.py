@@ -26,7 +26,7 @@ from ...proto.errors import (
 from ...proto.identifiers import TopicPartition
 from ...proto.restores import restores_of
 from ..arguments import CommonArguments
-from ..config import admin_config
+from ..config import CommonConfig, admin_config
 from ..network.cluster_client import ClusterClient
 from ..network.every_broker import ask_every_broker
 from ..network.loop_thread import loop_thread
@@ -105,6 +105,15 @@ class AsyncAdmin(
         self._config = admin_config(arguments)
         self._cluster: ClusterClient | None = None
         self._closed = False
+
+    @classmethod
+    def _sharing(cls, config: CommonConfig, cluster: ClusterClient) -> Self:
+        """Returns an admin client that uses the connections of another client. It must not be closed."""
+        admin = cls.__new__(cls)
+        admin._config = config
+        admin._cluster = cluster
+        admin._closed = False
+        return admin
 
     @property
     def _login_mechanism(self) -> str | None:

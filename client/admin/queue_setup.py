@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Collection, Mapping
+import shlex
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
 from ...proto.dead_letter_headers import PROGRESS_PREFIX
@@ -14,10 +16,12 @@ from ...proto.errors import (
     GroupIdNotFoundError,
     IllegalArgumentError,
     InvalidConfigurationError,
+    KafkaError,
     TopicAuthorizationFailedError,
     UnknownTopicOrPartitionError,
 )
 from ...proto.identifiers import RECORD_BATCH_BYTES_MAX, TopicPartition
+from ..network.transport import is_refusal
 from ..queue_settings import (
     ATTEMPTS,
     BACKOFF,
@@ -29,7 +33,7 @@ from ..queue_settings import (
     TOPICS,
     dead_letter_topic_of,
 )
-from ..structs import EARLIEST, LATEST, ConfigResource, ConfigResourceType, NewTopic
+from ..structs import EARLIEST, LATEST, ConfigEntry, ConfigResource, ConfigResourceType, NewTopic
 from .delay_setup import COUNT_MS_MAX, AsyncDelayAdmin, create_topic, find_topic
 
 logger = logging.getLogger(__name__)
@@ -120,23 +124,82 @@ class AsyncQueueAdmin(AsyncDelayAdmin):
         merged = {**named, DEAD_LETTER_TOPIC: dead_letter_topic}.items()
         given = {key: str(value) for key, value in (*(settings or {}).items(), *merged) if value is not None}
         names = [topics] if isinstance(topics, str) else list(topics)
+        ensure = partial(_ensure, self, name, names, -1 if partitions is None else partitions, given, delays)
+        try:
+            await self._until_topics_are_known(ensure)
+        except (GroupAuthorizationFailedError, TopicAuthorizationFailedError) as error:
+            advice = f"A user with more permissions must set up the queue first: klamm queues setup {name}"
+            raise type(error)(f"{error}. {advice}") from None
+
+    async def _set_up_for_worker(self, name: str, topics: Sequence[str]) -> None:
+        """Sets up a group without start offsets for its first worker, unless somebody has given it a setting.
+
+        Unlike `ensure_queue`, it creates no topic of jobs and keeps the cluster's own defaults. If the brokers refuse
+        a step, it logs a warning, because the worker can still run.
+
+        :raises KafkaError: an error that a retry may fix
+        """
+        group = ConfigResource(ConfigResourceType.GROUP, name)
+        defaults: dict[str, str] = {}
+        try:
+            entries = (await self.describe_configs([group]))[group]
+            if any(entry.source == "GROUP" for entry in entries):
+                return
+            defaults = await _defaults_left_open(self, name, entries)
+            ensure = partial(_ensure, self, name, list(topics), None, {}, True, defaults)
+            await self._until_topics_are_known(ensure)
+        except GroupIdNotFoundError:
+            return  # the group is of another type, which the worker's join reports
+        except KafkaError as error:
+            if not is_refusal(error):
+                raise
+            if defaults:  # even without its further topics, the queue should start at the first job, and pause
+                with suppress(GroupAuthorizationFailedError, InvalidConfigurationError):
+                    await self.alter_configs([ConfigResource(group.resource_type, name, defaults)])
+            options = [word for topic in topics for word in ("--topic", topic)]
+            logger.warning(
+                "queue_not_set_up queue=%r error=%s: it may skip earlier jobs and drop failed ones. An administrator "
+                "should run `%s`",
+                name,
+                error,
+                shlex.join(["klamm", "queues", "setup", name, *options]),
+            )
+
+    async def _until_topics_are_known(self, ensure: Callable[[], Awaitable[None]]) -> None:
         clock = self._client().clock
         deadline_ms = clock.monotonic_ms() + self._config.request_timeout_ms
         while True:
             try:
-                return await _ensure(self, name, names, -1 if partitions is None else partitions, given, delays)
+                return await ensure()
             except UnknownTopicOrPartitionError:  # a broker has not heard of a new topic yet
                 if clock.monotonic_ms() > deadline_ms:
                     raise
                 await asyncio.sleep(0.05)
-            except (GroupAuthorizationFailedError, TopicAuthorizationFailedError) as error:
-                advice = f"A user with more permissions must set up the queue first: klamm queues setup {name}"
-                raise type(error)(f"{error}. {advice}") from None
+
+
+async def _defaults_left_open(admin: AsyncQueueAdmin, name: str, entries: list[ConfigEntry]) -> dict[str, str]:
+    """Returns the defaults of a queue, without those that the cluster sets itself, or that its limits forbid."""
+    unset = {entry.name for entry in entries if entry.source == "DEFAULT"}
+    defaults = {key: value for key, value in DEFAULTS.items() if key in unset}
+    for key in sorted(defaults.keys() & {ATTEMPTS, LOCK}):
+        try:
+            change = ConfigResource(ConfigResourceType.GROUP, name, {key: defaults[key]})
+            await admin.alter_configs([change], validate_only=True)
+        except InvalidConfigurationError:
+            del defaults[key]
+    return defaults
 
 
 async def _ensure(
-    admin: AsyncQueueAdmin, name: str, topics: list[str], partitions: int, given: dict[str, str], delays: bool
+    admin: AsyncQueueAdmin,
+    name: str,
+    topics: list[str],
+    partitions: int | None,
+    given: dict[str, str],
+    delays: bool,
+    defaults: Mapping[str, str] = DEFAULTS,
 ) -> None:
+    """Does the work of `ensure_queue`. If `partitions` is None, missing topics of jobs are not created."""
     group = ConfigResource(ConfigResourceType.GROUP, name)
     try:
         entries = (await admin.describe_configs([group]))[group]
@@ -150,7 +213,7 @@ async def _ensure(
     named_topics = topics
     topics = topics or sorted(begun) or [name]
     own = {entry.name: entry.value or "" for entry in entries if entry.source == "GROUP"}
-    wanted = {**DEFAULTS, DEAD_LETTER_TOPIC: dead_letter_topic_of(name), **own, **given}
+    wanted = {**defaults, DEAD_LETTER_TOPIC: dead_letter_topic_of(name), **own, **given}
     # Not what the group has already: brokers would write another user's dead letters with the caller's permissions.
     changes = {key: value for key, value in wanted.items() if own.get(key) != value}
     dead_letters = wanted[DEAD_LETTER_TOPIC]
@@ -162,8 +225,11 @@ async def _ensure(
     if changes:
         checked = ConfigResource(group.resource_type, name, {**changes, DEAD_LETTER_TOPIC: ""})
         await admin.alter_configs([checked], validate_only=True)
-    for topic in topics:
-        if not await find_topic(admin, topic):
+    missing = [topic for topic in topics if not await find_topic(admin, topic)]
+    if partitions is None:
+        topics = [topic for topic in topics if topic not in missing]
+    else:
+        for topic in missing:
             await create_topic(admin, NewTopic(topic, partitions, topic_configs=_JOB_TOPIC))
     if DEAD_LETTER_TOPIC in changes and dead_letters:
         is_new = await _ensure_dead_letters(admin, dead_letters, topics, enable=True)
@@ -227,6 +293,8 @@ async def _ensure_dead_letters(admin: AsyncQueueAdmin, name: str, sources: list[
             with suppress(TopicAuthorizationFailedError):  # if it needs the setting, the brokers will say so
                 await admin.alter_configs([topic])
         return False
+    if not sources:  # a worker has started before its topics exist
+        return not await create_topic(admin, NewTopic(name, 1, topic_configs=_DEAD_LETTERS))
     replicas = max(len(source.partitions[0].replicas) for source in await admin.describe_topics(sources))
     source_configs = await admin.describe_configs(
         ConfigResource(ConfigResourceType.TOPIC, source) for source in sources

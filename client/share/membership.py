@@ -9,7 +9,7 @@ import asyncio
 import logging
 import math
 import uuid
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from typing import Final
 
@@ -44,6 +44,9 @@ _STABLE_S: Final = 1.0
 _TIMEOUT_MS_MAX: Final = 2**62
 """A longer `job_timeout_ms` does not fit into a subscription, and counts as none."""
 
+SetUpQueue = Callable[[ShareConsumerConfig, ClusterClient, Sequence[str]], Awaitable[None]]
+"""Is called with the topics before the first join, if the group has no start offsets."""
+
 
 class Membership:
     """Lives on one event loop. `on_joined` gets each new stream, and returns the task that runs it."""
@@ -51,10 +54,13 @@ class Membership:
     def __init__(
         self,
         config: ShareConsumerConfig,
+        set_up_queue: SetUpQueue,
         on_joined: Callable[[JobStream], asyncio.Task[KafkaError]],
         on_refused: Callable[[KafkaError], None],
     ) -> None:
         self._config = config
+        self._set_up_queue = set_up_queue
+        self._is_queue_checked = False
         self._on_joined = on_joined
         self._on_refused = on_refused
         self._cluster = ClusterClient(config)
@@ -209,6 +215,7 @@ class Membership:
         address = self._choose(subscription)
         if self._cluster_id not in (None, cluster_id):
             await self._check_queue_was_kept(subscription)
+        await self._set_up_if_new(subscription)
         await self._warn_of_restores(subscription)
         timeout_ms = min(_JOIN_MS_MAX, self._config.request_timeout_ms)
         subscription.generation += 1
@@ -221,6 +228,20 @@ class Membership:
             raise
         self._cluster_id = cluster_id
         return stream
+
+    async def _set_up_if_new(self, subscription: pb.Subscription) -> None:
+        """Gives a new group the defaults of a queue. A join would fix its start offsets at the ends of the topics."""
+        if self._is_queue_checked:
+            return
+        try:
+            is_new = not await self._topics_with_progress()
+        except KafkaError as error:
+            if is_refusal(error):
+                return  # the join is refused too, and its error names what a worker needs
+            raise
+        if is_new:
+            await self._set_up_queue(self._config, self._cluster, subscription.topics)
+        self._is_queue_checked = True
 
     async def _check_queue_was_kept(self, subscription: pb.Subscription) -> None:
         """Checks that a cluster which has replaced the former one knows how far the group has come (rule 51).
@@ -258,7 +279,10 @@ class Membership:
 
     async def _topics_with_progress(self) -> set[str]:
         """Returns the topics in which the group has start offsets."""
-        request = DescribeShareGroupOffsetsRequest(group_id=self._config.group_id, all_partitions=True)
+        # With ranges, the coordinator responds without asking the leaders, one of which may be down.
+        request = DescribeShareGroupOffsetsRequest(
+            group_id=self._config.group_id, all_partitions=True, with_ranges=True
+        )
         coordinator = CoordinatorClient(self._cluster, self._config.group_id)
         try:
             response = await coordinator.call("DescribeShareGroupOffsets", request, _JOIN_MS_MAX)

@@ -28,7 +28,7 @@ from ..network.system_clock import SystemClock
 from ..structs import LostJob
 from .config import ShareConsumerConfig
 from .job_stream import JobStream
-from .membership import Membership
+from .membership import Membership, SetUpQueue
 from .session import Delivery, Session
 from .share_core import LINGER_MS, ShareCore, Taker
 
@@ -42,8 +42,9 @@ _open: Final[set[ShareRuntime]] = set()
 class ShareRuntime:
     """The coroutines must run on `thread`. All other methods can be called from any thread, and do not wait."""
 
-    def __init__(self, config: ShareConsumerConfig) -> None:
+    def __init__(self, config: ShareConsumerConfig, set_up_queue: SetUpQueue) -> None:
         self.config = config
+        self._set_up_queue = set_up_queue
         self.thread = loop_thread()
         self.is_stopped = False  # it hands out no more jobs
         self._core = ShareCore(
@@ -130,7 +131,7 @@ class ShareRuntime:
         if self.is_stopped:
             raise IllegalStateError("the consumer is stopped or closed; create a new one")
         if self._membership is None:
-            self._membership = Membership(self.config, self._joined, self._refused)
+            self._membership = Membership(self.config, self._set_up_queue, self._joined, self._refused)
             self.thread.waits_for(self._lock)
             _open.add(self)
         await self._membership.subscribe(topics)

@@ -7,7 +7,7 @@ from contract.kafka_clients import create_topic
 from contract.share_consumers import accept, configure_group, decide, next_records, send, worker
 from klamm.broker.coordination.keys import partition_of
 from klamm.broker.groups.offsets_topic import OFFSETS_TOPIC
-from klamm.client import Admin, GroupIdNotFoundError, NewTopic, ShareConsumer, ShareOffsets
+from klamm.client import Admin, ConfigResource, GroupIdNotFoundError, NewTopic, ShareConsumer, ShareOffsets
 from klamm.deploy.local import LocalCluster
 
 pytestmark = pytest.mark.job("queues")
@@ -36,6 +36,7 @@ def test_the_state_follows_a_killed_coordinator(plain_cluster: LocalCluster, thr
 def test_a_join_without_a_leader_skips_nothing(plain_cluster: LocalCluster, three_servers: str, name: str) -> None:
     with Admin(bootstrap_servers=plain_cluster.bootstrap_servers) as admin:
         admin.create_topics([NewTopic(name, replication_factor=1)])
+        admin.alter_configs([ConfigResource("group", name, {"share.auto.offset.reset": "latest"})])
         send(three_servers, name, range(10))
         leader = plain_cluster.wait_until(lambda: plain_cluster.leader_of(name))
         plain_cluster.kill(leader)

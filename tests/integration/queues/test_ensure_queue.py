@@ -8,7 +8,7 @@ from uuid import uuid4
 
 import pytest
 from harness.waiting import WAIT_MS, wait_for
-from klamm.client import Admin, ConfigResource, NewTopic, ShareConsumer
+from klamm.client import Admin, ConfigResource, NewTopic, Producer, ShareConsumer
 from klamm.client.operations.queues import queue_settings
 from klamm.deploy.local import LocalCluster
 from klamm.proto.errors import GroupAuthorizationFailedError, GroupIdNotFoundError, InvalidConfigurationError
@@ -71,3 +71,75 @@ def test_the_permissions_to_use_a_queue_suffice_once_it_exists(secure_cluster: L
         admin.ensure_queue(name)
         wait_for(lambda: name in app.list_topics())
         app.ensure_queue(name, attempts=20)
+
+
+def own_settings(admin: Admin, group: str) -> dict[str, str]:
+    [entries] = admin.describe_configs([ConfigResource("group", group)]).values()
+    return {entry.name: entry.value for entry in entries if entry.source == "GROUP"}
+
+
+def test_the_first_workers_set_up_their_queue_and_lose_no_job(klamm: Kit) -> None:
+    klamm.topic("mails").seed(["early"])
+    with ThreadPoolExecutor(3) as pool:
+        for worker in pool.map(lambda _: ShareConsumer("mails", group_id="mailers"), range(3)):
+            worker.close()
+    with ShareConsumer("mails", group_id="mailers", consumer_timeout_ms=WAIT_MS) as worker:
+        next(worker).reject().get()
+    assert [record.text for record in wait_for(klamm.topic("dlq.mailers").records)] == ["early"]
+    with Admin() as admin:
+        before = admin.describe_cluster().metadata_end_offset
+        admin.ensure_queue("mailers", topics=["mails"])
+        assert admin.describe_cluster().metadata_end_offset == before
+
+
+def test_a_worker_creates_no_topic_of_jobs_but_is_ready_for_it(klamm: Kit) -> None:
+    with ShareConsumer("mails", group_id="mailers", consumer_timeout_ms=WAIT_MS) as worker, Admin() as admin:
+        assert not [topic for topic in admin.list_topics() if topic.startswith("mails")]
+        klamm.topic("mails").seed(["first"])
+        next(worker).reject().get()
+    assert [record.text for record in wait_for(klamm.topic("dlq.mailers").records)] == ["first"]
+
+
+def test_a_worker_leaves_a_group_with_a_setting_or_a_position_alone(klamm: Kit) -> None:
+    klamm.topic("mails")
+    with Admin() as admin:
+        admin.alter_configs([ConfigResource("group", "configured", {"share.delivery.count.limit": "3"})])
+        admin.alter_share_group_offsets("begun", {("mails", 0): 0})
+        for group in ("configured", "begun"):
+            ShareConsumer("mails", group_id=group).close()
+        assert own_settings(admin, "configured") == {"share.delivery.count.limit": "3"}
+        assert own_settings(admin, "begun") == {}
+        assert not [topic for topic in admin.list_topics() if topic.startswith(("dlq.", "mails."))]
+
+
+def test_a_worker_respects_the_defaults_and_the_limits_of_the_cluster() -> None:
+    settings = {
+        "group.share.retry.backoff.ms": 7,
+        "group.share.max.delivery.count.limit": 10,
+        "log.cleanup.policy": "compact",  # which the dead-letter topic must not inherit
+    }
+    with LocalCluster(1, 1, combined=True, settings=settings, spare=False) as cluster:
+        servers = cluster.bootstrap_servers
+        with Admin(bootstrap_servers=servers) as admin:
+            admin.create_topics([NewTopic("mails")])
+            ShareConsumer("mails", group_id="mailers", bootstrap_servers=servers).close()
+            values = "earliest read_committed 5 30000 7 3600000 true dlq.mailers batch_optimized"
+            assert list(queue_settings(admin, "mailers").values()) == values.split()
+
+
+@pytest.mark.parametrize("on_group", ["read", "all"])
+def test_a_worker_without_the_permissions_names_the_command_and_runs(
+    secure_cluster: LocalCluster, caplog: pytest.LogCaptureFixture, on_group: str
+) -> None:
+    topic, group = (f"{kind}-{uuid4().hex[:8]}" for kind in ("mails", "mailers"))
+    as_admin, as_app = (secure_cluster.client_settings("klamm", user) for user in ("admin", "app"))
+    with Admin(**as_admin) as admin, Producer(**as_admin) as producer:
+        admin.create_topics([NewTopic(topic, 1)])
+        secure_cluster.allow("app", "read", topic=topic)
+        secure_cluster.allow("app", on_group, group=group)
+        producer.send(topic, b"early").get()
+        with ShareConsumer(topic, group_id=group, consumer_timeout_ms=WAIT_MS, **as_app) as worker:
+            producer.send(topic, b"late").get()
+            with next(worker) as job:
+                assert job.value == (b"early" if on_group == "all" else b"late")
+    assert caplog.text.count(f"klamm queues setup {group} --topic {topic}") == 1

@@ -47,6 +47,12 @@ def worker(**arguments: Any) -> ShareConsumer:
     return ShareConsumer("mails", group_id="mailers", **arguments)
 
 
+def keep_kafkas_defaults() -> None:
+    """A worker does not set up a group that has a setting. It then starts at the end, and retries without a pause."""
+    with Admin() as admin:
+        admin.alter_configs([ConfigResource("group", "mailers", {"share.auto.offset.reset": "latest"})])
+
+
 def next_job(queue: ShareConsumer) -> Job:
     job = queue.poll(PROMPT_MS)
     assert job is not None
@@ -57,6 +63,7 @@ def next_job(queue: ShareConsumer) -> Job:
 def test_each_way_to_end_a_job(klamm: Kit, caplog: pytest.LogCaptureFixture) -> None:
     mails = klamm.topic("mails")
     mails.seed(["before the group"])
+    keep_kafkas_defaults()
     with worker(suppress=KeyError) as queue:
         mails.seed(["first"], key="k")
         with pytest.raises(OSError, match="goes on"), next_job(queue) as job:
@@ -100,6 +107,7 @@ def test_a_worker_warns_of_a_missing_topic_and_waits_for_it(klamm: Kit, caplog: 
 
 def test_a_record_that_cannot_be_deserialized_is_released_and_the_loop_can_go_on(klamm: Kit) -> None:
     mails = klamm.topic("mails")
+    keep_kafkas_defaults()
     with worker(value_deserializer=json.loads) as queue:
         mails.seed(["{"])
         for attempt in range(1, 6):
@@ -211,6 +219,7 @@ def test_the_job_of_a_killed_worker_comes_back_on_a_quiet_queue_without_a_pause(
 
 def test_a_cancelled_worker_releases_its_job_and_its_accepts_are_stored(klamm: Kit) -> None:
     mails = klamm.topic("mails")
+    keep_kafkas_defaults()
 
     async def work() -> None:
         async with AsyncShareConsumer("mails", group_id="mailers") as queue:
@@ -280,7 +289,6 @@ def test_the_workers_and_commands_of_the_page(klamm: Kit) -> None:
     for command in sample("queue-settings").replace("\\\n", "").splitlines():
         done = run_klamm(*command.split()[1:], is_known=True)
         assert done.returncode == 0, done.stderr
-    worker().close()  # the group exists from here on
     programs = [
         (sample("queue-worker"), signal.SIGINT, -signal.SIGINT),
         (sample("queue-asyncio"), signal.SIGTERM, 0),
@@ -340,6 +348,7 @@ def test_a_worker_warns_once_that_a_queue_without_a_setup_drops_failed_jobs(
     klamm: Kit, caplog: pytest.LogCaptureFixture, outcome: Any
 ) -> None:
     mails = klamm.topic("mails")
+    keep_kafkas_defaults()
     with worker() as queue:
         mails.seed(["good", "bad", "worse"])
         next_job(queue).accept().get()

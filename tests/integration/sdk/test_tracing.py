@@ -110,13 +110,13 @@ def test_the_work_on_a_job_is_a_span_that_links_to_its_sender(
 ) -> None:
     servers = cluster.bootstrap_servers
     with Producer(bootstrap_servers=servers) as producer:
-        producer.send("jobs", b"before the group").get()
+        producer.partitions_for("jobs")
         with ShareConsumer("jobs", bootstrap_servers=servers, group_id="workers", suppress=OSError) as queue:
             producer.send("jobs", b"one").get()
             with next(queue):
                 raise OSError("no disk")
     (work,) = named(spans, "process jobs")
-    assert [link.context.span_id for link in work.links] == [named(spans, "send jobs")[1].context.span_id]
+    assert [link.context.span_id for link in work.links] == [named(spans, "send jobs")[0].context.span_id]
     assert work.status.description == "no disk"
 
 

@@ -13,7 +13,15 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
-from klamm.client import AsyncAdmin, AsyncConsumer, AsyncProducer, AsyncShareConsumer, ConsumerRecord, NewTopic
+from klamm.client import (
+    AsyncAdmin,
+    AsyncConsumer,
+    AsyncProducer,
+    AsyncShareConsumer,
+    ConfigResource,
+    ConsumerRecord,
+    NewTopic,
+)
 from klamm.client.operations.archive.backup import back_up
 from klamm.client.operations.archive.restore import restore
 from klamm.proto.errors import (
@@ -304,7 +312,7 @@ def test_a_worker_stops_if_the_backup_lacks_its_queue(run: Run) -> None:
 
 
 @pytest.mark.parametrize("is_set_up", [True, False])
-def test_a_restarted_worker_of_a_lost_queue_gets_the_waiting_jobs_or_is_warned(
+def test_a_restarted_worker_of_a_lost_queue_gets_the_waiting_jobs(
     run: Run, is_set_up: bool, caplog: pytest.LogCaptureFixture
 ) -> None:
     async def scenario(disaster: Disaster) -> None:
@@ -314,14 +322,13 @@ def test_a_restarted_worker_of_a_lost_queue_gets_the_waiting_jobs_or_is_warned(
             await disaster.cluster.admin(lambda admin: admin.ensure_queue("g", topics=["t"]))
         async with AsyncShareConsumer("t", group_id="g", **disaster.servers) as worker:
             await disaster.cluster.write(range(200, 201))
-            expected = [*KEPT, *NEW, 200] if is_set_up else [200]
-            for number in expected:
+            for number in [*KEPT, *NEW, 200]:
                 job = await anext(worker)
                 assert int(job.value) == number
                 job.accept()
 
     run(scenario)
-    assert caplog.text.count("no_offset_after_restore") == (0 if is_set_up else 1)
+    assert "no_offset_after_restore" not in caplog.text
 
 
 @pytest.mark.parametrize("is_queue", [False, True], ids=["group", "queue"])
@@ -332,6 +339,8 @@ def test_a_restarted_reader_is_warned_if_the_backup_lacks_its_topic_too(
         await disaster.cluster.create(name="young")
         await disaster.cluster.write(NEW, "young")
         if is_queue:
+            group = ConfigResource("group", "g", {"share.auto.offset.reset": "latest"})
+            await disaster.cluster.admin(lambda admin: admin.alter_configs([group]))
             async with AsyncShareConsumer("young", group_id="g", **disaster.servers):
                 pass
         else:

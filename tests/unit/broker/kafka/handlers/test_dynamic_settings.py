@@ -128,6 +128,9 @@ def test_a_dead_letter_topic_that_cannot_work_is_refused() -> None:
     assert f"give it the setting {enable}=true" in alter(handlers, GROUP, "g", {key: "dlq.jobs"})
     both = [change(GROUP, "g", {key: "dlq.jobs"}), change(TOPIC, "dlq.jobs", {enable: "true"})]
     assert not any(each.error_code for each in handlers.ask("incremental_alter_configs", resources=both).responses)
+    both = [change(GROUP, "h", {key: "dlq.jobs"}), change(TOPIC, "dlq.jobs", {"cleanup.policy": "compact"})]
+    assert "is compacted" in handlers.ask("incremental_alter_configs", resources=both).responses[0].error_message
+    assert "is compacted" in alter(handlers, GROUP, "h", {key: "dlq.jobs"})
     assert alter(handlers, TOPIC, "dlq.jobs", {enable: None}) == ""
     assert alter(handlers, GROUP, "g", {"share.delivery.count.limit": "3"}) == ""  # other settings stay changeable
     lenient = {f"{key}.prefix": "", "errors.deadletterqueue.auto.create.topics.enable": "true"}
