@@ -21,7 +21,7 @@ from ...proto.forwarding_pb2 import ForwardedAcknowledgement, ForwardedRequest
 from ...proto.records_pb2 import Acknowledgement, AcknowledgementResult, Job
 from ..peers.routing import Retries
 from .job_claim import CLAIM_BYTES
-from .job_source import ACKNOWLEDGE_MS, JobSource
+from .job_source import JobSource
 from .outbox import Outbox
 
 HELD_MAX: Final = 100_000
@@ -79,6 +79,7 @@ class HeldJobs:
         retry_refusal: Callable[[str], str | None],
         source_of: Callable[[str, int], JobSource | None],
         *,
+        timeout_ms: int,
         reports_losses: bool,
     ) -> None:
         """Creates an empty list.
@@ -86,6 +87,7 @@ class HeldJobs:
         `retry_refusal` says why the group may not delay the jobs of a topic. `source_of` finds a partition's leader.
         With `reports_losses`, the client gets the result of a failed renewal for each job whose lock has ended.
         """
+        self._timeout_ms = timeout_ms
         self._reports_losses = reports_losses
         self._retry_refusal = retry_refusal
         self._source_of = source_of
@@ -168,7 +170,7 @@ class HeldJobs:
                 if outcome == records_pb2.RETURN:  # another member may get the same attempt, and must win its claim
                     held.may_claim = False
                 entries.append((acknowledgement, held))
-        self._send_all(entries, Retries(ACKNOWLEDGE_MS))
+        self._send_all(entries, Retries(self._timeout_ms))
 
     def _send_all(self, entries: Iterable[_Entry], retries: Retries) -> None:
         for source, of_source in self._by_source(entries).items():
@@ -252,7 +254,7 @@ class HeldJobs:
             await asyncio.sleep(pause_s)
 
     async def _renew(self, source: JobSource | None, entries: Sequence[_Entry]) -> None:
-        errors = await _ask(source, entries, ACKNOWLEDGE_MS)
+        errors = await _ask(source, entries, self._timeout_ms)
         for (renewal, held), error in zip(entries, errors, strict=True):
             if not error or held.renew_at_s == math.inf:
                 continue

@@ -28,13 +28,18 @@ TAKE_MAX: Final = 500
 _WAIT_MS: Final = 10_000
 _RESPONSE_MS: Final = 30_000
 """A request that times out interrupts the session. A dead leader shows in the metadata sooner."""
-ACKNOWLEDGE_MS: Final = 20_000
+_ACKNOWLEDGE_MS: Final = 20_000
 """Less than the SDK waits before it gives up the stream, and with it the jobs of all other leaders."""
 _TURN_SECONDS: Final = 0.1
 """A leader that hangs keeps the others waiting for no longer than this."""
 _LARGE_WAIT_MS: Final = 100
 """For a large record, which another member may be looking at just now. Its memory is reserved during the wait."""
 _WARN_AFTER_SECONDS: Final = 5.0
+
+
+def acknowledge_timeout_ms(links: Links) -> int:
+    """Returns how long a leader may take to store an acknowledgement, which is longer on a slow network."""
+    return int(_ACKNOWLEDGE_MS * links.timeout_factor)
 
 
 class Session(NamedTuple):
@@ -177,7 +182,7 @@ class JobSource:
             partitions = self._partitions
             if partitions is not self._confirmed_partitions:
                 try:
-                    await ask(link, self._open_request(session), ACKNOWLEDGE_MS)
+                    await ask(link, self._open_request(session), acknowledge_timeout_ms(self._links))
                 except KafkaError:
                     self._end_session()
                     raise

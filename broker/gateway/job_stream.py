@@ -47,7 +47,7 @@ from ..security.sasl.exchange import LoginError
 from ..shares.context import ShareContext
 from .caller import Caller
 from .held_jobs import HELD_MAX, HeldJobs, Timed
-from .job_source import JobSource
+from .job_source import JobSource, acknowledge_timeout_ms
 from .membership import Membership
 from .outbox import RESULTS_MAX, Outbox
 
@@ -108,7 +108,13 @@ class JobStream:
         self.renews_locks = subscription.renew_locks
         retry_refusal = partial(shares.retry_refusal, self.group_id)
         self._held = HeldJobs(
-            self.outbox, self._spawn, timed, retry_refusal, self._source_of, reports_losses=self.renews_locks
+            self.outbox,
+            self._spawn,
+            timed,
+            retry_refusal,
+            self._source_of,
+            timeout_ms=acknowledge_timeout_ms(forwarder.links),
+            reports_losses=self.renews_locks,
         )
         if subscription.client_id:
             caller.view.called = subscription.client_id[:MAX_TOPIC_NAME_LENGTH]

@@ -138,6 +138,7 @@ class Links:
         self.broker_id = broker_id
         self._image = image
         self._network = network
+        self.timeout_factor = network.timeout_factor
         self._own = _OwnLink(service, self.spawn)
         self._streams: dict[BrokerId, tuple[str, grpc.aio.Channel, _StreamLink]] = {}  # with the address
         self._tasks: set[asyncio.Task[Any]] = set()

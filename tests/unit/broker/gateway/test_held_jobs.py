@@ -49,7 +49,7 @@ class Worker:
 
     def __init__(self, it: ShareLeader, *held: Job, renew_locks: bool = True) -> None:
         self.link = FakeLink()
-        links = SimpleNamespace(to=lambda _: self.link, broker_id=1, spawn=it.forwarder.links.spawn)
+        links = SimpleNamespace(to=lambda _: self.link, broker_id=1, spawn=it.forwarder.links.spawn, timeout_factor=1.0)
         forwarder: Any = SimpleNamespace(links=links, image=it.forwarder.image)
         caller = MagicMock()
         caller.view.permissions.group_error.return_value = ErrorCode.NONE
