@@ -102,6 +102,10 @@ class Group(StateMachine, Protocol):
         """
 
     @property
+    def committing_topics(self) -> Collection[str]:
+        """The topics for which the members are expected to commit offsets, as far as they are known."""
+
+    @property
     def may_expire(self) -> bool:
         """True if old offsets may expire now, and the group itself once it has neither members nor offsets."""
 

@@ -1,8 +1,7 @@
 """Reports the groups and queues that stand still although records wait for them, and jobs that are in work for long.
 
-Their coordinator does this. A group is not watched in a partition for which it has never committed an offset, because
-many programs keep their offsets elsewhere. Groups and queues are checked by separate tasks, so that neither waits for
-the leaders of the other's partitions. The check of a queue includes its dead-letter topic.
+Their coordinator does this. Groups and queues are checked by separate tasks, so that neither waits for the leaders of
+the other's partitions. The check of a queue includes its dead-letter topic.
 """
 
 from __future__ import annotations
@@ -21,15 +20,19 @@ from ...cluster.process.monitoring.metrics import Family, Sample, gauge, label
 from ...cluster.process.time_slice import TimeSlice
 from ...proto.identifiers import NONE_ID, TopicPartition
 from ...proto.problems_pb2 import ProblemKind
+from ..groups.committed_offsets import OffsetsOfGroup
 from ..groups.coordinator import GroupCoordinator
+from ..groups.group import Group
 from ..groups.group_request import GroupType
 from .partition_metrics import labels_of
 from .share_metrics import QueueMetrics
-from .stalls import Reader, Reason, Stall, message_of
-from .waiting_records import Place
+from .stalls import NOTHING_COMMITTED, OTHERS_COMMITTED, Reader, Reason, Stall, message_of
+from .waiting_records import LOG_END, Place
 
 STALLS_SHOWN_MAX: Final = 20
 """Clients can invent any number of groups, and those must not push other notices out of the status."""
+UNCOMMITTED_MAX: Final = 10_000
+"""How many partitions without an offset are watched. A client pays nothing for subscribing to thousands of them."""
 _PAUSE_SECONDS_MIN: Final = 2
 _PAUSE_SECONDS_MAX: Final = 60
 _PAUSE_SECONDS_PER_OFFSET: Final = 0.002
@@ -134,18 +137,23 @@ class ReaderWatch:
             await _pause(await self.check_queues() * _PAUSE_SECONDS_PER_QUEUE_PARTITION)
 
     async def check_groups(self) -> int:
-        """Observes each group with members once. Returns how many offsets they have."""
+        """Observes each group with members once. Returns the number of their partitions that it has looked at."""
         now_ms = self._clock.monotonic_ms()
         count = 0
+        uncommitted_count = 0
         time_slice = TimeSlice(self._clock)
         for group, offsets in self._groups.groups_with_members():
             limit_ms = self._groups.settings.of(group.group_id).stall_warning_ms
-            for name, committed in tuple(offsets.items()) if limit_ms else ():
-                topic = self._image().topics.get(name.topic)
-                is_valid = topic is not None and topic.topic_id == committed.topic_id and committed.offset >= 0
-                if is_valid and group.is_subscribed_to(name.topic):
+            for name in self._partitions_of(group, offsets) if limit_ms else ():
+                if name not in offsets:
+                    uncommitted_count += 1
+                    if uncommitted_count > UNCOMMITTED_MAX:
+                        break
+                if group.is_subscribed_to(name.topic):
                     reader = Reader(group.group_id, name.topic, name.partition, Reason.OFFSET)
-                    self._of_groups.observe(reader, committed.offset, committed.offset, now_ms, limit_ms)
+                    position = self._position(name, offsets)
+                    offset = LOG_END if position == OTHERS_COMMITTED else max(position, 0)
+                    self._of_groups.observe(reader, position, offset, now_ms, limit_ms)
                 count += 1
                 await time_slice.pause()
             await time_slice.pause()
@@ -221,10 +229,27 @@ class ReaderWatch:
         self._problems.replace_all(ProblemKind.DEAD_LETTER_TOPIC_UNFIT, findings.values())
 
     def _has_not_moved(self, reader: Reader, stall: Stall) -> bool:
-        offsets = self._groups.offsets_of(reader.group_id) or {}
-        committed = offsets.get(TopicPartition(reader.topic, reader.partition))
-        is_watched = self._groups.settings.of(reader.group_id).stall_warning_ms > 0
-        return is_watched and committed is not None and committed.offset == stall.position
+        offsets = self._groups.offsets_of(reader.group_id)
+        if offsets is None or not self._groups.settings.of(reader.group_id).stall_warning_ms:
+            return False
+        return self._position(TopicPartition(reader.topic, reader.partition), offsets) == stall.position
+
+    def _partitions_of(self, group: Group, offsets: OffsetsOfGroup) -> Iterator[TopicPartition]:
+        """Yields the partitions for which a group has offsets, and then the other ones of its topics."""
+        yield from tuple(offsets)
+        for topic_name in sorted(group.committing_topics):
+            topic = self._image().topics.get(topic_name)
+            for number in range(0 if topic is None else len(topic.partitions)):
+                if (name := TopicPartition(topic_name, number)) not in offsets:
+                    yield name
+
+    def _position(self, name: TopicPartition, offsets: OffsetsOfGroup) -> int:
+        """Returns the committed offset, or one of the positions that stand for a missing one."""
+        topic = self._image().topics.get(name.topic)
+        committed = offsets.get(name)
+        if topic is not None and committed is not None and committed.topic_id == topic.topic_id:
+            return committed.offset if committed.offset >= 0 else OTHERS_COMMITTED
+        return OTHERS_COMMITTED if offsets else NOTHING_COMMITTED
 
     def _longest(self) -> list[tuple[Reader, Stall]]:
         return sorted([*self._of_groups.longest, *self._of_queues.longest], key=lambda entry: -_urgency(entry[1]))

@@ -14,6 +14,13 @@ from ...cluster.group_settings import STALL_WARNING
 
 ABSENCE_MS_MAX: Final = 300_000
 """A stall survives this long without members, because a consumer that crashes on one record keeps coming back."""
+NOTHING_COMMITTED: Final = -1
+"""The position of a group that has no offsets at all. Every record counts as waiting, as it may hang on its first."""
+OTHERS_COMMITTED: Final = -2
+"""The position of a group that has offsets only for other partitions.
+
+Only new records count as waiting, because a consumer that has begun at the end commits nothing while it is idle.
+"""
 _NAME_LENGTH_MAX: Final = 100
 
 
@@ -73,6 +80,12 @@ def message_of(reader: Reader, stall: Stall) -> str:
     name = repr(reader.group_id[:_NAME_LENGTH_MAX])
     duration = f"for over {duration_text(stall.limit_ms)}"
     advice = f"If that is intended, change its setting {STALL_WARNING}."
+    if reader.reason is Reason.OFFSET and stall.position < 0:
+        return (
+            f"The group {name} has members and records that wait, but has committed no offset here {duration}. Look "
+            "at its consumers' logs. If they skip these records or need no offsets, change its setting "
+            f"{STALL_WARNING}."
+        )
     if reader.reason is Reason.OFFSET:
         return (
             f"The group {name} has members and records that wait, but its offset has stayed at {stall.position} "

@@ -26,6 +26,8 @@ from ..replication.partitions import Partitions
 
 logger = logging.getLogger(__name__)
 
+LOG_END: Final = -1
+"""A search that begins at this offset finds no record, and ends where the log ends now."""
 _FIRST_READ_BYTES: Final = 4 * 1024
 """Usually the first batch decides."""
 _SECOND_READ_BYTES: Final = 256 * 1024
@@ -93,6 +95,8 @@ class WaitingRecords:
         partition = self._partitions.get(start.topic, start.partition)
         if partition is None or partition.leader is None or partition.failure is not None:
             return RecordSearch(offset=-1)
+        if start.offset == LOG_END:
+            return RecordSearch(offset=partition.high_watermark)
         offset = max(start.offset, partition.start_offset)
         is_still_there = start.is_record and offset == start.offset
         is_in_bucket = offset < partition.log.log_start_offset  # it is not worth a download

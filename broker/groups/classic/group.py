@@ -467,16 +467,23 @@ class ClassicGroup:
 
     def is_subscribed_to(self, topic: str) -> bool:
         """Returns True if a consumer subscribes to the topic, or if the subscriptions cannot be read (KIP-496)."""
-        rebalance = self._rebalance
-        if rebalance.protocol_type != CONSUMER_PROTOCOL_TYPE:
-            return False
-        if self._subscribed[0] != rebalance.generation_id:  # parsed on first use
-            self._subscribed = rebalance.generation_id, self._subscribed_topics()
-        topics = self._subscribed[1]
+        topics = self._subscribed_topics()
         return topics is None or topic in topics
+
+    @property
+    def committing_topics(self) -> Collection[str]:
+        return self._subscribed_topics() or ()
 
     def _subscribed_topics(self) -> frozenset[str] | None:
         """Returns the topics that this generation's members subscribe to; None if a subscription cannot be read."""
+        rebalance = self._rebalance
+        if rebalance.protocol_type != CONSUMER_PROTOCOL_TYPE:
+            return frozenset()
+        if self._subscribed[0] != rebalance.generation_id:  # parsed on first use
+            self._subscribed = rebalance.generation_id, self._parse_subscriptions()
+        return self._subscribed[1]
+
+    def _parse_subscriptions(self) -> frozenset[str] | None:
         topics: set[str] = set()
         for subscription in self._rebalance.subscriptions:
             try:

@@ -571,6 +571,10 @@ class ConsumerGroup:
     def is_subscribed_to(self, topic: str) -> bool:
         return topic in self._subscribed_topics()
 
+    @property
+    def committing_topics(self) -> Collection[str]:
+        return self._subscribed_topics()
+
     def _subscribed_topics(self) -> frozenset[str]:
         if self._subscribed is None:
             self._subscribed = self._change().subscribed_topics()

@@ -369,6 +369,10 @@ class ShareGroup:
     def is_subscribed_to(self, topic: str) -> bool:
         return topic in self.subscribed_topics()
 
+    @property
+    def committing_topics(self) -> Collection[str]:
+        return ()
+
     # --- lists, deletion ---
 
     def listed(self) -> ListedGroup:

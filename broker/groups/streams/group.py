@@ -342,6 +342,10 @@ class StreamsGroup:
         return bool(self._state.members) and topic in self._state.topology.readers
 
     @property
+    def committing_topics(self) -> Collection[str]:
+        return self._state.topology.readers.keys() if self._state.members else ()
+
+    @property
     def offsets_expire_since_ms(self) -> int | None:
         """The last member to leave has given the group its epoch, so that record tells the time."""
         is_known = not self._state.members and self._epoch_since_wall_ms >= 0

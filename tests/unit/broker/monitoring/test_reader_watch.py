@@ -6,9 +6,11 @@ from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any
 
+import pytest
 from harness.fake_clock import FakeClock
 from harness.share_leader import ShareLeader, with_share_leader
 from klamm.broker.groups.group_request import GroupType
+from klamm.broker.monitoring import reader_watch
 from klamm.broker.monitoring.reader_watch import STALLS_SHOWN_MAX, ReaderWatch
 from klamm.broker.monitoring.transaction_watch import TransactionWatch
 from klamm.broker.monitoring.waiting_records import WaitingRecords
@@ -32,7 +34,8 @@ class Readers:
         self.leader = leader
         self.clock = FakeClock()
         self.problems = Problems(self.clock, broker_id=1)
-        self.committed: dict[str, int] = {}  # in partition 0
+        self.committed: dict[str, int | None] = {}  # in partition 0
+        self.topics: list[str] = []  # with these, partitions without an offset count too
         self.without_members: set[str] = set()
         self.unsubscribed: set[str] = set()
         self.limits_ms: dict[str, int] = {}
@@ -56,6 +59,8 @@ class Readers:
         return [SimpleNamespace(group_id="mails", type=GroupType.SHARE)]
 
     def offsets_of(self, group_id: str) -> dict[TopicPartition, Any]:
+        if self.committed[group_id] is None:
+            return {}
         value = SimpleNamespace(offset=self.committed[group_id], topic_id=self.leader.partition().topic_id)
         return {TopicPartition("t", 0): value}
 
@@ -63,6 +68,7 @@ class Readers:
         for name in self.committed.keys() - self.without_members:
             is_subscribed = name not in self.unsubscribed
             group = SimpleNamespace(group_id=name, is_subscribed_to=lambda _, answer=is_subscribed: answer)
+            group.committing_topics = self.topics
             yield group, self.offsets_of(name)
 
     async def refresh(self) -> dict[tuple[str, str, int], Progress]:
@@ -111,6 +117,41 @@ async def test_the_time_counts_from_the_first_waiting_record(leader: ShareLeader
     await leader.fill(1)
     assert await readers.named_after(LIMIT_MS // 2) == []
     assert await readers.named_after(LIMIT_MS) == ["idle"]
+
+
+@with_share_leader()
+async def test_a_group_that_hangs_on_its_very_first_record_is_named(leader: ShareLeader) -> None:
+    readers = Readers(leader)
+    readers.topics = ["t"]
+    readers.committed = {"billing": None}
+    assert await readers.named_after(LIMIT_MS) == []
+    await leader.fill(1)
+    readers.committed["late"] = None
+    assert await readers.named_after(LIMIT_MS) == ["billing", "late"]
+    readers.committed = {"billing": 1, "late": 1}
+    assert await readers.named_after(1) == []
+
+
+@with_share_leader()
+async def test_only_new_records_wait_in_a_partition_that_a_group_has_not_committed_for(leader: ShareLeader) -> None:
+    readers = Readers(leader)
+    readers.topics = ["t"]
+    await leader.fill(3, 1)
+    readers.committed = {"from-the-end": 0}
+    assert await readers.named_after(LIMIT_MS) == []
+    await leader.fill(1, 1)
+    assert await readers.named_after(LIMIT_MS) == ["from-the-end"]
+
+
+@with_share_leader()
+async def test_many_partitions_without_offsets_do_not_hide_those_with_one(leader: ShareLeader) -> None:
+    readers = Readers(leader)
+    readers.topics = ["t"]
+    await leader.fill(3)
+    readers.committed = {"new": None, "stuck": 1}
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(reader_watch, "UNCOMMITTED_MAX", 0)
+        assert await readers.named_after(LIMIT_MS) == ["stuck"]
 
 
 @with_share_leader()
