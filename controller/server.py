@@ -46,7 +46,7 @@ from .leader_balance import keep_balanced
 from .metadata_log import MetadataLog
 from .monitoring import ControllerMetrics
 from .node_clocks import NodeClocks
-from .problems import damaged_replicas, report_single_controller
+from .problems import damaged_replicas, report_disk, report_single_controller
 from .raft.contract import RaftConfig
 from .raft.durable_files import DiskFiles, DurableFiles, SpareSpace
 from .raft.node import RaftNode
@@ -359,6 +359,9 @@ class ControllerServer:
     def _fill_spare_space(self) -> None:
         if self._spare is not None and self._raft.is_formatted:
             self._spare.fill()
+            is_local = self._config.network.socket_dir is not None
+            if not (self._with_broker or is_local):  # otherwise a broker on this machine reports its disks
+                report_disk(self._problems, self._config.metadata_log_dir, self._spare.disk_space())
             self._fill_spare_space_after(SPARE_SPACE_S)
 
     def _fill_spare_space_after(self, seconds: float) -> None:

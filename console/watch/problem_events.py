@@ -65,7 +65,7 @@ _STORIES: Final = {
     "disk_is_full": _Story(
         "bad",
         "a disk of {who} is full",
-        "The broker refuses records while a reserve is left, because it needs space to make room again.",
+        "A broker refuses records while a reserve is left, because it needs space to make room again.",
         "waiting",
         "{who} has space again",
     ),

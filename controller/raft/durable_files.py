@@ -13,7 +13,14 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, Protocol
 
-from ...cluster.process.file_system import RealFileSystem, is_out_of_space, user_of, write_all, write_file_atomically
+from ...cluster.process.file_system import (
+    DiskSpace,
+    RealFileSystem,
+    is_out_of_space,
+    user_of,
+    write_all,
+    write_file_atomically,
+)
 from ...cluster.process.folder_owner import LOCK
 from .contract import WAY_OUT, DataFolderError
 
@@ -106,10 +113,17 @@ class SpareSpace:
         self._path = str(folder / self.FILE_NAME)
         self._size_bytes = size_bytes
 
+    def disk_space(self) -> DiskSpace | None:
+        """Returns the size and the free space of its disk, or None if they are unknown."""
+        try:
+            return _DISK.space(str(self._folder))
+        except OSError:
+            return None
+
     def fill(self) -> None:
         """Takes the space, unless there is little left. Call it now and then."""
         with suppress(OSError):
-            space = _DISK.space(str(self._folder))
+            space = self.disk_space()
             status = _DISK.status(self._path)
             held_bytes = 0 if status is None else status.size
             if held_bytes >= self._size_bytes or (space is not None and space.free_bytes < 8 * self._size_bytes):

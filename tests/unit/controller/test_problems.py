@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 from harness.fake_clock import FakeClock
 from harness.metadata_cluster import cluster_of
 from klamm.cluster.problems import PROBLEMS_MAX, Problems
-from klamm.controller.problems import BROKERS_PROBLEMS_MAX, cluster_report, report_single_controller
+from klamm.cluster.process.file_system import DiskSpace
+from klamm.controller.problems import BROKERS_PROBLEMS_MAX, cluster_report, report_disk, report_single_controller
 from klamm.proto.identifiers import BrokerId
 from klamm.proto.problems_pb2 import ProblemKind, ProblemReport
 
@@ -25,6 +27,20 @@ def test_a_broker_that_serves_and_has_not_reported_is_named() -> None:
     report = cluster_report(Problems(FakeClock()), {BrokerId(2): report_of(2, 1)}, cluster_of(1, 2, 3).image)
     assert [problem.broker_id for problem in report.problems] == [2]
     assert report.unheard_brokers == [1, 3]
+
+
+def test_a_controller_reports_its_disk_as_it_fills_up_and_is_freed() -> None:
+    problems = Problems(FakeClock(), controller_id=1)
+
+    def kinds_with(free_mb: int) -> list[int]:
+        report_disk(problems, Path("/metadata"), DiskSpace(10_000_000_000, free_mb * 1_000_000))
+        return [problem.kind for problem in problems.current()]
+
+    assert kinds_with(1_050) == []
+    assert kinds_with(950) == [ProblemKind.DISK_FILLS_UP]
+    assert kinds_with(1_050) == [ProblemKind.DISK_FILLS_UP]
+    assert kinds_with(1) == [ProblemKind.DISK_IS_FULL]
+    assert kinds_with(2_000) == []
 
 
 def test_every_broker_has_a_share_and_the_rest_is_counted() -> None:
