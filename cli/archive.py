@@ -90,8 +90,8 @@ def backup(
         "records were deleted before this backup could copy them. Make backups more often than retention deletes:": [
             f"{topic}: {count_of(missed, 'offset')}" for topic, missed in copied.gaps.items()
         ],
-        "the last backup of these topics is older than their delete.retention.ms, so a restore may bring back keys "
-        "that were deleted. Raise that setting or make backups more often, and begin a new directory:": (
+        "compaction has removed tombstones or markers of these topics before they were copied, so a restore may bring "
+        "back deleted keys. Raise delete.retention.ms or make backups more often, and begin a new directory:": (
             copied.may_lack_deletions
         ),
     }

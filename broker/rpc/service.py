@@ -38,6 +38,7 @@ from ..membership.producer_ids import ProducerIds
 from ..replication.fetch_positions import FetchPositions
 from ..replication.partition_request import (
     EARLIEST_LOCAL_TIMESTAMP,
+    EARLIEST_TIMESTAMP,
     FetchOutcome,
     ListOffsetOutcome,
     PartitionFetch,
@@ -529,7 +530,14 @@ class BrokerService(
             tiers=self._tiers(partition)
             if partition.timestamp == EARLIEST_LOCAL_TIMESTAMP and not outcome.error
             else None,
+            removed_below=self._removed_below(partition)
+            if partition.timestamp == EARLIEST_TIMESTAMP and not outcome.error
+            else None,
         )
+
+    def _removed_below(self, asked: broker_pb2.PartitionListOffsetsRequest) -> int | None:
+        partition = self._parts.replica_manager.partitions.get(asked.topic, asked.partition)
+        return None if partition is None else partition.log.state.removed_below
 
     def _tiers(self, asked: broker_pb2.PartitionListOffsetsRequest) -> broker_pb2.PartitionTiers | None:
         partition = self._parts.replica_manager.partitions.get(asked.topic, asked.partition)

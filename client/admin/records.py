@@ -24,6 +24,7 @@ from ..structs import Partition, PartitionTiers
 _WAIT_MS: Final = 3000
 """How long a leader waits for its followers. Short, so that a leader that hangs is noticed; the call is repeated."""
 _CALL_MARGIN_MS: Final = 2000
+_EARLIEST: Final = -2
 _EARLIEST_LOCAL: Final = -4
 _PIECE_BYTES: Final = 1024 * 1024
 REASONS: Final = {
@@ -199,3 +200,24 @@ def _take_response(response: DeleteRecordsResponse, starts: dict[TopicPartition,
         if not code.retriable:
             raise error_for(code, f"{name}: {reasons[name]}")
     return reasons
+
+
+async def removal_marks(admin: AsyncRecordAdmin, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
+    """Returns, for each partition, the offset from which compaction has removed no tombstone or transaction marker.
+
+    Partitions are left out if their leaders are too old to say that.
+
+    :raises KafkaTimeoutError: a partition has no leader, or does not exist
+    """
+    cluster = admin._client()
+    wanted = dict.fromkeys(partitions, _EARLIEST)
+    marks: dict[TopicPartition, int] = {}
+
+    def take(partition: TopicPartition, response: PartitionListOffsetsResponse) -> None:
+        if response.HasField("removed_below"):
+            marks[partition] = response.removed_below
+
+    if wanted:
+        await cluster.refresh({partition.topic for partition in wanted})
+        await ask_for_offsets(cluster, wanted, 0, admin._config.request_timeout_ms, take)
+    return marks

@@ -27,6 +27,7 @@ from ....proto.errors import (
 )
 from ....proto.identifiers import TopicPartition
 from ...admin import AsyncAdmin
+from ...admin.records import removal_marks
 from ...async_consumer import AsyncConsumer
 from ...consume.consumer_base import is_receiving
 from ...queue_settings import TAKES_DEAD_LETTERS
@@ -72,7 +73,7 @@ class Copied:
     renamed: dict[str, str] = field(default_factory=dict)
     """Topics that were created again, or whose logs were cut back: the names that their old copies have now."""
     may_lack_deletions: list[str] = field(default_factory=list)
-    """Compacted topics whose last backup is older than their tombstone retention."""
+    """Compacted topics that may have lost a tombstone which the last backup had not copied."""
     repaired: list[str] = field(default_factory=list)
     """The offsets that damaged files had lost, and that were copied again."""
     secret_settings: list[str] = field(default_factory=list)
@@ -162,11 +163,12 @@ async def back_up(
                     else:
                         await _repair(archive, archived[topic.name], admin, consumer, topic, copied, save)
                         known = archived[topic.name]
-                        if await _tombstones_may_be_gone(archive, admin, known):
+                        copied_until = _copied_until(archive, known, topic)
+                        if await _tombstones_may_be_gone(admin, known, copied_until):
                             # Saved first: after an interruption, the next backup would not see the gaps any more.
                             save(replace(known, may_lack_deletions=True))
                         logs, has_gaps = await _copy(archive, known, admin, consumer, topic, copied)
-                        if has_gaps and await _tombstones_may_be_gone(archive, admin, known):
+                        if has_gaps and await _tombstones_may_be_gone(admin, known, copied_until):
                             copied.may_lack_deletions.append(topic.name)
                             known = replace(known, may_lack_deletions=True)
                         archived[topic.name] = known
@@ -232,10 +234,31 @@ def _completed(archive: Archive, topic: ArchivedTopic, began_at: str, logs: list
     return replace(topic, is_complete=True, complete_at=began_at, sizes_bytes=sizes)
 
 
-async def _tombstones_may_be_gone(archive: Archive, admin: AsyncAdmin, topic: ArchivedTopic) -> bool:
-    """Returns True if compaction had the time to remove a tombstone that was written after the last backup."""
-    if "compact" not in topic.lifetime["cleanup.policy"] or not any(archive.sizes_bytes(topic)):
-        return False
+def _copied_until(archive: Archive, known: ArchivedTopic, topic: TopicInfo) -> dict[TopicPartition, int]:
+    """Returns how far earlier backups have read each partition in which a missed tombstone would bring a key back.
+
+    Those without a leader are left out, because this backup does not continue them.
+    """
+    if "compact" not in known.lifetime["cleanup.policy"]:
+        return {}
+    ends = {}
+    for info in topic.partitions:
+        has_until = archive.partition_of(known, info.partition).end_offset()
+        if has_until is not None and info.leader is not None:
+            read_until = next(iter(known.end_offsets[info.partition :]), 0)
+            ends[TopicPartition(topic.name, info.partition)] = max(has_until, read_until)
+    return ends
+
+
+async def _tombstones_may_be_gone(
+    admin: AsyncAdmin, topic: ArchivedTopic, copied_until: Mapping[TopicPartition, int]
+) -> bool:
+    """Returns True if compaction has removed a tombstone or a marker that earlier backups had not reached."""
+    marks = await removal_marks(admin, copied_until)
+    if len(marks) == len(copied_until):
+        return any(marks[partition] > end for partition, end in copied_until.items())
+
+    # Brokers of version 0.1 do not say what they have removed, so only the time since the last backup is known.
     if topic.complete_at is None:
         return True
     settings = await read_topic_settings(admin, topic.name)

@@ -204,8 +204,13 @@ def test_both_commands_report_tombstones_that_may_be_gone(
     for number in range(1_000):  # until compaction has been there
         write(servers, name, [b"other"], key=b"bob")
         asyncio.run(back_up(tmp_path / str(number), [name], bootstrap_servers=servers))
-        if b"newer" not in archived(tmp_path / str(number))[0]:
+        values = archived(tmp_path / str(number))[0]
+        if b"newer" not in values and not (is_reported and None in values):
             break
+    last = Archive(tmp_path / "nightly").read()
+    assert last is not None
+    late = replace(last.topics[0], complete_at="2020-01-01T00:00:00+00:00")  # that alone must not be reported
+    Archive(tmp_path / "nightly").write(replace(last, topics=[late]))
     shutil.copytree(tmp_path / "nightly", tmp_path / "interrupted")
     with monkeypatch.context() as patched, pytest.raises(KeyboardInterrupt):
         patched.setattr(backing_up, "_completed", Mock(side_effect=KeyboardInterrupt))
