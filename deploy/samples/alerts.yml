@@ -17,12 +17,14 @@ groups:
           description: "Run klamm status, which says what is wrong and what to do."
           page: "{{ $labels.page }}"
 
+      # Two kinds have rules of their own below, which name the group or the file. One incident must not raise both.
       - alert: KafkaProblem
         expr: >-
-          klamm_broker_problems{severity="warning"} > 0
+          (klamm_broker_problems{severity="warning"} > 0
           or klamm_broker_notices{severity="warning"} > 0
           or klamm_controller_problems{severity="warning"} > 0
-          or klamm_controller_notices{severity="warning"} > 0
+          or klamm_controller_notices{severity="warning"} > 0)
+          unless on (kafka_cluster, instance, kind) ALERTS{alertname=~"KafkaGroupStalled|KafkaCertificateExpires"}
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -83,10 +85,10 @@ groups:
           description: "A broker is down, or too slow to follow. Another failure may stop producers."
           page: docs/operations/troubleshooting.md#what-the-status-says
 
-      # KafkaProblem reports this too, but cannot name the group. The group's setting stall.warning.ms exempts it from both.
+      # The setting stall.warning.ms changes the time for a group, or exempts it.
       - alert: KafkaGroupStalled
         expr: klamm_group_stall_seconds >= klamm_group_stall_limit_seconds
-        labels: {severity: warning}
+        labels: {severity: warning, kind: group_stalled}
         annotations:
           summary: "{{ $labels.group }} has stood still in {{ $labels.topic }} for {{ $value | humanizeDuration }}"
           description: "Its consumers or workers have stopped, or a handler hangs. klamm status says more."
@@ -111,9 +113,13 @@ groups:
           description: "Its workers have been slower than the producers for 15 minutes, or have stopped."
           page: docs/operations/queues.md#autoscale-workers
 
+      # This also covers a schema registry. Once a node's certificate has expired, KafkaCriticalProblem takes over.
       - alert: KafkaCertificateExpires
-        expr: klamm_certificate_expiry_seconds - time() < 14 * 86400
-        labels: {severity: warning}
+        expr: >-
+          klamm_certificate_expiry_seconds - time() < 14 * 86400
+          unless on (kafka_cluster, instance) (klamm_broker_problems{kind="certificate_expired"} > 0
+          or klamm_controller_problems{kind="certificate_expired"} > 0)
+        labels: {severity: warning, kind: certificate_expires}
         annotations:
           summary: "The certificate {{ $labels.file }} of {{ $labels.instance }} ends in {{ $value | humanizeDuration }}"
           description: "Replace the file. The node takes the new one without a restart."

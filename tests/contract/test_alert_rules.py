@@ -65,6 +65,30 @@ def test_each_kind_fires_with_its_own_severity_and_page(tmp_path: Path, role: st
     }
 
 
+NODE = 'kafka_cluster="shop",instance="shop-1"'
+STALLED = {f'klamm_broker_notices{{{NODE},kind="group_stalled",severity="warning"}}': "1x60"}
+STALL_TIMES = {
+    f'klamm_group_stall_seconds{{{NODE},group="billing"}}': "1800+60x60",
+    f'klamm_group_stall_limit_seconds{{{NODE},group="billing"}}': "1800x60",
+}
+EXPIRY = {f'klamm_certificate_expiry_seconds{{{NODE},file="node.pem"}}': "86400x60"}
+EXPIRES = {f'klamm_broker_notices{{{NODE},kind="certificate_expires",severity="warning"}}': "1x60"}
+EXPIRED = {f'klamm_broker_problems{{{NODE},kind="certificate_expired",severity="critical"}}': "1x60"}
+
+
+@pytest.mark.parametrize(
+    ("history", "name"),
+    [
+        (STALLED | STALL_TIMES, "KafkaGroupStalled"),
+        (STALLED, "KafkaProblem"),  # without the metrics of groups
+        (EXPIRY | EXPIRES, "KafkaCertificateExpires"),
+        (EXPIRY | EXPIRED, "KafkaCriticalProblem"),
+    ],
+)
+def test_one_incident_raises_one_alert(tmp_path: Path, history: dict[str, str], name: str) -> None:
+    assert firing(tmp_path, history, "alertname") == {(name,)}
+
+
 def test_a_short_problem_raises_no_warning(tmp_path: Path) -> None:
     history = {'klamm_broker_problems{kind="damaged",severity="warning"}': "0x9 1x2 0x50"}
     assert firing(tmp_path, history, "alertname") == set()

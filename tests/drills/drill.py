@@ -130,8 +130,7 @@ class Drill:
 
     def expect_problem(self, kind: str, severity: str, *, status: str, page: str, is_healthy: bool = False) -> None:
         """Like `expect_alert`, for a kind of problem that a node reports."""
-        name = "KafkaCriticalProblem" if severity == "critical" else "KafkaProblem"
-        self._expect({"alertname": name, "kind": kind}, severity, status, page, is_healthy)
+        self._expect({"kind": kind}, severity, status, page, is_healthy)
 
     def expect_silence(self) -> None:
         """Waits until nothing in the status needs a person, and checks that no alert has fired, or will."""

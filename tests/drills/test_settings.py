@@ -49,11 +49,7 @@ def test_a_certificate_ends_after_a_failed_renewal(tmp_path: Path) -> None:
             os.kill(drill.cluster.pid_of(1), signal.SIGHUP)
 
         drill.restart_with(1, {"listener.name.kafka.ssl.keystore.location": file})
-        drill.expect_problem(
-            "certificate_expires", "warning", status="kafka.pem expires", page="14 days", is_healthy=True
-        )
-
-        drill.expect_alert("KafkaCertificateExpires", "warning", status="kafka.pem", page="14", is_healthy=True)
+        drill.expect_alert("KafkaCertificateExpires", "warning", status="kafka.pem expires", page="14", is_healthy=True)
 
         file.write_text("no certificate")
         reload()
