@@ -45,6 +45,23 @@ def test_a_consumer_that_commits_no_more_is_named_until_it_is_exempt(klamm: Kit,
             klamm.wait_until(lambda: not stalls(admin))
 
 
+def test_a_consumer_that_hangs_on_its_very_first_record_is_named(klamm: Kit) -> None:
+    set_limit(klamm, "billing", 1)
+    with Admin() as admin, Producer() as producer:
+        producer.send("orders", b"tea", partition=0).get()
+        with Consumer(
+            "orders",
+            group_id="billing",
+            auto_offset_reset="earliest",
+            enable_auto_commit=False,
+            consumer_timeout_ms=WAIT_MS,
+        ) as consumer:
+            next(consumer)
+            klamm.wait_until(lambda: "'billing'" in stalls(admin))
+            consumer.commit()
+            klamm.wait_until(lambda: not stalls(admin))
+
+
 def test_a_queue_without_workers_and_a_held_job_are_named(klamm: Kit) -> None:
     klamm.queue("mails")
     set_limit(klamm, "mails", 1)
