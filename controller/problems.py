@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from pathlib import Path
 from typing import Final
 
 from ..cluster.image import MetadataImage
 from ..cluster.problems import Problems
-from ..cluster.process.file_system import DiskSpace
 from ..proto.identifiers import NONE_ID, BrokerId
 from ..proto.problems import is_fault
 from ..proto.problems_pb2 import Problem, ProblemKind, ProblemReport
@@ -47,11 +45,11 @@ def report_single_controller(own: Problems, image: MetadataImage, *, is_only_vot
         own.clear("", NONE_ID, ProblemKind.SINGLE_CONTROLLER)
 
 
-def report_disk(own: Problems, folder: Path, space: DiskSpace | None) -> None:
-    """Reports if the disk with this controller's folder is full or nearly full. `space` is None if it is unknown."""
-    is_full = space is not None and space.free_bytes < _FULL_BELOW_BYTES
+def report_disk(own: Problems, folder: str, *, total_bytes: int, free_bytes: int) -> None:
+    """Reports if the disk with this controller's folder is full or nearly full."""
+    is_full = free_bytes < _FULL_BELOW_BYTES
     percent = 11 if own.has("", NONE_ID, ProblemKind.DISK_FILLS_UP) else 10  # so that the notice does not flicker
-    is_nearly_full = space is not None and not is_full and space.free_bytes * 100 < space.total_bytes * percent
+    is_nearly_full = not is_full and free_bytes * 100 < total_bytes * percent
     for kind, applies, state in (
         (ProblemKind.DISK_IS_FULL, is_full, "is full"),
         (ProblemKind.DISK_FILLS_UP, is_nearly_full, "has only about a tenth of its space left, or less"),

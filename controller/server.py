@@ -359,10 +359,16 @@ class ControllerServer:
     def _fill_spare_space(self) -> None:
         if self._spare is not None and self._raft.is_formatted:
             self._spare.fill()
-            is_local = self._config.network.socket_dir is not None
-            if not (self._with_broker or is_local):  # otherwise a broker on this machine reports its disks
-                report_disk(self._problems, self._config.metadata_log_dir, self._spare.disk_space())
+            self._report_disk(self._spare)
             self._fill_spare_space_after(SPARE_SPACE_S)
+
+    def _report_disk(self, spare: SpareSpace) -> None:
+        is_local = self._config.network.socket_dir is not None
+        if self._with_broker or is_local:  # a broker on this machine reports its disks
+            return
+        if (space := spare.disk_space()) is not None:
+            folder = str(self._config.metadata_log_dir)
+            report_disk(self._problems, folder, total_bytes=space.total_bytes, free_bytes=space.free_bytes)
 
     def _fill_spare_space_after(self, seconds: float) -> None:
         if self._spare is not None:

@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from pathlib import Path
 
 import pytest
 from harness.fake_clock import FakeClock
 from harness.metadata_cluster import cluster_of
 from klamm.cluster.problems import PROBLEMS_MAX, Problems
-from klamm.cluster.process.file_system import DiskSpace
 from klamm.controller.problems import BROKERS_PROBLEMS_MAX, cluster_report, report_disk, report_single_controller
 from klamm.proto.identifiers import BrokerId
 from klamm.proto.problems_pb2 import ProblemKind, ProblemReport
@@ -33,7 +31,7 @@ def test_a_controller_reports_its_disk_as_it_fills_up_and_is_freed() -> None:
     problems = Problems(FakeClock(), controller_id=1)
 
     def kinds_with(free_mb: int) -> list[int]:
-        report_disk(problems, Path("/metadata"), DiskSpace(10_000_000_000, free_mb * 1_000_000))
+        report_disk(problems, "/metadata", total_bytes=10_000_000_000, free_bytes=free_mb * 1_000_000)
         return [problem.kind for problem in problems.current()]
 
     assert kinds_with(1_050) == []
