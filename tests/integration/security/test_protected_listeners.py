@@ -73,7 +73,9 @@ def first_port(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[int]
 def test_brokers_replicate_refuse_a_stranger_and_say_what_is_open(first_port: int) -> None:
     with Admin(bootstrap_servers=f"127.0.0.1:{first_port + 2}") as admin:
         admin.create_topics([NewTopic("orders", 1, 2, topic_configs={"min.insync.replicas": "2"})])
-        (note,) = note_lines(admin.describe_cluster().problems, now_ms=0)
+        problems = admin.describe_cluster().problems
+    assert {notice.kind for notice in problems.notices} == {"open_to_clients", "single_controller"}
+    (note,) = [line for line in note_lines(problems, now_ms=0) if "Open to the network" in line]
     assert note.startswith("broker-1, broker-2: Open to the network: whoever reaches GRPC needs no login")
     errors: list[KafkaError | None] = []
     producer = Producer(
