@@ -40,6 +40,9 @@ _FIRST_NEGATIVE: Final = pa.scalar(b"\x80", pa.binary())
 _NEGATIVE_PADDING: Final = pa.scalar(b"\xff" * 16, pa.binary())
 _POSITIVE_PADDING: Final = pa.scalar(b"\0" * 16, pa.binary())
 _NO_SEPARATOR: Final = pa.scalar(b"", pa.binary())
+_FIRST_INSTANT: Final = pa.scalar(datetime.min.replace(tzinfo=UTC), _ZONED)
+_LAST_INSTANT: Final = pa.scalar(datetime.max.replace(tzinfo=UTC), _ZONED)
+_DAY_BEFORE_FIRST: Final = pa.scalar(_FIRST_INSTANT.value - DAY_IN["us"], _ZONED)
 
 
 class LogicalType(NamedTuple):
@@ -137,9 +140,24 @@ def _time(unit: str) -> LogicalType:
 
 
 def _from_zoned(texts: pa.Array) -> pa.Array:
-    with suppress(pa.ArrowInvalid):  # Arrow refuses nanoseconds and infinity
+    """Treats a time after the year 9999 as infinity, and one on the day before the year 1 as its negative.
+
+    Applications write the last or the first day for "no limit", and their zone moves it out of these years.
+    """
+    instants = _parse_zoned(texts)
+    earliest, latest = pc.min_max(instants).values()
+    if not earliest.is_valid or (earliest.value >= _FIRST_INSTANT.value and latest.value <= _LAST_INSTANT.value):
+        return instants
+    is_just_before = pc.and_(pc.less(instants, _FIRST_INSTANT), pc.greater_equal(instants, _DAY_BEFORE_FIRST))
+    instants = pc.if_else(is_just_before, _FIRST_INSTANT, instants)
+    return pc.if_else(pc.greater(instants, _LAST_INSTANT), _LAST_INSTANT, instants)
+
+
+def _parse_zoned(texts: pa.Array) -> pa.Array:
+    with suppress(pa.ArrowInvalid):  # Arrow refuses nanoseconds, infinity, and years with five digits
         return texts.cast(_ZONED)
     texts = pc.replace_substring_regex(texts, r"(\.\d{6})\d+", r"\1")
+    texts = pc.replace_substring_regex(texts, r"^\+[1-9]\d{4,}-\d\d-\d\dT[\d:.]+(Z|[+-][\d:]+)$", "infinity")
     for word, instant in (("infinity", datetime.max), ("-infinity", datetime.min)):
         texts = pc.if_else(pc.equal(texts, word), instant.replace(tzinfo=UTC).isoformat(), texts)
     return texts.cast(_ZONED)
