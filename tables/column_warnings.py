@@ -29,8 +29,9 @@ _LOST_TIMES: Final = (
     "is. Store such durations as numbers in the database."
 )
 _SECOND_SNAPSHOT: Final = (
-    "Debezium has begun a snapshot although %s already had records, as it does after an interrupted snapshot. Rows "
-    "that were deleted in between stay in the copy. If there may be any, take a new snapshot into a new topic."
+    "Debezium has begun a snapshot although %s already had records. It may be a partial one, so their rows stay in the "
+    "copy, even those that were deleted while Debezium was not streaming. If there may be any, take a new snapshot "
+    "into a new topic."
 )
 _IN_EXTRA: Final = "Some values of %s have no column, and are in _extra as JSON text. The first is in the field %r. %s"
 _EXTRA_ADVICE: Final = "A schema can give them columns, and so can a larger sample_size in a scan."

@@ -95,6 +95,7 @@ def scan(
         topic_id = source.topic_id(topic)
         restores = source.topic_restores(topic)
         starts, ends = offsets_of_range(source, names, wanted._replace(end=wanted.end or END))
+        topic_ends = source.end_offsets(partitions_of(source, [topic], ())) if latest else {}
     ends = ends or starts
     chosen = [partition for partition in names if partitions is None or partition.partition in partitions]
     ranges = {partition: (starts[partition], max(starts[partition], ends[partition])) for partition in chosen}
@@ -106,7 +107,7 @@ def scan(
     decoder = Decoder(topic, registry, schema=schema, prefix=prefix, timezone=timezone, sample=sample)
     has_envelopes = latest and are_envelopes(decoder, sample)
     reader = ChangeReader(decoder, has_envelopes=has_envelopes, unwrap=unwrap and not has_text_rows(decoder))
-    rows = _Rows(reader, on_error, names_of_columns)
+    rows = _Rows(reader, on_error, names_of_columns, {name.partition: end for name, end in topic_ends.items()})
     return Scan(topic, ranges, link, rows, topic_id, restores, ranges if latest else None, progress)
 
 
@@ -250,11 +251,15 @@ class Scan:
 class _Rows:
     """Turns records into the rows of a scan, with the options that `scan` describes.
 
+    :param ends: with `latest`, the end offsets of all partitions of the topic
     :raises ValueError: one of `columns` does not exist
     """
 
-    def __init__(self, reader: ChangeReader, on_error: OnError, columns: list[str] | None) -> None:
+    def __init__(
+        self, reader: ChangeReader, on_error: OnError, columns: list[str] | None, ends: dict[int, int]
+    ) -> None:
         self._reader = reader
+        self._ends = ends
         self._on_error: OnError = on_error
         self.schema = reader.schema if columns is None else self._schema_with(columns)
         chosen_names = set(self.schema.names)
@@ -286,7 +291,7 @@ class _Rows:
 
     def of(self, batches: Iterator[pa.RecordBatch], read_all: Records | None) -> Iterator[pa.RecordBatch]:
         """Yields the rows of records. With `read_all`, only of those that are the last of their key there."""
-        latest = None if read_all is None else Latest(self._reader, read_all)
+        latest = None if read_all is None else Latest(self._reader, read_all, self._ends)
         for raw in batches:
             if latest is None:
                 decoded = self._reader.decoder.decode(raw, self._on_error)

@@ -1,4 +1,4 @@
-"""Notices when a database's rows may have changed without events: through ALTER TABLE, or before a second snapshot."""
+"""Notices when a database's rows may have changed without events, through ALTER TABLE."""
 
 from __future__ import annotations
 
@@ -7,7 +7,6 @@ from itertools import pairwise
 from typing import Final, NamedTuple
 
 import pyarrow as pa
-import pyarrow.compute as pc
 
 from ..column_warnings import ColumnWarnings
 
@@ -52,13 +51,6 @@ def warn_of_changes(history: list[Layout], warnings: ColumnWarnings) -> None:
         warnings.warn_of_altered(old.keys() ^ new.keys(), "was added, dropped or renamed")
         warnings.warn_of_altered(_moved_back(old, new), "was moved, or dropped and added again")
         warnings.warn_of_altered(_rounded(old, new), "now has fewer digits after the point")
-
-
-def warn_of_second_snapshot(facts: pa.Table, warnings: ColumnWarnings) -> None:
-    """Warns if a snapshot begins after other records. Debezium sends no deletes for the rows that it lacks."""
-    is_late_start = pc.and_(facts["begins_snapshot"], pc.greater(facts["offset"], 0))
-    if pc.any(is_late_start).as_py():
-        warnings.warn_of_second_snapshot()
 
 
 def _moved_back(old: Columns, new: Columns) -> list[str]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -11,11 +11,12 @@ import pyarrow.compute as pc
 from ...schemas.schema import InvalidRecordError
 from ..column_warnings import ColumnWarnings
 from ..decoding import OnError
-from .facts import FACTS, last_in_each_partition, overwritten, surviving, warn_of_overwritten
-from .history import history_of, warn_of_changes, warn_of_second_snapshot
+from .facts import FACTS, last_in_each_partition, overwritten, surviving, warn_of_doubtful, warn_of_overwritten
+from .history import history_of, warn_of_changes
 from .key_fields import changed_key_problem
 from .placeholders import filled, warn_of_lost
 from .reader import ChangeReader
+from .snapshots import Snapshots, is_left_behind
 
 Records = Callable[[], Iterator[pa.RecordBatch]]
 """Reads undecoded records, again at each call."""
@@ -25,21 +26,37 @@ class Latest:
     """Finds the last record of each key. It holds all keys, and the rows that have placeholders with their past.
 
     :param read_all: reads the whole range. It is called a second time if a last record has a placeholder.
+    :param ends: the end offsets of all partitions of the topic, also of those that are not in the range
     :raises InvalidRecordError: the primary key of a database's table has changed within the range
     """
 
-    def __init__(self, reader: ChangeReader, read_all: Records) -> None:
+    def __init__(self, reader: ChangeReader, read_all: Records, ends: Mapping[int, int]) -> None:
         self._reader = reader
         self._warnings = ColumnWarnings(reader.decoder.topic)
         self._key_fields: list[str] = []
         self._old_keys: dict[bytes, set[bytes]] = defaultdict(set)
-        facts = self._last_facts(read_all)
-        last = facts.take(surviving(facts))
+        self._snapshots = Snapshots()
+        last = self._surviving_facts(self._last_facts(read_all), ends)
         offset_lists = last.group_by("partition").aggregate([("offset", "list")])
         self._offsets = {number.as_py(): offsets.values for number, offsets in zip(*offset_lists.columns, strict=True)}
         unfilled = last.filter(last["has_placeholder"])
         self._filled_keys = unfilled["key"].combine_chunks()
         self._filled_rows = self._fill(read_all, unfilled) if len(unfilled) else None
+
+    def _surviving_facts(self, facts: pa.Table, ends: Mapping[int, int]) -> pa.Table:
+        kept = surviving(facts)
+        warn_of_doubtful(facts, kept, self._reader.decoder.topic)
+        last = facts.take(kept)
+        replaced, is_in_doubt = self._snapshots.decide(ends)
+        if is_in_doubt:
+            self._warnings.warn_of_second_snapshot()
+        return last.filter(pc.invert(is_left_behind(last, replaced))) if replaced else last
+
+    def _observe_snapshots(self, rows: pa.Table, facts: pa.Table) -> None:
+        problems = rows[f"{self._reader.decoder.prefix}error"]
+        good_facts = facts if problems.null_count == len(problems) else facts.filter(problems.is_null())
+        if not self._snapshots.observe(good_facts):
+            self._warnings.warn_of_second_snapshot()
 
     def _last_facts(self, read_all: Records) -> pa.Table:
         """Returns the facts of the truncates, and of each key's last record in each partition."""
@@ -50,7 +67,8 @@ class Latest:
         for raw in read_all():
             rows, facts, _ = self._reader.read(raw)
             self._check_keys(raw, rows)
-            warn_of_second_snapshot(facts, self._warnings)
+            if self._reader.has_envelopes:
+                self._observe_snapshots(rows, facts)
             layouts += self._reader.layouts(raw, facts)
             has_placeholder = self._reader.has_placeholder(rows)
             for move in facts.filter(pc.and_(facts["old_key"].is_valid(), has_placeholder)).to_pylist():

@@ -20,7 +20,7 @@ from ..formats.plain_json import ENVELOPE_FIELDS
 from ..formats.times_of_day import LostTimes
 from ..framing import last_header
 from ..sources import source_of, with_free_names
-from .facts import new_facts
+from .facts import binlog_positions, marks_of, new_facts, source_names
 from .history import Layout, fraction_digits
 from .key_fields import key_fields
 from .keys import id_in_header, key_ids
@@ -40,7 +40,6 @@ _PLACEHOLDER_IN_EXTRA: Final = (
 )
 _WITH_ROW: Final = pa.array(["r", "c", "u"])
 _OPERATIONS: Final = pa.array(["r", "c", "u", "d", "t"])
-_SNAPSHOT_STARTS: Final = pa.array(["first", "first_in_data_collection"])
 
 
 class Changes(NamedTuple):
@@ -112,17 +111,14 @@ class ChangeReader:
         rows, keys, lost_times = self.decoder.decode(raw, "keep")
         values = rows.to_struct_array()
         operations = pa.nulls(len(raw), pa.string())
-        lsns = pa.nulls(len(raw), pa.int64())
-        begins_snapshot = pa.repeat(False, len(raw))
+        source_facts = {}
         is_marked = pc.coalesce(
             pc.equal(_field(values, _DELETE_MARK, pa.string()), "true"), _field(values, _DELETE_MARK, pa.bool_())
         )
         if self.has_envelopes:
             operations = _field(values, "op", pa.string())
             is_marked = pc.equal(operations, "d")
-            source = _struct(values, "source")
-            lsns = _field(source, "lsn", pa.int64())
-            begins_snapshot = pc.is_in(_field(source, "snapshot", pa.string()), _SNAPSHOT_STARTS)
+            source_facts = _source_facts(_struct(values, "source"), operations)
             rows = self._with_errors(rows, raw, self._envelope_problems(rows, raw, operations))
         if self._extra is not None:
             extras = self._wanted_extras(rows[self._extra])
@@ -140,12 +136,11 @@ class ChangeReader:
             partition=raw["_partition"],
             offset=raw["_offset"],
             time_ms=raw["_timestamp"],
-            lsn=lsns,
             is_delete=is_delete,
             is_truncate=is_truncate,
-            begins_snapshot=begins_snapshot,
             has_new_key=pc.and_(ends_row, last_header(raw, _NEW_KEY_HEADER).is_valid()),
             old_key=self._old_keys(raw),
+            **source_facts,
         )
         return Changes(pa.table(self._unwrapped(rows) if self.unwraps else rows), facts, self.by_column(lost_times))
 
@@ -245,6 +240,18 @@ class ChangeReader:
         if isinstance(extra, dict) and self._selected is not None:
             extra = {name: value for name, value in extra.items() if name in self._selected}
         return dump(extra) if extra else None
+
+
+def _source_facts(source: pa.StructArray, operations: pa.Array) -> dict[str, pa.Array]:
+    """Returns the facts that are in the `source` of envelopes."""
+    server_ids = _field(source, "server_id", pa.int64())
+    return {
+        "source": source_names(*(_field(source, name, pa.string()) for name in ("name", "db", "schema", "table"))),
+        "lsn": _field(source, "lsn", pa.int64()),
+        "binlog": binlog_positions(_field(source, "file", pa.string()), _field(source, "pos", pa.int64())),
+        "server_id": pc.if_else(pc.equal(server_ids, 0), None, server_ids),
+        "mark": pc.if_else(operations.is_valid(), marks_of(_field(source, "snapshot", pa.string())), None),
+    }
 
 
 def _column_for(columns: pa.StructType, source: str, has_type: Callable[[pa.DataType], bool]) -> pa.Field | None:

@@ -9,6 +9,7 @@ from typing import Final, NamedTuple
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from ..changes.facts import offset_for_each
 from ..decoding import CELLS_MAX, Decoder
 from ..raw import RAW
 
@@ -72,9 +73,3 @@ def cut_at(raw: pa.RecordBatch, reached: dict[int, int], partitions: pa.Array, o
     firsts = pa.table({"partition": partitions, "offset": offsets}).group_by("partition").aggregate([("offset", "min")])
     ends = reached | {first["partition"]: first["offset_min"] for first in firsts.to_pylist()}
     return Part(raw.filter(pc.less(raw["_offset"], offset_for_each(raw["_partition"], ends))), ends)
-
-
-def offset_for_each(partitions: pa.Array, offsets: Mapping[int, int]) -> pa.Array:
-    """Returns the offset of each of these partitions, or null if it has none."""
-    indexes = pc.index_in(partitions, pa.array(offsets.keys(), pa.int32()))
-    return pa.array(offsets.values(), pa.int64()).take(indexes)

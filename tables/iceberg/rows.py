@@ -16,7 +16,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from ...schemas.registry_client import RegistryClient
-from ..changes.history import Layout, history_of, warn_of_changes, warn_of_second_snapshot
+from ..changes.history import Layout, history_of, warn_of_changes
 from ..changes.key_fields import changed_key_problem
 from ..changes.reader import NO_KEY, ChangeReader, Changes, are_envelopes, has_text_rows, is_event
 from ..column_warnings import ColumnWarnings
@@ -173,7 +173,6 @@ class RowMaker:
             decoded, facts, lost_times = changes or reader.read(raw)
             properties |= self._check_keys(reader.key_fields(raw, decoded), reader, table)
             properties |= self._check_envelopes(reader.layouts(raw, facts), reader, table)
-            warn_of_second_snapshot(facts, self._warnings)
         else:
             batch, _, lost_in_fields = reader.decoder.decode(raw, "keep")
             decoded = pa.table(batch)

@@ -34,6 +34,7 @@ from ...proto.restores import RESTORES
 from ...schemas.registry_client import RegistryError
 from ...schemas.schema import InvalidSchemaError
 from ...transport.backoff import Backoff
+from ..changes.snapshots import is_within
 from ..connection import Connection, ConnectionArguments
 from ..selection import checked_names
 from ..source import length_of
@@ -45,6 +46,7 @@ from .pending import COMMIT_BYTES, Part, Pending
 from .rows import RowMaker, RowOptions, Rows
 from .table import TableSettings
 from .tables import SinkTables
+from .upsert import UpsertTable
 from .waiting import without_waiting
 
 logger = logging.getLogger(__name__)
@@ -179,6 +181,7 @@ class Sink(ConsumerRebalanceListener):
         self._begun: dict[int, int] = {}
         self._reached: dict[int, int] = {}
         self._ends: dict[int, int] = {}  # as they were at the last rewind
+        self._ends_for_snapshots: dict[int, int] = {}
         self._reads_evenly = False
         self._due_s = 0.0
         self._must_rewind = True
@@ -206,6 +209,7 @@ class Sink(ConsumerRebalanceListener):
         with self._connection.source(group_id=group, exclusive=self._upsert) as self._source:
             if until_end:
                 ends = self._source.end_offsets(names)
+                self._ends_for_snapshots = {name.partition: end for name, end in ends.items()}
                 self._source.assign(names)
             else:
                 ends = None
@@ -401,9 +405,25 @@ class Sink(ConsumerRebalanceListener):
         if any(stored.get(partition, 0) != offset for partition, offset in self._begun.items()):
             self._drop_records()
         self._report(stored)
+        if isinstance(self._table, UpsertTable) and self._begun:
+            self._maybe_decide_snapshots(self._table, stored)
         if self._upkeep and 0 in self._begun:  # of several sinks, the one with partition 0 does it
             self._maintain()
         self._due_s = time.monotonic() + self._every_s
+
+    def _maybe_decide_snapshots(self, table: UpsertTable, stored: Mapping[int, int]) -> None:
+        """Lets the table decide about a new snapshot of Debezium once it has all records that were there at its start.
+
+        The ends are fixed once, because the sink might never reach the current ones of a busy topic.
+        """
+        starts = table.undecided_starts()
+        if not starts:
+            return
+        if not any(is_within(start, self._ends_for_snapshots) for start in starts):
+            ends = self._source.end_offsets(self._names(self._partitions()))
+            self._ends_for_snapshots = {name.partition: end for name, end in ends.items()}
+        if all(stored.get(partition, 0) >= end for partition, end in self._ends_for_snapshots.items()):
+            table.decide_snapshots(self._ends_for_snapshots)
 
     def _drop_records(self) -> None:
         """Forgets what was read, so that the next step goes on from the table's offsets."""

@@ -49,7 +49,8 @@ _PROPERTIES: Final = {
     "write.metadata.previous-versions-max": "20",
     SNAPSHOTS_KEPT: "100",
 }
-_OWN_NAMES: Final = (*OWN, DAY_PARTITION, "upsert_key", "lsn", "has_new_key")
+_UPSERT_NAMES: Final = ("upsert_key", "upsert_source", "upsert_binlog", "upsert_server_id", "lsn", "has_new_key")
+_OWN_NAMES: Final = (*OWN, DAY_PARTITION, *_UPSERT_NAMES)
 
 
 class Staged(NamedTuple):

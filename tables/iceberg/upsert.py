@@ -15,24 +15,42 @@ import pyarrow.compute as pc
 from pyiceberg.catalog import Catalog
 from pyiceberg.table import FileScanTask
 
-from ..changes.facts import last_of_each_key, new_facts, overwritten, surviving, warn_of_overwritten
+from ..changes.facts import (
+    last_of_each_key,
+    new_facts,
+    offset_for_each,
+    overwritten,
+    surviving,
+    warn_of_doubtful,
+    warn_of_overwritten,
+)
 from ..changes.placeholders import filled, may_have_placeholders, placeholders_in, warn_of_lost
+from ..changes.snapshots import Decision, Place, Replaced, Snapshots, is_left_behind
+from ..column_warnings import ColumnWarnings
 from . import SinkError
 from .change import Change, commit
 from .columns import arrow_columns, conformed, fitted, lacks_required, wider_columns
-from .pending import offset_for_each
 from .table import REWRITTEN_AT, SinkTable, Staged, TableSettings
 
 logger = logging.getLogger(__name__)
 
+_SOURCE_COLUMNS: Final = {
+    "source": "upsert_source",
+    "lsn": "lsn",
+    "binlog": "upsert_binlog",
+    "server_id": "upsert_server_id",
+}
+"""A table gets each of these columns with the first record that has its fact."""
 _FACT_COLUMNS: Final = {
     "key": "upsert_key",
     "partition": "partition",
     "offset": "offset",
     "time_ms": "timestamp",
-    "lsn": "lsn",
+    **_SOURCE_COLUMNS,
 }
 """The sink's own columns that store facts, by the names of those."""
+_SNAPSHOTS: Final = "klamm.database-snapshots"
+"""A property: what the committed records have shown about Debezium's snapshots."""
 
 
 class _Stored(NamedTuple):
@@ -59,6 +77,7 @@ class UpsertTable(SinkTable):
     ) -> None:
         super().__init__(catalog, name, settings)
         self._deleted_keys = deleted_keys
+        self._warnings = ColumnWarnings(settings.topic)
         self.lost_values = 0
         """How many placeholders in its commits have become null."""
         if "klamm.mode" not in self.properties and Change(self.iceberg).files():
@@ -76,8 +95,9 @@ class UpsertTable(SinkTable):
     ) -> bool:
         """Applies changes, and otherwise works as `commit` does."""
         rows = rows.append_column(f"{self.prefix}upsert_key", facts["key"].cast(pa.binary()))
-        if facts["lsn"].null_count < len(facts):
-            rows = rows.append_column(f"{self.prefix}lsn", facts["lsn"])
+        for fact, name in _SOURCE_COLUMNS.items():
+            if facts[fact].null_count < len(facts):
+                rows = rows.append_column(self.own_name(name), facts[fact])
         plan: _Plan | None = None
 
         def stage(change: Change, offsets: Mapping[int, int]) -> Staged:
@@ -86,6 +106,7 @@ class UpsertTable(SinkTable):
             deletes = plan.deletes_to_keep(keeps_all=partition_count > 1)
             if len(deletes) and (deleted_keys := self._deleted_keys(True)):  # first, so that a crash cannot lose them
                 deleted_keys.commit(deletes, {}, {})
+            self._observe_snapshots(change, facts)
             new_rows = plan.new_rows()
             return Staged(change.write(new_rows) + change.write_deletes(plan.replaced_positions()), new_rows.nbytes)
 
@@ -94,6 +115,52 @@ class UpsertTable(SinkTable):
             self.lost_values += plan.lost_counts.total()
             plan.warn_of_losses()
         return is_committed
+
+    def _observe_snapshots(self, change: Change, facts: pa.Table) -> None:
+        has_events = facts["mark"].null_count < len(facts)
+        if has_events or _SNAPSHOTS in self.properties:
+            snapshots = self._snapshots()
+            if not snapshots.observe(facts):
+                self._warnings.warn_of_second_snapshot()
+            change.set_properties({_SNAPSHOTS: snapshots.dump()})
+
+    def _snapshots(self) -> Snapshots:
+        return Snapshots(self.properties.get(_SNAPSHOTS))
+
+    def undecided_starts(self) -> list[Place]:
+        """Returns the starts of Debezium's snapshots that wait for `decide_snapshots`."""
+        return self._snapshots().undecided_starts()
+
+    def decide_snapshots(self, ends: Mapping[int, int]) -> None:
+        """Removes the rows that an interrupted snapshot of Debezium has left behind, or warns if that is in doubt.
+
+        :param ends: the end offsets of all partitions at one moment. The table must have reached them.
+        """
+        decision = Decision([], is_in_doubt=False)
+        positions: list[tuple[FileScanTask, pa.Array]] = []
+
+        def stage(change: Change, _: Mapping[int, int]) -> Staged:
+            nonlocal decision, positions
+            snapshots = self._snapshots()
+            decision = snapshots.decide(ends)
+            positions = self._left_behind(change, decision.replaced)
+            change.set_properties({_SNAPSHOTS: snapshots.dump()})
+            return Staged(change.write_deletes(positions), 0)
+
+        self._commit(stage, {}, {}, {})
+        if count := sum(len(numbers) for _, numbers in positions):
+            logger.info("Removed %d rows of an interrupted snapshot from %s", count, self.name)
+        if decision.is_in_doubt:
+            self._warnings.warn_of_second_snapshot()
+
+    def _left_behind(self, change: Change, replaced: list[Replaced]) -> list[tuple[FileScanTask, pa.Array]]:
+        tasks = change.files() if replaced else []
+        deleted_positions = change.deleted_positions(tasks)
+        positions = []
+        for task in tasks:
+            facts = _facts_of(self, change.read_by_position(task, *_fact_names(self, self.columns())))
+            positions.append((task, _live(is_left_behind(facts, replaced), deleted_positions[task.file.file_path])))
+        return positions
 
     def follow_restore(self) -> None:
         """Also forgets the lost deletes, which would seem to be later than new records with lower offsets."""
@@ -147,6 +214,22 @@ def _is_committed(deletes: pa.Table, table: SinkTable, offsets: Mapping[int, int
     return pc.less(deletes[table.own_name("offset")], offset_for_each(deletes[table.own_name("partition")], offsets))
 
 
+def _fact_names(table: SinkTable, columns: pa.Schema) -> list[str]:
+    return [name for name in map(table.own_name, _FACT_COLUMNS.values()) if name in columns.names]
+
+
+def _facts_of(table: SinkTable, rows: pa.Table, **more: Any) -> pa.Table:
+    names = {fact: table.own_name(name) for fact, name in _FACT_COLUMNS.items()}
+    columns = {fact: rows[name] for fact, name in names.items() if name in rows.column_names}
+    return new_facts(len(rows), **columns, **more)
+
+
+def _live(is_wanted: pa.Array, deleted_positions: pa.Array) -> pa.Array:
+    """Returns the positions of the wanted rows of a file, without those that are already deleted."""
+    positions = pc.indices_nonzero(is_wanted).cast(pa.int64())
+    return positions.filter(pc.invert(pc.is_in(positions, deleted_positions)))
+
+
 class _Plan:
     """What one commit does to the table as it is now.
 
@@ -193,8 +276,9 @@ class _Plan:
         return rows.filter(pc.invert(is_incomplete))
 
     def warn_of_losses(self) -> None:
-        """Logs the values and rows that the table lacks after this commit."""
+        """Logs the values and rows that the table lacks, or should not have, after this commit."""
         warn_of_lost(self.lost_counts, self._table.name)
+        warn_of_doubtful(self._facts, self._surviving, self._table.name)
         warn_of_overwritten(overwritten(self._facts), self._facts, self._table.name)
 
     def replaced_positions(self) -> list[tuple[FileScanTask, pa.Array]]:
@@ -216,19 +300,11 @@ class _Plan:
             is_kept = pc.or_(is_kept, pc.or_(facts["is_truncate"], pc.and_(facts["is_delete"], is_last)))
         has_new_key = facts["has_new_key"].filter(is_kept)
         large_names = self._large_names if pc.any(has_new_key).as_py() else []
-        deletes = self._rows.select([*self._fact_names(self._rows.schema), *large_names]).filter(is_kept)
+        deletes = self._rows.select([*_fact_names(self._table, self._rows.schema), *large_names]).filter(is_kept)
         return deletes.append_column(f"{self._prefix}has_new_key", has_new_key)
 
     def _among_new(self, row_numbers: pa.Array) -> pa.Array:
         return pc.subtract(row_numbers.filter(pc.greater_equal(row_numbers, self._first_new)), self._first_new)
-
-    def _fact_names(self, columns: pa.Schema) -> list[str]:
-        return [name for name in map(self._table.own_name, _FACT_COLUMNS.values()) if name in columns.names]
-
-    def _facts_of(self, rows: pa.Table, **more: Any) -> pa.Table:
-        names = {fact: self._table.own_name(name) for fact, name in _FACT_COLUMNS.items()}
-        columns = {fact: rows[name] for fact, name in names.items() if name in rows.column_names}
-        return new_facts(len(rows), **columns, **more)
 
     def _read_stored(self, keys: pa.Array | None) -> list[_Stored]:
         """Returns the table's rows with these keys, or with any key for None."""
@@ -237,11 +313,10 @@ class _Plan:
         deleted_positions = self._change.deleted_positions(tasks)
         stored = []
         for task in tasks:
-            rows = self._change.read_by_position(task, *self._fact_names(self._rows.schema))
+            rows = self._change.read_by_position(task, *_fact_names(self._table, self._rows.schema))
             ids = rows[id_column]
             is_wanted = ids.is_valid() if keys is None else pc.is_in(ids, keys.cast(ids.type))
-            positions = pc.indices_nonzero(is_wanted).cast(pa.int64())
-            positions = positions.filter(pc.invert(pc.is_in(positions, deleted_positions[task.file.file_path])))
+            positions = _live(is_wanted, deleted_positions[task.file.file_path])
             if len(positions):
                 stored.append(_Stored(task, positions, self._facts_of_stored(rows.take(positions))))
         return stored
@@ -252,7 +327,7 @@ class _Plan:
         The row of a record that a restore has lost can have a higher offset than those. It gets the table's offset
         here, which is enough because the stored rows come first.
         """
-        facts = self._facts_of(rows)
+        facts = _facts_of(self._table, rows)
         offsets = pc.min_element_wise(facts["offset"], offset_for_each(facts["partition"], self._offsets))
         return facts.set_column(facts.schema.get_field_index("offset"), "offset", offsets)
 
@@ -274,7 +349,9 @@ class _Plan:
     def _facts_of_deletes(self, deletes: pa.Table) -> pa.Table:
         ids = deletes[f"{self._prefix}upsert_key"]
         has_new_key = deletes[f"{self._prefix}has_new_key"]
-        return self._facts_of(deletes, is_delete=ids.is_valid(), is_truncate=ids.is_null(), has_new_key=has_new_key)
+        return _facts_of(
+            self._table, deletes, is_delete=ids.is_valid(), is_truncate=ids.is_null(), has_new_key=has_new_key
+        )
 
     def _fill(self) -> None:
         """Replaces the placeholders, and gives each delete of a changed key the large values of its row."""

@@ -13,6 +13,7 @@ from klamm.tables.iceberg.catalog import FolderCatalog
 from klamm.tables.iceberg.rows import RowMaker, RowOptions
 from klamm.tables.iceberg.table import TableSettings
 from klamm.tables.iceberg.tables import SinkTables
+from klamm.tables.iceberg.upsert import UpsertTable
 
 
 class SinkLake:
@@ -48,6 +49,13 @@ class SinkLake:
         assert tables.commit(rows, begun, moved, partition_count=self._partition_count)
         self.bad_count += rows.bad_count
         self.lost_count += tables.take_lost_values()
+
+    def catch_up(self) -> None:
+        """Does what the sink of an upsert does when it has read all partitions to their ends."""
+        table = self.open().main
+        assert isinstance(table, UpsertTable)
+        if table.undecided_starts():
+            table.decide_snapshots(table.offsets())
 
     def restore(self, *ends: int) -> None:
         """Follows a restore of the topic that has these ends."""

@@ -70,6 +70,7 @@ def copy(request: pytest.FixtureRequest, tmp_path: Path, plain_cluster: LocalClu
             lake = SinkLake(tmp_path, upsert=True, columns=columns)
             for part in [records] if request.param == "one commit" else parts:
                 lake.commit(*part)
+                lake.catch_up()
             assert not lake.bad_count
             rows = lake.table().scan().to_arrow()
         return dict(rows.sort_by("_offset").to_pydict())

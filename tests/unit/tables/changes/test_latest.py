@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Sequence
 from datetime import date
 from random import Random
@@ -26,7 +27,7 @@ def latest(
     reader = ChangeReader(decoder, has_envelopes=are_envelopes(decoder, raw), unwrap=unwrap)
     if selects:
         reader.select(columns)
-    last = Latest(reader, lambda: iter(batches))
+    last = Latest(reader, lambda: iter(batches), Counter(record.partition for record in records))
     rows = pa.concat_tables(last.rows_in(batch, "raise") for batch in batches)
     return [tuple(row.values()) for row in rows.select(columns).to_pylist()]
 
