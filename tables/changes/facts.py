@@ -115,7 +115,8 @@ def last_in_each_partition(facts: pa.Table) -> pa.Array:
 def last_of_each_key(facts: pa.Table) -> pa.Array:
     """Returns the numbers of the rows that are the last of their key, in rising order."""
     candidates = last_in_each_partition(facts)
-    return candidates.take(_last(facts.take(candidates), ["key"], order=["time_ms", "partition"]))
+    compared = facts.select(["key", "time_ms", "partition"]).take(candidates)
+    return candidates.take(_last(compared, ["key"], order=["time_ms", "partition"]))
 
 
 def _last(facts: pa.Table, group: list[str], order: list[str]) -> pa.Array:

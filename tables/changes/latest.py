@@ -130,7 +130,7 @@ class Latest:
         :raises InvalidRecordError: one of them is bad, and `on_error` is "raise"
         """
         raw = raw.filter(pc.or_(self._is_last(raw), raw["_key"].is_null()))
-        rows, facts, lost_times = self._reader.read(raw)
+        rows, facts, lost_times = self._reader.read(raw, needs_sources=False)
         self._warnings.warn_of_lost_times(lost_times)
         problems = rows[f"{self._reader.decoder.prefix}error"]
         if on_error == "raise" and problems.null_count < len(problems):

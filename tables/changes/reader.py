@@ -40,6 +40,8 @@ _PLACEHOLDER_IN_EXTRA: Final = (
 )
 _WITH_ROW: Final = pa.array(["r", "c", "u"])
 _OPERATIONS: Final = pa.array(["r", "c", "u", "d", "t"])
+_ID_IN_SNAPSHOTS: Final = pa.scalar(0, pa.int64())
+_NO_ID: Final = pa.scalar(None, pa.int64())
 
 
 class Changes(NamedTuple):
@@ -105,8 +107,11 @@ class ChangeReader:
             has_mark = _DELETE_MARK in map(source_of, self.fields)  # without it, a delete would look like an update
             self.decoder.value.select([*names, _DELETE_MARK] if has_mark else names)
 
-    def read(self, raw: pa.RecordBatch) -> Changes:
-        """Returns the changes that these records make."""
+    def read(self, raw: pa.RecordBatch, *, needs_sources: bool = True) -> Changes:
+        """Returns the changes that these records make.
+
+        :param needs_sources: False saves time, and leaves the facts from the `source` of envelopes null
+        """
         prefix = self.decoder.prefix
         rows, keys, lost_times = self.decoder.decode(raw, "keep")
         values = rows.to_struct_array()
@@ -118,7 +123,8 @@ class ChangeReader:
         if self.has_envelopes:
             operations = _field(values, "op", pa.string())
             is_marked = pc.equal(operations, "d")
-            source_facts = _source_facts(_struct(values, "source"), operations)
+            if needs_sources:
+                source_facts = _source_facts(_struct(values, "source"), operations)
             rows = self._with_errors(rows, raw, self._envelope_problems(rows, raw, operations))
         if self._extra is not None:
             extras = self._wanted_extras(rows[self._extra])
@@ -249,7 +255,7 @@ def _source_facts(source: pa.StructArray, operations: pa.Array) -> dict[str, pa.
         "source": source_names(*(_field(source, name, pa.string()) for name in ("name", "db", "schema", "table"))),
         "lsn": _field(source, "lsn", pa.int64()),
         "binlog": binlog_positions(_field(source, "file", pa.string()), _field(source, "pos", pa.int64())),
-        "server_id": pc.if_else(pc.equal(server_ids, 0), None, server_ids),
+        "server_id": pc.if_else(pc.equal(server_ids, _ID_IN_SNAPSHOTS), _NO_ID, server_ids),
         "mark": pc.if_else(operations.is_valid(), marks_of(_field(source, "snapshot", pa.string())), None),
     }
 

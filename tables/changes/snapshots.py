@@ -250,18 +250,20 @@ def _place_of(record: dict[str, Any]) -> Place:
 
 def _first_of_each_kind(records: pa.Table) -> pa.Table:
     """Returns those of the sorted records that can tell something new, which are a few of each batch."""
-    row_numbers = pa.arange(0, len(records))
+    is_streamed = pc.equal(records["mark"], pa.scalar(Mark.STREAMED.value, pa.int32()))
     is_start = pc.is_in(records["mark"], pa.array(_STARTS, pa.int32()))
+    row_numbers = pa.arange(0, len(records))
+    nothing = pa.scalar(None, pa.int64())
     kinds = pa.table(
         {
             "row": row_numbers,
             "partition": records["partition"],
             "source": records["source"],
             "mark": records["mark"],
-            "snapshot": pc.if_else(pc.equal(records["mark"], int(Mark.STREAMED)), None, records["position"]),
-            "start": pc.if_else(is_start, row_numbers, None),
+            "snapshot": pc.if_else(is_streamed, nothing, records["position"]),
+            "start": pc.if_else(is_start, row_numbers, nothing),
         }
     )
-    events = kinds.filter(kinds["mark"].is_valid())
-    first_rows = events.group_by(kinds.column_names[1:], use_threads=False).aggregate([("row", "min")])["row_min"]
+    firsts = kinds.group_by(kinds.column_names[1:], use_threads=False).aggregate([("row", "min")])
+    first_rows = firsts["row_min"].filter(firsts["mark"].is_valid())
     return records.take(first_rows.sort())
