@@ -24,6 +24,11 @@ _ALTERED: Final = (
     "The column %r of %s %s. Rows that have not changed since may differ from the database in that column. "
     "If they do, take a new snapshot."
 )
+_MISSING: Final = (
+    "The column %r of %s is no longer sent, so it is null in each row that changes. If it is a generated column of "
+    "PostgreSQL, only snapshots have it, and another one does not help: compute it in your queries. If it was dropped "
+    "or renamed, the other rows keep its old values until you take a new snapshot."
+)
 _LOST_TIMES: Final = (
     "Some values of %r in %s have become null, because they are negative or more than 24 hours, which no time of day "
     "is. Store such durations as numbers in the database."
@@ -74,6 +79,11 @@ class ColumnWarnings:
         """Warns of columns that a database has altered. `change` says how, as in "was added"."""
         for name in sorted(names):
             self.warn(_ALTERED, name, self._topic, change)
+
+    def warn_of_missing(self, names: Iterable[str]) -> None:
+        """Warns of columns that earlier events had. The events do not say whether they are generated or gone."""
+        for name in sorted(names):
+            self.warn(_MISSING, name, self._topic)
 
     def warn_of_second_snapshot(self) -> None:
         """Warns that the copy may have rows that the database has deleted."""

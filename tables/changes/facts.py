@@ -32,8 +32,10 @@ FACTS: Final = pa.schema(
     }
 )
 _OVERWRITTEN_ADVICE: Final = (
-    "%d rows of %s may be missing, because another row took their key while they still had it, as a deferrable primary "
-    "key allows. One of them is from partition %d, offset %d. Take a new snapshot."
+    "The copy may differ from the database, because %d rows of %s still had their key when a row was moved to it. One "
+    "of them is from partition %d, offset %d. If the table's replica identity is another index than its primary key, "
+    "deleted rows stay in the copy, so set REPLICA IDENTITY DEFAULT. If its primary key is deferrable, rows may be "
+    "missing, so make it immediate. Then take a new snapshot into a new topic."
 )
 _DOUBTFUL_ADVICE: Final = (
     "%d rows of %s stay although a TRUNCATE may have removed them, because it is not certain that they are from the "
@@ -205,6 +207,7 @@ def overwritten(facts: pa.Table) -> pa.Table:
     """Returns the facts of the rows whose next record gives their key to another row.
 
     With a deferrable key, `SET id = id + 1` does that. The delete that is meant for the first row then ends the second.
+    With another index as the replica identity, Debezium lacks the old key, and takes an update for a move from key 0.
     """
     new_keys = facts["key"].filter(facts["old_key"].is_valid()).drop_null()
     if not len(new_keys):

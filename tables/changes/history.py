@@ -48,7 +48,8 @@ def history_of(layouts: Iterable[Layout]) -> list[Layout]:
 def warn_of_changes(history: list[Layout], warnings: ColumnWarnings) -> None:
     """Warns of each column in which older rows may differ from the database."""
     for old, new in pairwise(layout.columns for layout in history):
-        warnings.warn_of_altered(old.keys() ^ new.keys(), "was added, dropped or renamed")
+        warnings.warn_of_missing(old.keys() - new.keys())
+        warnings.warn_of_altered(new.keys() - old.keys(), "was added or renamed")
         warnings.warn_of_altered(_moved_back(old, new), "was moved, or dropped and added again")
         warnings.warn_of_altered(_rounded(old, new), "now has fewer digits after the point")
 

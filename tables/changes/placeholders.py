@@ -25,7 +25,7 @@ from ..formats.casts import family
 _LOST_ADVICE: Final = (
     "%d large values of %r in %s are null, because the records that had them are gone, or had another name or type "
     "for that column. A new snapshot repairs them. "
-    "With ALTER TABLE ... REPLICA IDENTITY FULL, PostgreSQL sends them with each update."
+    "With its ReselectColumnsPostProcessor, Debezium sends them with each update."
 )
 _TEXT: Final = "__debezium_unavailable_value"
 _BYTES: Final = _TEXT.encode()

@@ -36,7 +36,7 @@ _NO_ROW: Final = "the change has no row in its field after; to keep envelopes, p
 _EXTRA_NOT_CHOSEN: Final = f"a chosen value goes into {EXTRA.name}; add that to the columns"
 _EXTRA_IS_TAKEN: Final = f"a value has no column, and the database's table uses the name {EXTRA.name}; send schemas"
 _PLACEHOLDER_IN_EXTRA: Final = (
-    f"a large value in {EXTRA.name} was not sent again; send schemas, or use ALTER TABLE ... REPLICA IDENTITY FULL"
+    f"a large value in {EXTRA.name} was not sent again; send schemas, or use Debezium's ReselectColumnsPostProcessor"
 )
 _WITH_ROW: Final = pa.array(["r", "c", "u"])
 _OPERATIONS: Final = pa.array(["r", "c", "u", "d", "t"])

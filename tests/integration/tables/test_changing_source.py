@@ -195,12 +195,25 @@ def test_a_column_that_was_dropped_and_added_again_is_reported(copy: Copy, caplo
     assert "'tenant'" in warning
 
 
+def test_a_column_that_only_the_snapshot_has_may_be_generated(copy: Copy, caplog: pytest.LogCaptureFixture) -> None:
+    snapshot = [event("r", [ID, TENANT], key, 7) for key in (1, 2)]
+    assert copy(snapshot, [event("u", [ID], 2)])["tenant"] == [7, None]
+    (warning,) = caplog.messages
+    assert "'tenant'" in warning and "generated" in warning
+
+
+def test_a_new_column_is_not_taken_for_a_generated_one(copy: Copy, caplog: pytest.LogCaptureFixture) -> None:
+    copy([event("r", [ID], 1)], [event("c", [ID, TENANT], 2, 7)])
+    (warning,) = caplog.messages
+    assert "'tenant'" in warning and "generated" not in warning
+
+
 def test_a_renamed_column_and_its_lost_large_value_are_reported(copy: Copy, caplog: pytest.LogCaptureFixture) -> None:
     old = event("c", [ID, field("text", "string")], 1, "long")
     new = event("u", [ID, field("body", "string")], 1, PLACEHOLDER)
     assert copy([old], [new])["body"] == [None]
     assert "'text'" in caplog.text
-    assert any("'body'" in warning and "REPLICA IDENTITY" in warning for warning in caplog.messages)
+    assert any("'body'" in warning and "ReselectColumnsPostProcessor" in warning for warning in caplog.messages)
 
 
 @pytest.mark.parametrize(("order", "is_reported"), [((1, 2), True), ((2, 1), False)])
@@ -215,6 +228,14 @@ def test_a_key_that_two_rows_have_at_once_is_reported(
     keys = copy([event("c", [ID], key) for key in order], moves, repeated)["id"]
     assert ("deferrable" in caplog.text) == is_reported
     assert is_reported or sorted(keys) == [2, 3]
+
+
+def test_an_index_as_the_replica_identity_is_reported(copy: Copy, caplog: pytest.LogCaptureFixture) -> None:
+    """An update of the index's column looks like a change of the primary key from 0."""
+    delete = event("d", [ID], 0, lsn=2, headers=[("__debezium.newkey", b'{"id":1}')])
+    create = event("c", [ID], 1, lsn=2, headers=[("__debezium.oldkey", b'{"id":0}')])
+    copy([event("c", [ID], 1), delete, create])
+    assert "REPLICA IDENTITY DEFAULT" in caplog.text
 
 
 def test_a_long_time_loses_only_its_own_value(copy: Copy, caplog: pytest.LogCaptureFixture) -> None:

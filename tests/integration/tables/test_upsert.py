@@ -201,7 +201,7 @@ def test_a_value_that_is_gone_is_null_and_counted(tmp_path: Path, caplog: pytest
     lake = SinkLake(tmp_path, upsert=True)
     lake.commit(Record({"text": PLACEHOLDER}, key=b"1"))
     assert (lake.read("text"), lake.lost_count) == ([(None,)], 1)
-    assert "REPLICA IDENTITY FULL" in caplog.text
+    assert "ReselectColumnsPostProcessor" in caplog.text
 
 
 def test_a_lost_value_of_a_required_column_does_not_stop_the_sink(tmp_path: Path) -> None:

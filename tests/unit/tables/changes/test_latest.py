@@ -72,7 +72,7 @@ def test_keys_are_compared_by_their_values() -> None:
 
 def test_a_value_that_is_gone_is_null_and_reported(caplog: pytest.LogCaptureFixture) -> None:
     assert latest([Record(event("u", {"id": 1, "text": PLACEHOLDER}), b"1")], "id", "text") == [(1, None)]
-    assert "REPLICA IDENTITY FULL" in caplog.text
+    assert "ReselectColumnsPostProcessor" in caplog.text
 
 
 @pytest.mark.parametrize(
@@ -151,7 +151,7 @@ def test_a_chosen_value_without_a_column_is_not_dropped(unwrap: bool, fitting: s
 @pytest.mark.parametrize("is_flattened", [False, True])
 def test_a_placeholder_without_a_column_is_not_taken_for_a_value(is_flattened: bool) -> None:
     row = {"text": "short", "TEXT": PLACEHOLDER}
-    with pytest.raises(InvalidRecordError, match="REPLICA IDENTITY FULL"):
+    with pytest.raises(InvalidRecordError, match="ReselectColumnsPostProcessor"):
         latest([Record(row if is_flattened else event("u", row), b"1")], "text")
 
 
