@@ -66,7 +66,7 @@ jobs:
             3.13
             3.12
             3.11
-      - name: Install micromamba, with which jobs get S3 servers, Helm and actionlint
+      - name: Install micromamba, with which jobs get S3 servers, PostgreSQL, Helm and actionlint
         run: |
           "$CONDA/bin/conda" create --quiet --yes --prefix "$RUNNER_TEMP/tools" --override-channels --channel conda-forge micromamba
       - name: Start a Kubernetes that has the image

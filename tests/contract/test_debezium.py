@@ -200,6 +200,7 @@ def connector_settings(format: Format, database_port: int, registry_url: str) ->
     assert settings["database.dbname"] == DATABASE
     settings["database.port"] = database_port
     settings["database.user"] = USER
+    settings["publication.autocreate.mode"] = "filtered"  # test_change_data_guide.py has the guide's publication
     settings["table.include.list"] = ",".join(f"public.{topic.table}" for topic in TOPICS if topic.format is format)
     if format is ENVELOPES:
         return settings

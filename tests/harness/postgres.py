@@ -1,5 +1,7 @@
 """A real PostgreSQL server for tests, from the PATH or from Debian's package `postgresql`.
 
+A server of a certain version is in $KLAMM_POSTGRES_SERVERS/<version>/bin, or micromamba installs it from conda-forge.
+
 with postgres() as server:
     DATABASES = {"default": server.create_database("shop")}
 """
@@ -31,11 +33,15 @@ class Postgres:
     """One server on a free port of the loopback interface. It trusts every client."""
 
     def __init__(
-        self, folder: Path, variables: Mapping[str, str] | None = None, settings: Mapping[str, str] | None = None
+        self,
+        folder: Path,
+        variables: Mapping[str, str] | None = None,
+        settings: Mapping[str, str] | None = None,
+        programs: Path | None = None,
     ) -> None:
         self._environment = {**os.environ, **(variables or {})}
         self._settings = [f"--{name}={value}" for name, value in (settings or {}).items()]
-        self._programs = _programs()
+        self._programs = programs or _programs()
         self._folder = folder
         self._owner: dict[str, Any] = {}
         if os.geteuid() == 0:  # PostgreSQL refuses to run as root
@@ -79,30 +85,64 @@ class Postgres:
 
     def query(self, database: str, statement: str) -> list[list[str]]:
         """Returns the rows of a query, with each value as text."""
-        done = self._client("psql", "--no-psqlrc", "--csv", "--tuples-only", "--command", statement, database)
+        return self._rows("--command", statement, database)
+
+    def long_query(self, database: str, statement: str) -> list[list[str]]:
+        """Like `query`, for one statement that is too long for a command line."""
+        return self._rows("--set=ON_ERROR_STOP=1", database, given=statement.encode())
+
+    def error_of(self, database: str, statement: str) -> str:
+        """Returns the error of a statement, or an empty text if it succeeds."""
+        done = self._client("psql", "--no-psqlrc", "--command", statement, database)
+        return done.stderr.decode() if done.returncode else ""
+
+    def _rows(self, *arguments: str, given: bytes = b"") -> list[list[str]]:
+        done = self._client("psql", "--no-psqlrc", "--csv", "--tuples-only", *arguments, given=given)
         assert done.returncode == 0, done.stderr.decode()
         return list(csv.reader(done.stdout.decode().splitlines()))
 
-    def _client(self, program: str, *arguments: str) -> subprocess.CompletedProcess[bytes]:
+    def _client(self, program: str, *arguments: str, given: bytes = b"") -> subprocess.CompletedProcess[bytes]:
         command = [self._programs / program, "-h", "127.0.0.1", "-p", str(self.port), "-U", USER, *arguments]
-        return subprocess.run(command, capture_output=True, check=False)
+        return subprocess.run(command, input=given, capture_output=True, check=False)
 
 
 @contextmanager
 def postgres(
-    variables: Mapping[str, str] | None = None, settings: Mapping[str, str] | None = None
+    variables: Mapping[str, str] | None = None, settings: Mapping[str, str] | None = None, programs: Path | None = None
 ) -> Iterator[Postgres]:
     """Runs a new server, with these additional environment variables and settings of postgresql.conf.
 
+    :param programs: the result of `programs_of_version`, if the machine's own PostgreSQL will not do
     :raises NoPostgresError: it is not installed
     """
     with tempfile.TemporaryDirectory(prefix="postgres-") as folder:  # only root can enter the folders of pytest
-        server = Postgres(Path(folder), variables, settings)
+        server = Postgres(Path(folder), variables, settings, programs)
         try:
             server.start()
             yield server
         finally:
             server.stop()
+
+
+@contextmanager
+def programs_of_version(version: int) -> Iterator[Path]:
+    """Provides the folder with the programs of a major version, which also has the extension pgvector.
+
+    :raises NoPostgresError: there is no micromamba to install them
+    """
+    if given := os.environ.get("KLAMM_POSTGRES_SERVERS"):
+        yield Path(given, str(version), "bin")
+        return
+    if not shutil.which("micromamba"):
+        raise NoPostgresError(f"this needs micromamba, which installs PostgreSQL {version}")
+
+    # A server that root starts runs as nobody, who could not reach a cache in root's home.
+    with tempfile.TemporaryDirectory(prefix="postgres-programs-") as folder:
+        Path(folder).chmod(0o755)
+        prefix = Path(folder, str(version))
+        options = ["--quiet", "--yes", "--override-channels", "--channel", "conda-forge", "--prefix", str(prefix)]
+        subprocess.run(["micromamba", "create", *options, f"postgresql={version}", "pgvector"], check=True)
+        yield prefix / "bin"
 
 
 def _programs() -> Path:
