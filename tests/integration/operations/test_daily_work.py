@@ -37,7 +37,7 @@ def test_a_lost_broker_is_seen_and_another_takes_its_place(cluster: LocalCluster
     cluster.kill(3)
     wait_for_isr(cluster, "orders", [1, 2])
     lost = run("klamm status", cluster, code=1)
-    assert "not healthy:\n  broker-3 is unreachable\n" in lost
+    assert "not healthy:\n  [warning] broker-3 is unreachable\n" in lost
     assert "topics have under-replicated partitions" in lost
     with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
         cluster.wait_until(lambda: any(broker.fenced for broker in admin.describe_cluster().brokers))
