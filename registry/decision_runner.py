@@ -90,7 +90,8 @@ class DecisionRunner:
             self._remember(question, text, len(text) + len(question.form))
             return text
         forms = await self._parser.check(question.schema)
-        self._remember(question, forms, len(forms.stored) + len(forms.normalized) + len(forms.hazard))
+        texts = (forms.stored, forms.normalized, forms.renumbered, forms.hazard)
+        self._remember(question, forms, sum(map(len, texts)))
         return forms
 
     def _remember(self, question: Check | Render, answer: Any, characters: int) -> None:

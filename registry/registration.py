@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from itertools import dropwhile
 from typing import Final, NamedTuple
 
@@ -29,7 +30,7 @@ class Submission(NamedTuple):
 
     subject: str
     content: Content
-    normalize: bool = False
+    normalize: bool = False  # as the request says; a setting can ask for it too
     id: int | None = None
     version: int | None = None  # `LATEST`: the schema must be the latest version afterwards
     guid: str = ""
@@ -43,12 +44,16 @@ def look_up(state: State, answers: Answers, submission: Submission, *, deleted: 
     :raises RegistryError: the subject does not have the schema, or the schema is not valid
     """
     versions = versions_of(state, submission.subject, deleted=deleted)
-    version = _find(state, answers, _prepared(state, submission, deleted=True), versions)
-    if version is None:
-        raise RegistryError(
-            Code.SCHEMA_NOT_FOUND, f"Schema was not found under '{submission.subject}'. Register it first."
+    submission = _prepared(state, submission, deleted=True)
+    if version := _find(state, answers, submission, versions):
+        return version
+    advice = "Register it first."
+    if twin := _with_other_indexes(state, answers, submission, versions):
+        advice = (
+            f"Version {twin.version} has the same messages, but those after a map have other indexes there, so its "
+            "readers would take one for another. Declare maps last, after the nested messages, and register that."
         )
-    return version
+    raise RegistryError(Code.SCHEMA_NOT_FOUND, f"Schema was not found under '{submission.subject}'. {advice}")
 
 
 def try_out(state: State, answers: Answers, submission: Submission, number: int | None) -> Verdict:
@@ -198,13 +203,28 @@ def _check_not_reused(state: State, context: str, schema_id: int, spellings: tup
 def _prepared(state: State, submission: Submission, *, deleted: bool) -> Submission:
     context = split(submission.subject)[0]
     content = submission.content
-    normalize = submission.normalize or bool(state.config(submission.subject).get("normalize"))
     references = tuple(pin(state, context, reference, deleted=deleted) for reference in content.references)
-    return submission._replace(content=content._replace(references=references), normalize=normalize)
+    return submission._replace(content=content._replace(references=references))
+
+
+def _is_normalized(state: State, submission: Submission) -> bool:
+    return submission.normalize or bool(state.config(submission.subject).get("normalize"))
+
+
+def _skips_entries(submission: Submission) -> bool:
+    """Returns True if a Protobuf text writes out the entries of its maps, but its sender does not count them.
+
+    That is Confluent's Java serializer with `normalize.schemas`. It does count them if only a setting of the registry
+    normalizes, and confluent-kafka, which sends a descriptor, always does.
+    """
+    content = submission.content
+    return submission.normalize and content.type == SchemaType.PROTOBUF and "map_entry" in content.text
 
 
 def _forms(state: State, answers: Answers, submission: Submission) -> Forms:
     forms: Forms = answers.to(Check(resolve(state, split(submission.subject)[0], submission.content)))
+    if forms.renumbered and _skips_entries(submission):
+        return replace(forms, stored=forms.renumbered, normalized=forms.renumbered, renumbered="")
     return forms
 
 
@@ -221,7 +241,7 @@ def _to_store(state: State, answers: Answers, submission: Submission) -> Content
         problem = "A new 'ruleSet' can only be imported. It is refused and not dropped, as it may ask for encryption."
         raise RegistryError(Code.INVALID_SCHEMA, problem)
     content = content._replace(text=forms.stored, metadata=metadata, rule_set=latest.rule_set if rules else None)
-    if submission.normalize:
+    if _is_normalized(state, submission):
         return content._replace(text=forms.normalized, references=tuple(sorted(content.references)))
     return content
 
@@ -255,25 +275,47 @@ def _find(state: State, answers: Answers, submission: Submission, versions: list
     candidates = [
         version
         for version in reversed(versions)
-        if version.content.type == wanted.type
-        and sorted(version.content.references) == sorted(wanted.references)
+        if _has_same_type_and_references(version.content, wanted)
         and (wanted.metadata is None or _split_version(version.content.metadata)[0] in metadata)
         and (number is None or number == version.properties.get(_VERSION, str(version.version)))
         and (wanted.rule_set is None or rule_texts(version.content.rule_set) == rule_texts(wanted.rule_set))
     ]
     candidates.sort(key=lambda version: (version.deleted, version.content.metadata != wanted.metadata))
-    if same_text := next((version for version in candidates if version.content.text == wanted.text), None):
+    same_text = next((version for version in candidates if version.content.text == wanted.text), None)
+    if same_text and not _skips_entries(submission):
         return same_text
     forms = _forms(state, answers, submission)
     if same_text := next((version for version in candidates if version.content.text == forms.stored), None):
         return same_text
     # Imported texts are spelled as their registry did, and a Protobuf file comes as source or as a descriptor.
-    is_loose = submission.normalize or wanted.type == SchemaType.PROTOBUF
+    is_loose = _is_normalized(state, submission) or wanted.type == SchemaType.PROTOBUF
     questions = [Check(resolve(state, version.context, version.content)) for version in candidates]
     for candidate, old in zip(candidates, answers.to_all(questions), strict=True):
         if isinstance(old, Forms) and (old.normalized == forms.normalized if is_loose else old.stored == forms.stored):
             return candidate
     return None
+
+
+def _with_other_indexes(
+    state: State, answers: Answers, submission: Submission, versions: list[Version]
+) -> Version | None:
+    """Returns the last version that differs from a Protobuf schema in nothing but the indexes after its maps."""
+    wanted = submission.content
+    if wanted.type != SchemaType.PROTOBUF:
+        return None
+    forms = _forms(state, answers, submission)
+    candidates = [version for version in reversed(versions) if _has_same_type_and_references(version.content, wanted)]
+    questions = [Check(resolve(state, version.context, version.content)) for version in candidates]
+    for candidate, old in zip(candidates, answers.to_all(questions), strict=True):
+        if not isinstance(old, Forms) or old.normalized == forms.normalized:
+            continue
+        if (old.renumbered or old.normalized) == (forms.renumbered or forms.normalized):
+            return candidate
+    return None
+
+
+def _has_same_type_and_references(one: Content, other: Content) -> bool:
+    return one.type == other.type and sorted(one.references) == sorted(other.references)
 
 
 def _id_for(state: State, context: str, content: Content) -> int:

@@ -61,5 +61,5 @@ def choose_schema(client: RegistryClient, subject: str, choice: str | None) -> C
     done = register(client, subject, Draft(schema))
     schema_id = done[-1].id
     warnings = tuple(warning for registered in done for warning in registered.warnings)
-    writable_schema(client, schema_id, subject)  # the registry may have added rules
-    return ChosenSchema(schema_id, schema, warnings)
+    # The registry's form can have added rules, and another registry's can have other indexes for Protobuf's messages.
+    return ChosenSchema(schema_id, writable_schema(client, schema_id, subject), warnings)

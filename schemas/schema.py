@@ -91,11 +91,13 @@ class Forms:
     stored: str
     """What a registry keeps and serves. Two spellings with the same stored text have the same id."""
     normalized: str
-    """The same with `normalize=true`. It is equal for the source of a Protobuf file and for its descriptor."""
+    """The normalized text. The source and the descriptor of a Protobuf file share it if their indexes are the same."""
     hazard: str = ""
     """A fault of the schema itself that Confluent's registry can accept, in sentences that say how to fix it."""
     is_invalid_if_new: bool = False
     """A new version may have that fault only where the setting `validateNewSchemas` is false."""
+    renumbered: str = ""
+    """If the entry of a Protobuf map takes up an index before a message: the normalized text in which none does."""
 
 
 class Direction(StrEnum):

@@ -14,8 +14,9 @@ from google.protobuf.descriptor_pb2 import FileDescriptorProto
 
 from ..formats import Codec
 from ..schema import WELL_FORMED, Difference, Direction, Forms, InvalidSchemaError, Schema
+from . import maps, source
 from .comparison import compare_files
-from .files import load
+from .files import LoadedFile, load
 from .printer import print_file
 from .records import IndexedCodec
 
@@ -28,6 +29,17 @@ def check(schema: Schema) -> Forms:
     A descriptor is stored as source text too, and that text must compile: the compiler checks more than a pool.
     """
     loaded = load(schema)
+    forms = _forms(schema, loaded)
+    renumbered = ""
+    if any(maps.messages_after_maps(loaded.file)):
+        with_maps_last = replace(schema, text=source.with_entries_last(forms.stored))
+        renumbered = _forms(with_maps_last, load(with_maps_last)).normalized
+    after_groups = list(maps.messages_after_groups(loaded.file))
+    hazards = [forms.hazard, maps.hazard_of(loaded.after_maps, "map"), maps.hazard_of(after_groups, "group")]
+    return replace(forms, hazard=" ".join(filter(None, hazards)), renumbered=renumbered)
+
+
+def _forms(schema: Schema, loaded: LoadedFile) -> Forms:
     if loaded.is_repaired:  # printing would change its options, imports or names
         return Forms(schema.text, schema.text, loaded.hazard)
     try:

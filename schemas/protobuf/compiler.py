@@ -18,7 +18,7 @@ from typing import Final, NamedTuple
 from google.protobuf.descriptor_pb2 import FileDescriptorProto, FileDescriptorSet
 
 from ..schema import InvalidSchemaError
-from . import built_in, repairs, source
+from . import built_in, maps, repairs, source
 from .descriptors import import_lists
 
 _ERRORS_MAX: Final = 5
@@ -37,6 +37,8 @@ class Compiled(NamedTuple):
     """The source compiled only without its undefined options, with other imports, or with `repairs`."""
     hazard: str = ""
     """Why protoc refuses the source, apart from undefined options."""
+    after_maps: tuple[str, ...] = ()
+    """The messages that are declared after a map. In `file`, the entry of a `map<...>` has moved behind them."""
 
 
 def compile_source(text: str, imports: Mapping[str, FileDescriptorProto], added: Sequence[str] = ()) -> Compiled:
@@ -59,8 +61,10 @@ def compile_source(text: str, imports: Mapping[str, FileDescriptorProto], added:
         compiled, hazard = _compile_known(folder, text, names)
         file = FileDescriptorSet.FromString((folder / "result").read_bytes()).file[0]
     _rename_imports(file, names)
-    source.restore_map_entries(file)
-    return Compiled(file, compiled, compiled != text, hazard)
+    written_out = source.restore_map_entries(file)
+    after_maps = tuple(maps.messages_after_maps(file))
+    maps.move_entries_last(file, written_out)
+    return Compiled(file, compiled, compiled != text, hazard, after_maps)
 
 
 def _compile_known(folder: Path, text: str, names: Mapping[str, str]) -> tuple[str, str]:

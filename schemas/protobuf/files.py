@@ -16,7 +16,7 @@ from google.protobuf.descriptor_pb2 import FileDescriptorProto
 from google.protobuf.message import DecodeError
 
 from ..schema import InvalidSchemaError, Schema
-from . import built_in, repairs, source
+from . import built_in, maps, repairs, source
 from .compiler import Compiled, compile_source
 from .descriptors import Field, default_json_name, fields_of, import_lists, messages_of, qualified
 
@@ -30,7 +30,7 @@ class LoadedFile:
     """A valid file. It is shared through a cache, so nobody may change it."""
 
     file: FileDescriptorProto
-    """All types in it have full names."""
+    """All types in it have full names, and the position of each message is its index in records."""
     pool: Any
     imports: Mapping[str, FileDescriptorProto]
     source: str | None
@@ -39,6 +39,8 @@ class LoadedFile:
     """`file` differs from the given text: it lacks options that nothing defines, has other imports, or other names."""
     hazard: str
     """Why protoc refuses the given text."""
+    after_maps: tuple[str, ...]
+    """The messages that the given text or descriptor declares after a map."""
 
 
 @functools.lru_cache(maxsize=16)
@@ -51,12 +53,12 @@ def load(schema: Schema, *, for_records: bool = False) -> LoadedFile:
     """
     loader = _Loader(dict(schema.imports), for_records)
     try:
-        file, text, is_repaired, hazard = loader.add(_OWN_NAME, schema.text)
+        file, text, is_repaired, hazard, after_maps = loader.add(_OWN_NAME, schema.text)
     except RecursionError:
         raise InvalidSchemaError("the imports are nested too deeply") from None
     except UnicodeError:
         raise InvalidSchemaError("the schema is not valid UTF-8") from None
-    return LoadedFile(file, loader.pool, loader.files, text, is_repaired, hazard)
+    return LoadedFile(file, loader.pool, loader.files, text, is_repaired, hazard, after_maps)
 
 
 class _Loader:
@@ -89,7 +91,8 @@ class _Loader:
         if isinstance(content, str) and not _BASE64.fullmatch(content.strip()):
             compiled = self._compile(name, content)
         else:
-            compiled = Compiled(_parse_descriptor(content) if isinstance(content, str) else content)
+            descriptor = _parse_descriptor(content) if isinstance(content, str) else content
+            compiled = Compiled(descriptor, after_maps=tuple(maps.messages_after_maps(descriptor)))
         file = compiled.file
         file.name = name  # by which others import it; registries give all files the same name
         missing = [imported for names in import_lists(file) for imported in names if not self.require(imported)]

@@ -1,6 +1,7 @@
 """Prints a descriptor as source text without comments, in the layout that Confluent's registry serves.
 
 Fields come before oneofs, and messages before enums. Every message keeps its index, by which records name it.
+Unlike in that layout, nested messages come before maps, so that code generated from the text has the same indexes.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from google.protobuf import descriptor_pb2, text_encoding
 from google.protobuf.descriptor_pb2 import DescriptorProto, EnumDescriptorProto, FieldDescriptorProto
 
 from ..schema import InvalidSchemaError
-from . import source
+from . import maps, source
 from .descriptors import Field, qualified, scalar_name
 from .files import LoadedFile
 from .options import OptionPrinter, indented, listed, quoted
@@ -27,16 +28,18 @@ class _Statement(NamedTuple):
     section: str
     """A blank line separates sections."""
     text: str
-    implied_messages: int = 0
-    """Each map and each group declares a message, which takes up an index."""
+    groups: int = 0
+    """Each group declares a message, which takes up an index."""
+    is_map: bool = False
 
 
 class _Scope:
-    """The messages directly inside a file or a message. `implied` are those that a map or a group declares."""
+    """The messages directly inside a file or a message. `implied` are those that `map<...>` or a group declares."""
 
     def __init__(self, name: str, messages: Sequence[DescriptorProto], fields: Iterable[FieldDescriptorProto]) -> None:
         self.name = name
         self.messages = {f".{qualified(name, message.name)}": message for message in messages}
+        self._last_entries = maps.last_entries(messages)
         self.implied = {field.type_name for field in fields if self._declares_its_type(field)}
 
     def _declares_its_type(self, field: FieldDescriptorProto) -> bool:
@@ -45,7 +48,7 @@ class _Scope:
             return message is not None and field.type == Field.TYPE_GROUP
         if field.label != Field.LABEL_REPEATED or [member.number for member in message.field] != [1, 2]:
             raise InvalidSchemaError(f"the map {field.name} must be repeated, and have the fields key = 1, value = 2")
-        return True
+        return message.name in self._last_entries
 
 
 def print_file(loaded: LoadedFile, *, normalize: bool = False) -> str:
@@ -89,7 +92,10 @@ class _Printer:
         return imports
 
     def _with_types(self, scope: _Scope, members: list[_Statement], owner: Any) -> Iterator[_Statement]:
-        """Yields the members, types and extensions. A message comes earlier if it has to, to keep its index."""
+        """Yields the members, types and extensions.
+
+        A message comes earlier if it would otherwise lose its index to a group, or follow a map.
+        """
         waiting = {
             index: _Statement("types", self._message(message, scope))
             for index, (name, message) in enumerate(scope.messages.items())
@@ -99,22 +105,21 @@ class _Printer:
         extends = list(self._extends(owner.extension, scope))
         index = 0
         for position, statement in enumerate([*members, *enums, *extends]):
-            while index in waiting and (statement.implied_messages or position >= len(members)):
+            while index in waiting and (statement.groups or statement.is_map or position >= len(members)):
                 yield waiting.pop(index)
                 index += 1
-            if not waiting.keys().isdisjoint(range(index, index + statement.implied_messages)):
-                raise InvalidSchemaError(
-                    f"declare the messages in {scope.name or 'the file'} after its groups and maps"
-                )
+            if not waiting.keys().isdisjoint(range(index, index + statement.groups)):
+                raise InvalidSchemaError(f"declare the messages in {scope.name or 'the file'} before its groups")
             yield statement
-            index += statement.implied_messages
+            index += statement.groups
         yield from waiting.values()
 
     def _message(self, message: DescriptorProto, outer: _Scope) -> str:
         return _block(f"{_visibility(message)}message {message.name}", self._body(message, outer))
 
     def _body(self, message: DescriptorProto, outer: _Scope) -> Iterator[_Statement]:
-        scope = _Scope(qualified(outer.name, message.name), message.nested_type, [*message.field, *message.extension])
+        nested = maps.with_sorted_entries(message.nested_type) if self._normalize else message.nested_type
+        scope = _Scope(qualified(outer.name, message.name), nested, [*message.field, *message.extension])
         members = []
         oneofs = dict[int, list[_Statement]]()
         for field in self._sorted(message.field, "number"):
@@ -139,15 +144,19 @@ class _Printer:
             options.insert(0, f"json_name = {quoted(field.json_name)}")
         if field.HasField("default_value"):
             options.insert(0, f"default = {_default(field)}")
+        is_implied = field.type_name in scope.implied
+        if field.type != Field.TYPE_STRING and not is_implied:
+            # protoc copies this from a map to its key and value, but refuses it once the entry is written out.
+            options = [option for option in options if not option.startswith("features.utf8_validation ")]
         rest = f"= {field.number}{_brackets(options)}"
-        if field.type_name not in scope.implied:
+        if not is_implied:
             return _Statement("fields", f"{self._label(field)}{_type(field)} {field.name} {rest};")
         message = scope.messages[field.type_name]
         if message.options.map_entry:
             key, value = message.field
-            return _Statement("fields", f"map<{_type(key)}, {_type(value)}> {field.name} {rest};", 1)
+            return _Statement("fields", f"map<{_type(key)}, {_type(value)}> {field.name} {rest};", is_map=True)
         head = f"{self._label(field)}group {message.name} {rest}"
-        return _Statement("fields", _block(head, self._body(message, scope)), 1)
+        return _Statement("fields", _block(head, self._body(message, scope)), groups=1)
 
     def _label(self, field: FieldDescriptorProto) -> str:
         if field.label != Field.LABEL_OPTIONAL:
@@ -207,7 +216,7 @@ def _block(head: str, statements: Iterable[_Statement]) -> str:
 
 def _group(section: str, head: str, statements: list[_Statement]) -> _Statement:
     """Returns a block that does not open a scope."""
-    return _Statement(section, _block(head, statements), sum(statement.implied_messages for statement in statements))
+    return _Statement(section, _block(head, statements), sum(statement.groups for statement in statements))
 
 
 def _brackets(options: list[str]) -> str:

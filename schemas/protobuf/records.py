@@ -82,7 +82,7 @@ def _counted_without_maps(names: dict[Indexes, str]) -> dict[Indexes, str]:
 def message_names(loaded: LoadedFile) -> dict[Indexes, str]:
     """Returns the full name of the message that each of a record's possible indexes stand for."""
     names = {indexes: name for name, indexes, message in messages_of(loaded.file) if not message.options.map_entry}
-    # Confluent's JavaScript serializer does not count maps. Its indexes are tried where they can mean nothing else.
+    # Some serializers never count the entries of maps. Their indexes are tried where they can mean nothing else.
     return names | {indexes: name for indexes, name in _counted_without_maps(names).items() if indexes not in names}
 
 

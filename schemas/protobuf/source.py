@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import re
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any, Final, NamedTuple
@@ -66,11 +67,53 @@ def for_compiler(text: str, aliases: Mapping[str, str]) -> str:
         for statement in import_statements(text)
         for index, span in enumerate(statement.strings)
     }
-    edits |= {token.span(): f'reserved "{_MAP_MARK}";' for token in _TOKEN.finditer(text) if token["map_entry"]}
+    has_edition = next((token[0] for token in _code_tokens(text)), "") == "edition"
+    mark = f"reserved {_MAP_MARK};" if has_edition else f'reserved "{_MAP_MARK}";'
+    edits |= {token.span(): mark for token in _TOKEN.finditer(text) if token["map_entry"]}
+    return _edited(text, {(start, end): new.ljust(end - start) for (start, end), new in edits.items()})
+
+
+@dataclasses.dataclass
+class _Block:
+    """A statement with braces, while it is being read."""
+
+    start: int
+    is_entry: bool = False
+    entries: list[str] = dataclasses.field(default_factory=list)
+
+
+def with_entries_last(text: str) -> str:
+    """Moves each message with `option map_entry` to the end of the message around it, in a text of valid syntax."""
+    edits: dict[tuple[int, int], str] = {}
+    blocks = [_Block(0)]
+    statement_start = 0
+    for token in _code_tokens(text):
+        if token["map_entry"]:
+            blocks[-1].is_entry = True
+        elif token[0] == "{":
+            blocks.append(_Block(statement_start))
+        elif token[0] == "}":
+            block = blocks.pop()
+            if block.is_entry and len(blocks) > 1:
+                edits[block.start, token.end()] = ""
+                blocks[-1].entries.append(text[block.start : token.end()])
+            elif block.entries:
+                edits[token.span()] = "".join(block.entries) + "}"
+        if token["map_entry"] or token[0] in (";", "{", "}"):
+            statement_start = token.end()
+    return _edited(text, edits)
+
+
+def _code_tokens(text: str) -> Iterator[re.Match[str]]:
+    return (token for token in _TOKEN.finditer(text) if token.lastgroup != "comment")
+
+
+def _edited(text: str, edits: Mapping[tuple[int, int], str]) -> str:
+    """Replaces what is between each start and end."""
     parts = []
     done = 0
     for (start, end), replacement in sorted(edits.items()):
-        parts += [text[done:start], replacement.ljust(end - start)]
+        parts += [text[done:start], replacement]
         done = end
     return "".join(parts) + text[done:]
 
@@ -82,7 +125,7 @@ def without_comments(text: str) -> str:
 
 def without_options(text: str, names: Collection[str]) -> str:
     """Blanks out the options with these names, in a text whose syntax is valid. Keeps lines and columns."""
-    tokens = [token for token in _TOKEN.finditer(text) if token.lastgroup != "comment"]
+    tokens = list(_code_tokens(text))
     words = [token[0] for token in tokens]
     hidden: set[int] = set()
     for start in range(1, len(words)):
@@ -113,12 +156,15 @@ def _end_of_option(words: list[str], start: int) -> int:
     return len(words) - 1
 
 
-def restore_map_entries(file: FileDescriptorProto) -> None:
-    """Undoes what `for_compiler` did to `option map_entry`."""
-    for _, _, message in messages_of(file):
+def restore_map_entries(file: FileDescriptorProto) -> list[str]:
+    """Undoes what `for_compiler` did to `option map_entry`, and returns the full names of the messages that had it."""
+    names = []
+    for name, _, message in messages_of(file):
         if _MAP_MARK in message.reserved_name:
             message.reserved_name.remove(_MAP_MARK)
             message.options.map_entry = True
+            names.append(name)
+    return names
 
 
 def as_written(file: FileDescriptorProto, text: str) -> FileDescriptorProto:

@@ -39,6 +39,7 @@ def imports(old: str, new: str) -> tuple[Schema, Schema]:
 
 
 A, B = "int32 a = 1;", "int32 b = 2;"
+ENTRY = "message MEntry { option map_entry = true; bool key = 1; P value = 2; }"
 EXAMPLES = {
     "Add, remove or rename a field": [
         bodies(A, A + B),
@@ -98,7 +99,7 @@ EXAMPLES = {
     "Remove the last message": [bodies("message P {}", "")],
     "Change the order of messages": [
         (file("message M {} message N {}"), file("message N {} message M {}")),
-        bodies("message P {}", "map<bool, P> m = 1; message P {}"),
+        bodies("message P {}", f"repeated MEntry m = 1; {ENTRY} message P {{}}"),
     ],
     "Change the package": [(file("package a; message M {}"), file("package b; message M {}"))],
     "Make a refused change in an imported message": [imports(A, "string a = 1;")],

@@ -34,7 +34,7 @@ SHOP = Schema(
         ("", {"order_id": "7"}, "00 0807"),
         ("", {}, "00"),
         ("shop.Refund", {"full": True}, "0202 0801"),
-        ("Order.Line", {"count": 1}, "040002 1001"),
+        ("Order.Line", {"count": 1}, "040000 1001"),
         ("", {"at": "1970-01-01T00:00:01Z", "token": "/w=="}, "00 22020801 3201ff"),
         ("", {"lines": {"a": {"count": 1}}, "rates": ["Infinity"]}, "00 12070a016112021001 4208000000000000f07f"),
     ],
@@ -42,11 +42,6 @@ SHOP = Schema(
 def test_values_and_their_bytes(message: str, value: Any, data: str) -> None:
     assert codec(SHOP, message).encode(value) == bytes.fromhex(data)
     assert codec(SHOP).decode(bytes.fromhex(data)) == value
-
-
-def test_an_index_of_a_map_was_counted_without_maps() -> None:
-    """As @confluentinc/schemaregistry counts."""
-    assert codec(SHOP).decode(bytes.fromhex("040000 1001")) == {"count": 1}
 
 
 @pytest.mark.parametrize("data", ["0807", "12070a016112021001", "22020801 3201ff", "0807" * 4])

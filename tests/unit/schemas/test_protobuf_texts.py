@@ -51,6 +51,7 @@ message Order {
   google.type.Money price = 1;
 
   message Line {}
+  message Note {}
 
   map<string, Line> lines = 3;
   repeated .io.confluent.shop.State states = 4 [
@@ -62,8 +63,6 @@ message Order {
     string card = 6;
     bytes token = 5;
   }
-
-  message Note {}
 }
 enum State {
   option allow_alias = true;
@@ -292,7 +291,7 @@ FIELD = "field { name: 'a' number: 1 type: TYPE_INT32 }"
         (P3 + 'import "b.proto"; message A { C c = 1; }', {"b.proto": P3}, '^line 1, column 50: "C" is not defined'),
         (P3 + 'import "b"; message B {}', {"b": P3 + "message B {}"}, 'already defined in file "b"'),
         (P3 + "message A { int32 a = 1; int32 b = 1; }", {}, "Field number 1 has already been used"),
-        ("message A { oneof o { group G = 1 {} group H = 2 {} } message M {} map<bool, M> m = 3; }", {}, "after its"),
+        ("message A { oneof o { group G = 1 {} group H = 2 {} } message M {} optional group I = 3 {} }", {}, "before"),
         (P3 + 'import "b";', {"b": "message {"}, "^in b: line 1, column 9"),
         (P3 + 'import "b";', {"b": 'import "c";', "c": 'import "b";'}, "b imports itself"),
         (encoded("dependency: 'b'"), {}, "the import b is missing"),
