@@ -18,6 +18,8 @@ from .semantic_types import DECIMAL, conversion_for, converted
 from .unions import check_tags
 
 _KEYS: Final = {"schema", "payload"}
+_THIRD_BYTES: Final = {bytes([byte]) for byte in b'sp{" \t\r\n'}
+"""Those that an envelope can have. Most records are ruled out by this, in less time than a pattern takes."""
 
 
 def plain_decoder(model: Model) -> Callable[[bytes], Any]:
@@ -32,7 +34,7 @@ def plain_decoder(model: Model) -> Callable[[bytes], Any]:
     may_be_envelope = re.compile(rf'\s*\{{\s*"(?:{first_keys})"'.encode()).match
 
     def decode_plain(data: bytes) -> Any:
-        if not may_be_envelope(data):
+        if data[2:3] not in _THIRD_BYTES or not may_be_envelope(data):
             return decode(data)
         record = json.loads(data, parse_float=Decimal)
         if not _is_envelope(record):

@@ -14,12 +14,12 @@ from .places import Place, places_in, wants_decimal
 from .unions import classes_for
 
 # A float keeps 15 digits. A match inside a string only costs time.
-_LONG_NUMBER: Final = re.compile(rb"[:,\[\s]-?(?:(?=[\d.]{17})\d+\.|[\d.]+[eE])")
+_LONG_NUMBER: Final = re.compile(rb"[:,\[]\s*+-?+(?=\d)(?:(?=[\d.]{17})\d++\.|[\d.]++[eE])")
 
 
 def with_exact_decimals(data: bytes, root: Place) -> Any:
     """Returns the content of a record with a `Decimal` for each such number, or None if it has none."""
-    if not _LONG_NUMBER.search(b" " + data):
+    if not _LONG_NUMBER.search(b":" + data):
         return None
     try:
         content = json.loads(data)

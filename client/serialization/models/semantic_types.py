@@ -130,9 +130,10 @@ def converted(convert: Callable[[Any], Any], value: Any, path: str) -> Any:
 
 
 def _zoned_timestamp(text: str) -> datetime:
-    if text == "infinity" or text.startswith("+"):  # a year after 9999 has a sign
+    # Applications write the last or the first day for "no limit", and their zone moves it out of Python's years.
+    if text.startswith(("infinity", "+")):
         return datetime.max.replace(tzinfo=UTC)
-    if text == "-infinity":
+    if text.startswith(("-infinity", "0000-12-31")):
         return datetime.min.replace(tzinfo=UTC)
     return datetime.fromisoformat(text)
 
