@@ -69,6 +69,10 @@ class KafkaProducer(AbstractContextManager["KafkaProducer"]):
             raise refusal_of(error, self._settings, Operation.WRITE, topic) or klamm_error(error) from None
         return delivery
 
+    def partitions_for(self, topic: str) -> set[int]:
+        with named_refusals(self._settings, Operation.WRITE, topic):
+            return set(self._producer.list_topics(topic, _WAIT_S).topics[topic].partitions)
+
     def flush(self) -> None:
         with named_refusals(self._settings, Operation.WRITE, self._topic):
             try:

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+import marshal
+import time
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, ExitStack, suppress
 from functools import partial
-from typing import Any, Final, Literal, Unpack
+from tempfile import SpooledTemporaryFile
+from typing import IO, Any, Final, Literal, NamedTuple, Unpack
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -33,9 +36,19 @@ from .formats.unknown_fields import UNKNOWN, split_unknown
 from .interfaces import RecordProducer
 from .raw import ICEBERG_NAMES, OWN, RAW
 from .scanning import scan
+from .topic_limits import TopicLimits
 
 _ROWS_MAX: Final = 20_000
 _BYTES_MAX: Final = 8 << 20
+_CHECKED_BYTES_MAX: Final = 32 << 20
+"""If the checked records of a frame are larger, they wait in a temporary file."""
+_IN_MEMORY: Final = {
+    "pyarrow.Table",
+    "pyarrow.RecordBatch",
+    "pyarrow.ChunkedArray",
+    "pandas.DataFrame",
+    "polars.DataFrame",
+}
 _LEFTOVERS: Final = {UNKNOWN: "binary", EXTRA.name: "string"}
 """The columns in which a scan keeps the fields that have no column, with the families of their types."""
 _PRODUCER: Final[dict[str, Any]] = {
@@ -60,6 +73,9 @@ def write(
 ) -> int:
     """Writes one record for each row, and returns their number once all are acknowledged.
 
+    A frame in memory is checked completely before its first record is sent. A scan, a query or another stream is sent
+    as it is read, so a row that does not fit can leave earlier rows in the topic.
+
     Example:
 
         import polars
@@ -82,7 +98,8 @@ def write(
         writers must apply, or the topic's newest records have schemas and no registry is known
     :raises TypeError: `frame` is not a table
     :raises ValueError: another argument is not valid
-    :raises KafkaError: a record was not acknowledged. A note on each error says which rows were written.
+    :raises KafkaError: the topic would refuse a record, or one was not acknowledged. A note on each error says which
+        rows were written.
     """
     if format not in (None, "avro", "protobuf", "json"):
         raise ValueError(f'format must be "avro", "protobuf" or "json", not {format!r}')
@@ -106,12 +123,16 @@ def write(
         if chooses_format and registry is None:
             _refuse_json_beside_schemas(topic, arguments)
         producer = stack.enter_context(_producer(connection, transactional_id))
-        if transactional_id is not None:
-            stack.enter_context(producer.transaction())
         try:
-            for rows in _slices(reader):
-                without_collector(partial(_send, producer, topic, records, rows, count))
-                count += len(rows)
+            slices = _encoded_slices(reader, records)
+            if _is_in_memory(frame):
+                spool = stack.enter_context(SpooledTemporaryFile(_CHECKED_BYTES_MAX))
+                slices = _all_checked(slices, _limits_of(topic, connection, producer), spool)
+            if transactional_id is not None:
+                stack.enter_context(producer.transaction())
+            for rows in slices:
+                without_collector(partial(_send, producer, topic, rows, count))
+                count += len(rows.values)
         except Exception as error:
             error.add_note("No row was committed." if transactional_id else f"Rows written before that: {count}.")
             raise
@@ -156,11 +177,56 @@ def _newest_records(topic: str, arguments: ConnectionArguments) -> pa.RecordBatc
     return pa.concat_batches(batches)
 
 
-def _send(producer: RecordProducer, topic: str, records: _Records, rows: pa.RecordBatch, first: int) -> None:
+class _Encoded(NamedTuple):
+    """The records for some rows."""
+
+    values: list[bytes | None]
+    keys: list[bytes | None]
+    headers: list[Any]
+    times_ms: list[int | None]
+
+
+def _encoded_slices(reader: pa.RecordBatchReader, records: _Records) -> Iterator[_Encoded]:
+    first = 0
+    for rows in _slices(reader):
+        yield without_collector(partial(records.of, rows, first))
+        first += len(rows)
+
+
+def _is_in_memory(frame: Any) -> bool:
+    """Goes by the class, because a query also has a length, and would run to find it."""
+    return any(f"{cls.__module__.partition('.')[0]}.{cls.__name__}" in _IN_MEMORY for cls in type(frame).__mro__)
+
+
+def _limits_of(topic: str, connection: Connection, producer: RecordProducer) -> TopicLimits:
+    """Returns the limits. Writing needs no permission to see the topic's settings, so they can be missing."""
+    producer.partitions_for(topic)  # creates the topic, if the first record would
+    settings = None
+    with suppress(UnknownTopicOrPartitionError, TopicAuthorizationFailedError), connection.source() as source:
+        settings = source.topic_settings(topic)
+    return TopicLimits(settings, connection.kafka, _PRODUCER["compression_type"], now_ms=int(time.time() * 1000))
+
+
+def _all_checked(slices: Iterable[_Encoded], limits: TopicLimits, spool: IO[bytes]) -> Iterator[_Encoded]:
+    """Encodes and checks all records, and then returns them. Encoding them twice would take longer than the spool."""
+    sizes = []
+    first = 0
+    for rows in slices:
+        for row, refusal in enumerate(map(limits.refusal_of, *rows), first):
+            if refusal is not None:
+                refusal.add_note(f"Row {row} does not fit the topic.")
+                raise refusal
+        sizes.append(spool.write(marshal.dumps(tuple(rows))))
+        first += len(rows.values)
+    spool.seek(0)
+    return (_Encoded(*marshal.loads(spool.read(size))) for size in sizes)
+
+
+def _send(producer: RecordProducer, topic: str, rows: _Encoded, first: int) -> None:
     """Sends rows, and waits until all are acknowledged. `first` is the number of the first row in the frame."""
     deliveries = []
     try:
-        for value, key, headers, timestamp_ms in records.of(rows, first):
+        for value, key, headers, timestamp_ms in zip(*rows, strict=True):
             deliveries.append(producer.send(topic, value, key, headers, timestamp_ms=timestamp_ms))
         producer.flush()
     except KafkaError as error:
@@ -247,7 +313,7 @@ class _Records:
             return rows[self._key]
         return rows.select(self._key).to_struct_array() if self._key else pa.nulls(len(rows))
 
-    def of(self, rows: pa.RecordBatch, first: int) -> Iterator[tuple[Any, ...]]:
+    def of(self, rows: pa.RecordBatch, first: int) -> _Encoded:
         """Returns the value, key, headers and timestamp of each row. `first` is the number of the first row."""
         own = {name: rows[self._own[name]] if name in self._own else pa.nulls(len(rows)) for name in OWN}
         bad_row = pc.index(own["error"].is_valid(), True).as_py()
@@ -264,7 +330,7 @@ class _Records:
         keys = self._keys.encode(key_column, key_column.is_null(), first)
         headers = [self._header_pairs(structs) if structs else structs for structs in own["headers"].to_pylist()]
         times = own["timestamp"].cast(OWN["timestamp"], safe=False).cast(pa.int64()).to_pylist()
-        return zip(values, keys, headers, times, strict=True)
+        return _Encoded(values, keys, headers, times)
 
     def _header_pairs(self, headers: list[dict[str, Any]]) -> list[tuple[str, bytes | None]]:
         return [(header["name"], header["value"]) for header in headers if header["name"] not in self._stale]

@@ -14,7 +14,7 @@ import pyarrow as pa
 import pytest
 from harness.registry_api import record
 from harness.samples import KAFKA_SERVERS, SDK_SERVERS, run_python, run_shell, sample
-from klamm.client.errors import MessageSizeTooLargeError
+from klamm.client.errors import KafkaError, MessageSizeTooLargeError
 from klamm.proto.records.key_hash import partition_for_key
 from klamm.schemas.registry_client import RegistryClient
 from klamm.tables import InvalidRecordError, InvalidSchemaError, RegistrySettings, scan, write, writing
@@ -231,7 +231,7 @@ def test_a_column_without_a_type_gets_into_a_new_schema_only_from_a_scan(klamm: 
 
 @pytest.mark.klamm_allow_warnings("refused_records")
 @pytest.mark.parametrize(("transactional_id", "kept"), [(None, 4), ("loader", 0)])
-def test_a_row_that_fails_is_named(
+def test_a_row_of_a_stream_that_fails_is_named(
     klamm: Kit, way: dict[str, Any], monkeypatch: pytest.MonkeyPatch, transactional_id: str | None, kept: int
 ) -> None:
     monkeypatch.setattr(writing, "_ROWS_MAX", 4)
@@ -242,14 +242,52 @@ def test_a_row_that_fails_is_named(
     write("orders", pa.table({"count": pa.array([0], pa.int32()), "note": [b""]}), **way)
     frame = pa.table({"count": [*range(6), 2**40, 2**41], "_deleted": [False] * 4 + [True] + [False] * 3})
     with pytest.raises(InvalidRecordError, match=r"row 6 .*count"):
-        write("orders", frame, **way)
+        write("orders", frame.to_reader(), **way)
     assert len(topic.records()) == 1 + kept
     with pytest.raises(InvalidRecordError, match="row 1 "):
         write("orders", pa.table({"count": [1, None], "_error": [None, "no schema id"]}), **way)
     with pytest.raises(Exception, match="Row 4 ") as raised:
-        write("orders", pa.table({"note": [b""] * 4 + [random.Random(1).randbytes(5000)]}), **way)
+        write("orders", pa.table({"note": [b""] * 4 + [random.Random(1).randbytes(5000)]}).to_reader(), **way)
     assert raised.type is MessageSizeTooLargeError
     assert len(topic.records()) == 1 + 2 * kept
+
+
+def test_a_frame_in_memory_is_checked_before_its_first_record(
+    klamm: Kit, way: dict[str, Any], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    import pandas as pd
+    import polars as pl
+
+    monkeypatch.setattr(writing, "_ROWS_MAX", 2)
+    monkeypatch.setattr(writing, "_CHECKED_BYTES_MAX", 100)
+    topic = klamm.topic("orders", settings={"max.message.bytes": 2000, "cleanup.policy": "compact"})
+    now = datetime.now(UTC)
+    good = {"count": 1, "note": b"", "_key": b"a", "_timestamp": now, "_headers": [{"name": "a", "value": b"b"}]}
+    write("orders", pa.table({"count": pa.array([0], pa.int32()), "note": [b""], "_key": [b"first"]}), **way)
+    faults = {
+        "count": 2**31,
+        "note": random.Random(1).randbytes(5000),
+        "_key": None,
+        "_timestamp": now + timedelta(days=1),
+        "_headers": [{"name": None, "value": b"b"}],
+    }
+    for name, fault in faults.items():
+        frame = pa.Table.from_pylist([good] * 4 + [good | {name: fault}])
+        for form in (frame, pl.DataFrame(frame), pd.DataFrame.from_arrow(frame)) if name == "count" else (frame,):
+            with pytest.raises((InvalidRecordError, KafkaError), match=r"[Rr]ow 4 "):
+                write("orders", form, **way)
+        assert len(topic.records()) == 1, name
+
+    compressible = good | {"note": bytes(5000)}
+    assert write("orders", pa.Table.from_pylist([good] * 4 + [compressible]), **way) == 5
+    assert rows("orders", "note")[1:] == [{"note": b""}] * 4 + [{"note": bytes(5000)}]
+
+
+def test_a_topic_that_does_not_exist_yet_has_limits_too(klamm: Kit, way: dict[str, Any]) -> None:
+    frame = pa.table({"_value": [b"small", random.Random(1).randbytes(1_200_000)]})
+    with pytest.raises(MessageSizeTooLargeError, match="Row 1 "):
+        write("new", frame, **way)
+    assert not klamm.topic("new").records()
 
 
 def test_a_forgotten_registry_adds_no_json_to_a_topic_with_schemas(klamm: Kit, way: dict[str, Any]) -> None:
