@@ -122,12 +122,12 @@ def write(
         records = _Records(topic, registry, reader.schema, key, format, message, prefix)
         if chooses_format and registry is None:
             _refuse_json_beside_schemas(topic, arguments)
-        producer = stack.enter_context(_producer(connection, transactional_id))
         try:
             slices = _encoded_slices(reader, records)
             if _is_in_memory(frame):
                 spool = stack.enter_context(SpooledTemporaryFile(_CHECKED_BYTES_MAX))
-                slices = _all_checked(slices, _limits_of(topic, connection, producer), spool)
+                slices = _all_checked(slices, _limits_of(topic, connection), spool)
+            producer = stack.enter_context(_producer(connection, transactional_id))
             if transactional_id is not None:
                 stack.enter_context(producer.transaction())
             for rows in slices:
@@ -198,12 +198,16 @@ def _is_in_memory(frame: Any) -> bool:
     return any(f"{cls.__module__.partition('.')[0]}.{cls.__name__}" in _IN_MEMORY for cls in type(frame).__mro__)
 
 
-def _limits_of(topic: str, connection: Connection, producer: RecordProducer) -> TopicLimits:
+def _limits_of(topic: str, connection: Connection) -> TopicLimits:
     """Returns the limits. Writing needs no permission to see the topic's settings, so they can be missing."""
-    producer.partitions_for(topic)  # creates the topic, if the first record would
     settings = None
     with suppress(UnknownTopicOrPartitionError, TopicAuthorizationFailedError), connection.source() as source:
-        settings = source.topic_settings(topic)
+        try:
+            settings = source.topic_settings(topic)
+        except UnknownTopicOrPartitionError:
+            with _producer(connection, None) as producer:
+                producer.partitions_for(topic)  # creates the topic, if the first record would
+            settings = source.topic_settings(topic)
     return TopicLimits(settings, connection.kafka, _PRODUCER["compression_type"], now_ms=int(time.time() * 1000))
 
 
