@@ -1,4 +1,8 @@
-"""Unites the Arrow types of a schema's versions, and converts the values of each version to the united type."""
+"""Unites the Arrow types of a schema's versions, and converts the values of each version to the united type.
+
+An Avro record keeps its columns when it becomes a branch of a union, and a branch keeps its columns when it becomes the
+only type. So a query that was written for one version also finds the values of the others.
+"""
 
 from __future__ import annotations
 
@@ -7,14 +11,17 @@ from collections.abc import Hashable
 from typing import Final, NamedTuple
 
 import pyarrow as pa
+import pyarrow.compute as pc
 
-from .formats import ALIASES, NUMBER
+from .formats import ALIASES, BRANCH, NUMBER, RECORD
 from .formats.casts import family
 from .sources import source_of, with_source
 
 _DIGITS_MAX: Final = 38  # polars and DuckDB refuse decimal256
 _LEFTOVERS: Final = ("_extra", "_unknown")
 """The columns for what a schema does not name. They come last."""
+_IDENTITY: Final = (NUMBER, ALIASES, RECORD, BRANCH)
+"""The metadata by which a field is found in another version."""
 
 
 class Version(NamedTuple):
@@ -45,6 +52,13 @@ class Column:
         """The field's name in each version, by the version's key."""
         self._numbers: set[tuple[str, bytes | None]] = set()
         """Each Protobuf message that has the field, with the field's number there."""
+        self._is_branch = _is_branch(field)
+        self._records: set[str] = set()
+        """The names of the Avro records whose fields are children of this column."""
+        self._flattened: dict[Hashable, list[str]] = {}
+        """For a version in which this field is a union, the branches that are among those records."""
+        self._wrapped: dict[Hashable, str] = {}
+        """For a version in which this field is a record that continues a branch, the name of that branch."""
 
     @property
     def _full_name(self) -> str:
@@ -72,12 +86,36 @@ class Column:
         if number := (field.metadata or {}).get(NUMBER):
             self._numbers.add((version.message, number))
         if pa.types.is_struct(field.type):
-            self._add_fields(list(field.type), version)
+            self._add_struct(field.type, version)
         elif not self.children:
             self._type = widened(self._type, field.type)
         else:
             for child, item in zip(self.children, _items(field.type), strict=True):
                 child.add(item, version)
+
+    def _add_struct(self, struct: pa.StructType, version: Version) -> None:
+        if name := self._branch_for(struct):
+            self._wrapped[version.key] = name
+            self._add_fields([pa.field(name, struct, metadata={BRANCH: "true"})], version)
+            return
+        flattened = self._known_records_in(struct)
+        flattened_names = [branch.name for branch in flattened]
+        self._flattened[version.key] = flattened_names
+        for branch in flattened:
+            self._records |= _record_names(branch.type)
+            self._add_fields(list(branch.type), version._replace(key=(version.key, branch.name)))
+        self._records |= _record_names(struct)
+        self._add_fields([field for field in struct if field.name not in flattened_names], version)
+
+    def _branch_for(self, struct: pa.StructType) -> str | None:
+        """Returns the name of the branch that a record continues, if there is one."""
+        names = _record_names(struct)
+        return next((child.name for child in self.children if child._is_branch and child.name in names), None)
+
+    def _known_records_in(self, struct: pa.StructType) -> list[pa.Field]:
+        """Returns the branches of a union whose fields are already children of this column."""
+        records = [field for field in struct if _is_branch(field) and pa.types.is_struct(field.type)]
+        return [record for record in records if not self._records.isdisjoint([record.name, *_aliases(record)])]
 
     def _add_fields(self, fields: list[pa.Field], version: Version) -> None:
         """Adds the fields of a struct to the columns that they continue, or as new columns."""
@@ -117,11 +155,22 @@ class Column:
 
     def _fits(self, field: pa.Field, version: Version) -> bool:
         """Returns True if this column can hold the field's values, if need be with a wider type."""
-        if pa.types.is_struct(self._type) or self.children:
+        if self._is_branch != _is_branch(field):
+            return False
+        if pa.types.is_struct(self._type):
+            return pa.types.is_struct(field.type) and self._fits_struct(field.type)
+        if self.children:
             pairs = zip(self.children, _items(field.type), strict=False)
             return self._type.id == field.type.id and all(child._fits(item, version) for child, item in pairs)
         widen = widened_exactly if version.is_chosen else widened
         return self._metadata == _markers(field) and widen(self._type, field.type) is not None
+
+    def _fits_struct(self, struct: pa.StructType) -> bool:
+        """Returns False for a union and a record that have nothing to do with each other."""
+        are_branches = {child._is_branch for child in self.children}
+        is_union = any(map(_is_branch, struct))
+        is_same_kind = is_union in are_branches or not are_branches
+        return is_same_kind or bool(self._known_records_in(struct) or self._branch_for(struct))
 
     def convert(self, array: pa.Array, key: Hashable, to: pa.DataType) -> pa.Array:
         """Converts the values of one version to the united type.
@@ -138,13 +187,26 @@ class Column:
         return array if array.type == to else array.cast(to)
 
     def _convert_structs(self, structs: pa.StructArray, key: Hashable, to: pa.StructType) -> pa.StructArray:
+        is_null = structs.is_null() if structs.null_count else None
+        if key in self._wrapped:
+            structs = pa.StructArray.from_arrays([structs], [self._wrapped[key]])
+        by_key = {key: structs}
+        for name in self._flattened.get(key, ()):
+            branch = structs.field(name)
+            # Unlike `field`, `flatten` gives null in the rows of the other branches.
+            by_key[key, name] = pa.StructArray.from_arrays(branch.flatten(), fields=branch.type)
+
         arrays = []
         for child, field in zip(self.children, to, strict=True):
-            if key in child.sources:
-                arrays.append(child.convert(structs.field(child.sources[key]), key, field.type))
+            pieces = [
+                child.convert(values.field(child.sources[own_key]), own_key, field.type)
+                for own_key, values in by_key.items()
+                if own_key in child.sources
+            ]
+            if len(pieces) > 1:
+                arrays.append(pc.coalesce(*pieces))
             else:
-                arrays.append(pa.nulls(len(structs), field.type))
-        is_null = structs.is_null() if structs.null_count else None
+                arrays.append(pieces[0] if pieces else pa.nulls(len(structs), field.type))
         return pa.StructArray.from_arrays(arrays, fields=to, mask=is_null)
 
     def _convert_lists(self, lists: pa.ListArray, key: Hashable, to: pa.DataType) -> pa.Array:
@@ -184,8 +246,7 @@ class _ColumnIndex:
         return self._by_name[field.name]
 
     def by_alias(self, field: pa.Field) -> list[Column]:
-        aliases = (field.metadata or {}).get(ALIASES, b"").decode().split(",")
-        return [column for alias in aliases if alias for column in self._by_former_name[alias]]
+        return [column for alias in _aliases(field) for column in self._by_former_name[alias]]
 
     def by_former_name(self, field: pa.Field) -> list[Column]:
         if NUMBER in (field.metadata or {}):  # in Protobuf, a new field may take the name that another has given up
@@ -202,9 +263,23 @@ def _items(arrow_type: pa.DataType) -> list[pa.Field]:
     return []
 
 
+def _aliases(field: pa.Field) -> list[str]:
+    return list(filter(None, (field.metadata or {}).get(ALIASES, b"").decode().split(",")))
+
+
+def _is_branch(field: pa.Field) -> bool:
+    return BRANCH in (field.metadata or {})
+
+
+def _record_names(struct: pa.StructType) -> set[str]:
+    """Returns the names of an Avro record, and none for any other struct."""
+    names = (struct.field(0).metadata or {}).get(RECORD) if struct.num_fields else None
+    return set(names.decode().split(",")) if names else set()
+
+
 def _markers(field: pa.Field) -> dict[bytes, bytes]:
     """Returns the metadata that belongs to the type, such as the sign that a string is JSON text."""
-    return {name: value for name, value in (field.metadata or {}).items() if name not in (NUMBER, ALIASES)}
+    return {name: value for name, value in (field.metadata or {}).items() if name not in _IDENTITY}
 
 
 def widened(first: pa.DataType, second: pa.DataType) -> pa.DataType | None:

@@ -15,6 +15,10 @@ NUMBER: Final = b"klamm.number"
 """In a field's metadata: its Protobuf number, by which it is the same field in another version."""
 ALIASES: Final = b"klamm.aliases"
 """In a field's metadata: its earlier names in Avro, joined by commas."""
+RECORD: Final = b"klamm.record"
+"""In a field's metadata: the short and the full name of the Avro record that has it, joined by a comma."""
+BRANCH: Final = b"klamm.branch"
+"""In a field's metadata: it is a branch of an Avro union, and no field of a record."""
 
 
 class BadRecordsError(InvalidRecordError):

@@ -27,7 +27,7 @@ from ...schemas.avro.parser import parse
 from ...schemas.avro.records import EMPTY_ITEMS_MAX, AvroCodec
 from ...schemas.avro.scalars import expectation, json_of, notation, raw_of, shown
 from ...schemas.schema import InvalidRecordError, InvalidSchemaError, Schema, SchemaType
-from . import ALIASES, BadRecordsError, Columns
+from . import ALIASES, BRANCH, RECORD, BadRecordsError, Columns
 from .avro_bytes import BareBytes
 from .avro_reader import Blocks, Branches, Cursor, Longs, Node, Spans, Texts
 from .binary import are_utf8, content_and_offsets
@@ -186,7 +186,8 @@ def _avro_column(schema: Type, path: str, outer: tuple[Type, ...], depth: int, b
         case "record":
             children = [inner(field.type, f"{path}.{name}") for name, field in schema.fields.items()]
             pairs = zip(schema.fields.values(), children, strict=True)
-            fields = [_field(field.name, child.type, field.aliases) for field, child in pairs]
+            owner = {RECORD: f"{schema.name},{schema.branch_name}"}
+            fields = [_field(field.name, child.type, field.aliases, owner) for field, child in pairs]
             return new_column(pa.struct(fields) if fields else pa.bool_(), children)  # Parquet has no empty struct
         case "union":
             children = [inner(member, path) for member in schema.members]
@@ -212,8 +213,8 @@ def _scalar_type(schema: Type) -> pa.DataType:
     return _TIMES.get((schema.kind, schema.logical_type), plain)
 
 
-def _field(name: str, arrow_type: pa.DataType, aliases: Sequence[str]) -> pa.Field:
-    return pa.field(name, arrow_type, metadata={ALIASES: ",".join(aliases)} if aliases else None)
+def _field(name: str, arrow_type: pa.DataType, aliases: Sequence[str], metadata: dict[bytes, str]) -> pa.Field:
+    return pa.field(name, arrow_type, metadata=metadata | {ALIASES: ",".join(aliases)} if aliases else metadata)
 
 
 def _branch_field(branch: _Column, union: Type) -> pa.Field:
@@ -224,7 +225,7 @@ def _branch_field(branch: _Column, union: Type) -> pa.Field:
     name = branch.schema.name
     aliases = [alias.rpartition(".")[2] for alias in branch.schema.aliases]
     is_unique = sum((member.name or member.kind).lower() == name.lower() for member in union.members) == 1
-    return _field(name if is_unique else branch.schema.branch_name, branch.type, aliases)
+    return _field(name if is_unique else branch.schema.branch_name, branch.type, aliases, {BRANCH: "true"})
 
 
 def _node(column: _Column) -> Node:

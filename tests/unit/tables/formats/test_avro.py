@@ -116,7 +116,7 @@ def test_blocks_with_sizes() -> None:
 
 def test_aliases_are_in_the_metadata() -> None:
     node = record() | {"fields": [{"name": "c", "type": "int", "aliases": ["a", "b"]}]}
-    assert columns(schema_of(node)).type.field("c").metadata == {ALIASES: b"a,b"}
+    assert columns(schema_of(node)).type.field("c").metadata[ALIASES] == b"a,b"
 
 
 @pytest.mark.parametrize(
