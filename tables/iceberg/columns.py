@@ -14,6 +14,7 @@ from pyiceberg.io.pyarrow import schema_to_pyarrow
 from pyiceberg.schema import Schema, make_compatible_name
 
 from ..formats.casts import LISTS, has_repeated_keys, lists_of, type_name
+from ..formats.json_types import TEXT, is_json_text
 from ..sources import source_of, with_source
 from ..versions import widened, widened_exactly
 
@@ -100,7 +101,8 @@ def wider_columns(rows: pa.Table, columns: pa.Schema) -> dict[str, pa.DataType]:
     placed = fitted(fields.empty_table(), columns).schema
     for field in placed:
         source = source_of(field)
-        if field.name not in columns.names and source in columns.names and source in fields.names:
+        is_second = field.name not in columns.names and source in columns.names and source in fields.names
+        if is_second and field.type != columns.field(source).type:
             own_type = fitted(fields.empty_table().select([source]), pa.schema([])).field(0).type
             if own_type == field.type and (wider_type := widened_exactly(columns.field(source).type, field.type)):
                 wider_types[source] = wider_type
@@ -191,9 +193,12 @@ def _fitted_fields(
 
     placed: dict[str, pa.Array] = {}
     sources = {}
+    has_text: dict[str, bool] = {}  # to Iceberg, JSON text is a string, but a query must not mix the two
     for field, values in zip(fields, arrays, strict=True):
         source = source_of(field)
-        name = _place(values, sorted(by_source[source], key=lambda column: column.name != field.name), placed)
+        is_text = _has_json_text(field)
+        candidates = [column for column in by_source[source] if has_text.get(column.name, is_text) == is_text]
+        name = _place(values, sorted(candidates, key=lambda column: column.name != field.name), placed)
         if name is None:
             name = field.name.replace(".", "_")  # in Iceberg, dots are for nested fields
             while not name or _spelling(name) in spellings or (name != field.name and name in field_names):
@@ -201,8 +206,17 @@ def _fitted_fields(
             spellings.add(_spelling(name))
             placed[name] = _fitted(values, None)
         sources[name] = source
-    placed_fields = [with_source(pa.field(name, values.type), sources[name]) for name, values in placed.items()]
+        has_text[name] = is_text
+    placed_fields = [
+        with_source(pa.field(name, values.type, metadata=TEXT if has_text[name] else None), sources[name])
+        for name, values in placed.items()
+    ]
     return placed_fields, list(placed.values())
+
+
+def _has_json_text(field: pa.Field) -> bool:
+    """Returns True for JSON text, and for lists of it."""
+    return is_json_text(field) or (isinstance(field.type, LISTS) and _has_json_text(field.type.value_field))
 
 
 def _place(values: pa.Array, candidates: list[pa.Field], placed: dict[str, pa.Array]) -> str | None:
