@@ -20,6 +20,10 @@ _SPLIT: Final = (
     "The field %r of %s has several types, so its values are spread over the columns %s. Query them together. "
     "If a database has changed the type, a new snapshot into a new topic gives one column again."
 )
+_WITHOUT_FIELDS: Final = (
+    "Some schemas of %s have no fields that can be columns. Their records are in the column 'value', "
+    "and have null in the columns of the other schemas."
+)
 _ALTERED: Final = (
     "The column %r of %s %s. Rows that have not changed since may differ from the database in that column. "
     "If they do, take a new snapshot."
@@ -74,6 +78,10 @@ class ColumnWarnings:
             members = parse(extras[0].as_py().encode())
             if isinstance(members, dict) and members:  # a schema can have a field of this name too
                 logger.warning(_IN_EXTRA, self._topic, next(iter(members))[:100], advice)
+
+    def warn_of_values_without_fields(self) -> None:
+        """Warns that the columns of some schemas' fields lack the records of others."""
+        self.warn(_WITHOUT_FIELDS, self._topic)
 
     def warn_of_altered(self, names: Iterable[str], change: str) -> None:
         """Warns of columns that a database has altered. `change` says how, as in "was added"."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import copy
 from collections.abc import Collection, Iterator
 from contextlib import suppress
-from typing import Any, Final, cast
+from typing import TYPE_CHECKING, Any, Final, cast
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -13,13 +13,17 @@ import pyarrow.compute as pc
 from ..schemas.schema import InvalidRecordError, InvalidSchemaError, Schema, SchemaType
 from ..schemas.wire_format import SchemaId
 from .formats import BadRecordsError
+from .formats.json_choices import Choices, Route, Sample, choose_times, decimals_in, times_in
 from .formats.json_reader import JsonReader
 from .formats.plain_json import PlainJson, infer
 from .formats.times_of_day import check_times
-from .framing import Group, by_connect_schema, by_message, by_schema
+from .framing import Group, SchemaGroup, by_connect_schema, by_message, by_schema
 from .subject import Subject
 from .versions import Column, Version
 from .writers import ConnectSchema, Reader, Writer, messages_of
+
+if TYPE_CHECKING:
+    from .formats.json import JsonColumns
 
 _INFERRED: Final = Writer(b"")
 _CHOSEN_FIELDS_MAX: Final = 4000
@@ -75,6 +79,7 @@ class Contents:
         self._readers: dict[Writer, Reader] = {}
         if earlier is not None:
             self._readers = {writer: reader for writer, reader in earlier._readers.items() if writer.is_registered}
+        self._choices: Choices = {}
         self.union = Column(pa.field("", pa.struct([])))
         self._learn(sample)
         self.type = self.union.field().type
@@ -106,6 +111,11 @@ class Contents:
         """True if a field of plain JSON has no column because there are too many."""
         return self._inferred is not None and self._inferred.is_limited
 
+    @property
+    def has_values_without_fields(self) -> bool:
+        """True if some schemas have fields, while the values of others are a single column."""
+        return len({self._has_fields(self._reader_of(writer).type) for writer in self.writers}) > 1
+
     def writers_in(self, raw: pa.RecordBatch) -> list[Writer]:
         """Returns the writers of these records."""
         return [writer for _, writer, group in self._groups(raw) if isinstance(writer, Writer) and len(group.rows)]
@@ -128,17 +138,49 @@ class Contents:
     def _learn(self, sample: pa.RecordBatch) -> None:
         groups = list(by_schema(sample, self._part))
         self.subject.update([group.schema_id for group in groups if group.schema_id])
+        # Bytes can begin like an id by chance.
+        named_count = sum(len(group.whole.rows) for group in groups if group.schema_id)
+        is_mostly_named = self._part == "value" and 2 * named_count > sum(len(group.whole.rows) for group in groups)
+        has_ids = bool(self.subject.versions) or (self.given is None and is_mostly_named)
+        self._choose_types(groups if has_ids else [])
         if self.given is not None:
             self._add(self.union, self.given, "given")
         if self.subject.versions:
             self._add_versions(sample)
         elif self.given is None:
-            # Bytes can begin like an id by chance.
-            named_count = sum(len(group.whole.rows) for group in groups if group.schema_id)
-            if self._part == "value" and 2 * named_count > sum(len(group.whole.rows) for group in groups):
+            if is_mostly_named:
                 for schema_id, writer in self._named_writers(sample):
                     self._add_chosen(writer, f"id{schema_id}")
             self._add_json([group.whole for group in groups if not group.schema_id])
+
+    def _choose_types(self, groups: list[SchemaGroup]) -> None:
+        """Decides what JSON Schemas leave open: by the given schema, or else by the sample and the table."""
+        if self.given is not None and self.given.is_arrow:
+            given_type = self._type_of(self.given)
+            self._choices = times_in(given_type) | decimals_in(given_type)
+        if self._timezone is None:
+            times = choose_times(self._json_samples(groups), self._known or pa.struct([]), self._choices)
+            self._choices = times | self._choices
+        self._readers = {writer: self._with_choices(writer, reader) for writer, reader in self._readers.items()}
+
+    def _json_samples(self, groups: list[SchemaGroup]) -> Iterator[Sample]:
+        """Yields the records of each JSON Schema, without those that are strays in a subject with versions."""
+        versions = self.subject.versions.values()
+        for schema_id, payloads, _ in groups:
+            schema = self.subject.schema(schema_id) if schema_id else None
+            if schema is not None and schema.type is SchemaType.JSON and (schema in versions or not versions):
+                with suppress(InvalidSchemaError):  # only its records fail
+                    reader = cast("JsonColumns", self._reader_of(Writer(schema)))
+                    yield Sample(reader, self._route_to(reader), payloads.data)
+
+    def _with_choices(self, writer: Writer, reader: Reader) -> Reader:
+        if isinstance(writer.schema, Schema) and writer.schema.type is SchemaType.JSON:
+            return cast("JsonColumns", reader).with_choices(self._choices, self._route_to(reader))
+        return reader
+
+    def _route_to(self, reader: Reader) -> Route:
+        """Returns the route to a whole record among the columns."""
+        return () if self._has_fields(reader.type) else (self._part,)
 
     def _named_writers(self, sample: pa.RecordBatch) -> list[tuple[SchemaId, Writer]]:
         return [
@@ -219,7 +261,7 @@ class Contents:
         if writer == _INFERRED and self._inferred is not None:
             return self._inferred
         if writer not in self._readers:
-            self._readers[writer] = writer.reader(self._timezone)
+            self._readers[writer] = self._with_choices(writer, writer.reader(self._timezone))
         return self._readers[writer]
 
     # --- decoding ----------------------------------------------------------------------------------------------------

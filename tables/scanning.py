@@ -69,11 +69,12 @@ def scan(
     :param columns: only these columns, such as ["price", "_offset"]. Other fields of JSON are then not decoded
     :param latest: only the last record of each key, and none for a key that was deleted
     :param unwrap: with `latest`, the events of Debezium give the database's rows; False keeps their envelopes
-    :param schema: for values without a schema id: an Arrow schema (of JSON), an Avro schema, or a Protobuf class
+    :param schema: for values without a schema id: an Arrow schema (of JSON), an Avro schema, or a Protobuf class.
+        The decimals and timestamps of an Arrow schema also apply to the records of a JSON Schema
     :param raw: keep keys and values as bytes
     :param on_error: "keep" makes a bad record a row with `_error` and `_value`, instead of an `InvalidRecordError`
     :param prefix: begins the names of the columns that are not fields of the value, such as `_offset`
-    :param timezone: such as "UTC", for JSON times that should have a zone and lack it; otherwise their records are bad
+    :param timezone: such as "UTC", for JSON times that should have a zone and lack it
     :param sample_size: about this many records from both ends show the fields of plain JSON, and the schemas in use.
         If a range of JSON has at most ten times as many, all of them do
     :param progress: show a bar while it is read in a terminal or a notebook
@@ -268,6 +269,8 @@ class _Rows:
             reader.select([source_of(field) for field in fields])
         self._warnings = ColumnWarnings(reader.decoder.topic)
         self._warnings.check_types(fields)
+        if reader.decoder.value.has_values_without_fields:
+            self._warnings.warn_of_values_without_fields()
 
     def _schema_with(self, names: list[str]) -> pa.Schema:
         prefix = self._reader.decoder.prefix

@@ -57,6 +57,11 @@ class Writer(NamedTuple):
         return isinstance(self.schema, Schema)
 
     @property
+    def is_arrow(self) -> bool:
+        """True if its schema is an Arrow schema for plain JSON."""
+        return isinstance(self.schema, bytes)
+
+    @property
     def message(self) -> str:
         """The name of its Protobuf message, or "" if it has none."""
         return messages_of(self.schema).get(self.indexes, "")

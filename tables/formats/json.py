@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import copy
 import json
 from collections.abc import Sequence
 from contextlib import suppress
+from functools import reduce
 from typing import Any
 
 import pyarrow as pa
@@ -15,8 +17,9 @@ from ...schemas.json_schema.graph import load
 from ...schemas.json_schema.records import JsonCodec
 from ...schemas.schema import InvalidRecordError, Schema, SchemaType
 from .casts import cast, family, fields_of, lists_of, require, unpacked
+from .json_choices import Choices, with_choices
 from .json_reader import JsonReader
-from .json_types import EXTRA, Part, json_schema_of, root_part
+from .json_types import EXTRA, Member, Part, json_schema_of, root_part
 from .json_values import array_of, converted, dump, parse, quote
 
 
@@ -61,9 +64,19 @@ class JsonColumns(JsonReader):
         self._has_rules = any(part.has_rules for part in parts)
         is_open = any(part.is_open for part in parts)
         self._has_extra = is_open and root.kind == "object" and EXTRA.name not in root.children
-        if self._has_extra:
-            arrow_type = pa.struct([*root.type, EXTRA])
-        self.type = root.type if arrow_type is None else arrow_type
+        self.declared_root = root
+        """The parts as the schema has them, before any choices."""
+        self.type = self._type_of_root() if arrow_type is None else arrow_type
+
+    def _type_of_root(self) -> pa.DataType:
+        return pa.struct([*self._root.type, EXTRA]) if self._has_extra else self._root.type
+
+    def with_choices(self, choices: Choices, outer: tuple[str, ...]) -> JsonColumns:
+        """Returns a converter with the chosen types. `outer` is the route to the whole record."""
+        chosen = copy.copy(self)
+        chosen._root = with_choices(self.declared_root, choices, outer)
+        chosen.type = chosen._type_of_root()
+        return chosen
 
     def encode(self, values: pa.Array) -> Sequence[bytes]:
         """Returns the JSON of each value.
@@ -147,16 +160,41 @@ def _grouped(items: pa.Array, lists: pa.ListArray) -> pa.Array:
 def _object_texts(array: pa.StructArray, part: Part) -> pa.Array:
     """Returns the JSON text of each struct. A null is left out if the schema does not allow it."""
     fields = fields_of(array, part.children, part.path)
-    members = []
-    for name, child in part.children.items():
-        if name in fields or name in part.required:
-            texts = _texts(fields.get(name, pa.nulls(len(array))), child)
-            if name in part.required or child.is_nullable:
-                texts = _or_null(texts, child, array)
-            members.append(_join(f",{quote(name)}:", texts).fill_null(""))
+    by_name = {
+        name: _texts(fields.get(name, pa.nulls(len(array))), child)
+        for name, child in part.children.items()
+        if name in fields or name in part.required
+    }
+    rows_of_members = _rows_of_members(by_name, part.members, len(array))
+    properties = []
+    for name, texts in by_name.items():
+        child = part.children[name]
+        if name in part.required or (child.is_nullable and not part.members):
+            texts = _or_null(texts, child, array)
+        for member, is_member in zip(part.members, rows_of_members, strict=True):
+            if name in member.nullable_names:
+                texts = pc.if_else(is_member, texts.fill_null("null"), texts)
+        properties.append(_join(f",{quote(name)}:", texts).fill_null(""))
     starts = pc.if_else(array.is_valid(), "", None)  # keeps a null object null
-    inside = pc.ascii_ltrim(_join(starts, *members), ",")
+    inside = pc.ascii_ltrim(_join(starts, *properties), ",")
     return _join("{", inside, "}")
+
+
+def _rows_of_members(texts: dict[str, pa.Array], members: list[Member], count: int) -> list[pa.Array]:
+    """Returns for each member of a union which rows are of that kind, given the JSON texts of their fields.
+
+    A row is of the first kind whose tags it has, and that names all of its fields that are not null.
+    """
+    rows = []
+    is_left = pa.repeat(True, count)
+    for member in members:
+        conditions = [values.is_null() for name, values in texts.items() if name not in member.names]
+        for name in member.tags.keys() & texts.keys():
+            has_tag = pc.is_in(texts[name].cast(pa.binary()), pa.array(member.tags[name], pa.binary()))
+            conditions.append(pc.or_(has_tag, texts[name].is_null()))
+        rows.append(reduce(pc.and_, conditions, is_left))
+        is_left = pc.and_not(is_left, rows[-1])
+    return rows
 
 
 def _scalar_texts(array: pa.Array, part: Part) -> pa.Array:

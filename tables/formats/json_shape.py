@@ -9,11 +9,9 @@
 
 from __future__ import annotations
 
-import re
 from collections import defaultdict
 from dataclasses import dataclass
 from decimal import Decimal
-from functools import partial
 from typing import Any, Final
 
 import pyarrow as pa
@@ -232,7 +230,7 @@ class Shape:
         if pa.types.is_timestamp(arrow_type) or pa.types.is_date(arrow_type):
             return Part(path, "string", arrow_type, timezone=self._timezone)
         if pa.types.is_decimal(arrow_type):
-            return Part(path, "number", arrow_type, other_form=partial(_decimal_in_text, arrow_type=arrow_type))
+            return Part(path, "number", arrow_type)
         if family(arrow_type) == "number":  # a column of 32-bit floats is widened once a value needs it
             return _number_part(path, pa.float64() if pa.types.is_floating(arrow_type) else arrow_type)
         return Part(path, "boolean", arrow_type) if arrow_type == pa.bool_() else None
@@ -272,12 +270,6 @@ def _leaf_for(leaves: list[Any], path: str, level: int) -> Part | Fields | None:
             if all(number_for(number, arrow_type) is not None for number in leaves):
                 return _number_part(path, arrow_type)
     return None
-
-
-def _decimal_in_text(value: Any, arrow_type: pa.DataType) -> Any:
-    """Converts a text such as "2.50", which is how many programs keep JSON from rounding a decimal."""
-    is_decimal = isinstance(value, str) and re.fullmatch(r"-?[0-9]{1,99}(\.[0-9]{1,99})?", value)
-    return number_for(Decimal(value), arrow_type) if is_decimal else None
 
 
 def _number_part(path: str, arrow_type: pa.DataType) -> Part:

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import json
 import re
+from collections import defaultdict
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
+from decimal import Decimal
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import pyarrow as pa
 
@@ -29,6 +32,20 @@ _STRING: Final = pa.string()
 _TIMES: Final = {"date-time": pa.timestamp("us", "UTC"), "date-time-local": pa.timestamp("us"), "date": pa.date32()}
 _CONTAINERS: Final = {"properties", "items", "additionalProperties"}
 _TYPE_KEYWORDS: Final = {"type", "format", "required", NO_FRACTION, *COMBINATIONS, *_CONTAINERS}
+_OBJECT_KEYWORDS: Final = {"properties", "patternProperties", "additionalProperties"}
+_USUAL_TYPES: Final = {"string": _STRING, "integer": pa.int64(), "number": pa.float64()}
+
+Alternatives = list[tuple[Node, ...]]
+"""A value fits all nodes of at least one of them."""
+
+
+class Member(NamedTuple):
+    """One kind of object in a union, whose struct has the properties of all kinds."""
+
+    names: set[str]
+    nullable_names: set[str]
+    tags: dict[str, list[bytes]]
+    """For each property whose values the schema lists, their JSON texts."""
 
 
 @dataclass
@@ -50,9 +67,24 @@ class Part:
     """For a `date-time` that has none."""
     other_form: Callable[[Any], Any] | None = None
     """Converts a scalar that JSON has in another form, such as the text "NaN". It returns None if it cannot."""
+    members: list[Member] = field(default_factory=list)
+    """The kinds of objects, if there are several."""
+    loose_names: set[str] = field(default_factory=set)
+    """The properties that one member names, and that another allows with values of other types."""
 
     def as_field(self, name: str) -> pa.Field:
         return pa.field(name, self.type, metadata=TEXT if self.kind == "text" else None)
+
+    def set_children(self, kind: str, children: dict[str, Part]) -> None:
+        """Makes it an "object", a "map" or an "array" with these children."""
+        self.kind = kind
+        self.children = children
+        if kind == "object":
+            self.type = pa.struct([child.as_field(name) for name, child in children.items()])
+        elif kind == "map":
+            self.type = pa.map_(_STRING, children["item"].type)
+        else:
+            self.type = pa.list_(children["item"].as_field("item"))
 
     def walk(self) -> list[Part]:
         """Returns this part and all that it contains."""
@@ -73,12 +105,12 @@ def root_part(root: Node, name: str, parts_max: int) -> Part:
         root = Node(root, type=["object"])
     for depth in (DEPTH_MAX, 6, 4, 3, 2, 1):
         with suppress(TooComplexError):
-            return _part((root,), name, (), depth, Budget(parts_max))
+            return _part([(root,)], name, (), depth, Budget(parts_max))
     raise InvalidSchemaError(f"{name} has too many properties")
 
 
-def _part(nodes: tuple[Node, ...], path: str, outer: tuple[set[Node], ...], depth: int, budget: Budget) -> Part:
-    """Builds the part for the values that fit all nodes. It stays JSON text if no Arrow type describes them.
+def _part(alternatives: Alternatives, path: str, outer: tuple[set[Node], ...], depth: int, budget: Budget) -> Part:
+    """Builds the part for the values of all alternatives. It stays JSON text if no Arrow type describes them.
 
     :param outer: the nodes of each object or array around this part, by which a recursive schema is recognized
     :param depth: the number of levels below which values are JSON text
@@ -86,68 +118,112 @@ def _part(nodes: tuple[Node, ...], path: str, outer: tuple[set[Node], ...], dept
     """
     budget.spend()
     try:
-        cases = list(Cases(Budget(100_000)).of(nodes))
+        own_budget = Budget(100_000)
+        cases = [case for nodes in dict.fromkeys(alternatives) for case in Cases(own_budget).of(nodes)]
+        not_null = [case for case in cases if case.type != "null"]
+        members = _members(not_null, own_budget)
     except (TooComplexError, RecursionError):
         return Part(path, is_nullable=False, has_rules=True)
-    not_null = [case for case in cases if case.type != "null"]
-    common = _common_case(not_null)
-    containers = {node for node in common.nodes if node.keys() & _CONTAINERS}
+    kinds = {case.type for case in not_null}
+    if "number" in kinds:
+        kinds.discard("integer")
+    containers = {node for case in not_null for node in case.nodes if node.keys() & _CONTAINERS}
 
     part = Part(path, is_nullable=len(not_null) < len(cases))
-    if common.type not in ("", "object", "array"):
-        part.kind = common.type
-        part.type = _scalar_type(common)
-    elif len(outer) < depth and containers not in outer:
-        child_part = partial(_part, outer=(*outer, containers), depth=depth, budget=budget)
-        _add_children(part, common, child_part, is_nested=bool(outer))
+    if kinds == {"number", "string"}:  # pydantic describes a Decimal like this
+        part.kind = "string"
+        part.other_form = _number_as_text
+    elif kinds in ({"object"}, {"array"}):
+        if len(outer) < depth and containers not in outer:
+            child_part = partial(_part, outer=(*outer, containers), depth=depth, budget=budget)
+            if kinds == {"object"}:
+                _add_properties(part, not_null, child_part, is_nested=bool(outer))
+                part.members = members
+            elif all(case.rules("items") and not case.rules("prefixItems") for case in not_null):
+                part.set_children("array", {"item": child_part([case.item(0) for case in not_null], f"{path}[]")})
+    elif len(kinds) == 1:
+        part.kind = kinds.pop()
+        types = {_scalar_type(Case(case.nodes, part.kind)) for case in not_null}
+        part.type = types.pop() if len(types) == 1 else _USUAL_TYPES[part.kind]
+        if part.type == pa.float64():
+            part.other_form = _named_float
     part.has_rules = (
         any(node.keys() - _TYPE_KEYWORDS for case in cases for node in case.nodes)
         or len({case.type for case in cases}) < len(cases)
-        or not common.required() <= _property_names(common).keys()
-        or (part.kind == "text" and any(nodes))
+        or any(not case.required() <= _property_names(case).keys() for case in not_null)
+        or (part.kind == "text" and any(map(any, alternatives)))
     )
     return part
 
 
-def _common_case(cases: list[Case]) -> Case:
-    """Returns what all alternatives have in common, which alone decides the type. Its type is "" if theirs differ."""
-    if not cases:
-        return Case((), "")
-    shared = tuple(node for node in cases[0].nodes if all(node in case.nodes for case in cases))
-    kinds = {case.type for case in cases}
-    if kinds == {"integer", "number"}:
-        return Case(shared, "number")
-    return Case(shared, kinds.pop() if len(kinds) == 1 else "")
+def _number_as_text(value: Any) -> str | None:
+    return str(value) if type(value) in (int, Decimal) else None
+
+
+def _named_float(value: Any) -> float | None:
+    """Converts the texts that pydantic and Java write for the floats that JSON lacks."""
+    return float(value) if value in ("NaN", "Infinity", "-Infinity") else None
 
 
 def _property_names(case: Case) -> dict[str, None]:
     return dict.fromkeys(name for node in reversed(case.nodes) for name in node.get("properties", ()))
 
 
-def _add_children(
-    part: Part, case: Case, child_part: Callable[[tuple[Node, ...], str], Part], *, is_nested: bool
+def _is_open(case: Case) -> bool:
+    return bool(case.rules("patternProperties")) or NOTHING not in case.rules("additionalProperties")
+
+
+def _distinct_objects(cases: list[Case]) -> list[Case]:
+    """Returns the cases of objects, without those that differ only in rules such as `required`."""
+    objects = [case for case in cases if case.type == "object"]
+    by_nodes = {tuple(node for node in case.nodes if node.keys() & _OBJECT_KEYWORDS): case for case in objects}
+    return list(by_nodes.values())
+
+
+def _members(cases: list[Case], budget: Budget) -> list[Member]:
+    """Returns the members of a union of objects, and none for other values.
+
+    :raises TooComplexError: the budget is spent
+    """
+    objects = _distinct_objects(cases)
+    return [_member(case, budget) for case in objects] if len(objects) > 1 else []
+
+
+def _member(case: Case, budget: Budget) -> Member:
+    member = Member(set(_property_names(case)), set(), {})
+    for name in member.names:
+        inner_cases = list(Cases(budget).of(case.property(name)))
+        if any(inner.type == "null" for inner in inner_cases):
+            member.nullable_names.add(name)
+        if all(inner.values is not None for inner in inner_cases):
+            values = [value for inner in inner_cases for value in inner.values or ()]
+            member.tags[name] = [json.dumps(value, ensure_ascii=False).encode(errors="replace") for value in values]
+    return member
+
+
+def _add_properties(
+    part: Part, cases: list[Case], child_part: Callable[[Alternatives, str], Part], *, is_nested: bool
 ) -> None:
-    """Makes a part a struct, a map or a list, if one of these can hold its values."""
-    names = _property_names(case)
-    additional = tuple(case.rules("additionalProperties"))
-    has_patterns = bool(case.rules("patternProperties"))
-    if case.type == "object" and are_column_names(names, is_nested=is_nested):
-        part.kind = "object"
-        part.children = {name: child_part(case.property(name), f"{part.path}.{name}") for name in names}
-        part.type = pa.struct([child.as_field(name) for name, child in part.children.items()])
-        part.is_open = has_patterns or NOTHING not in additional
-        part.required = case.required()
-    elif case.type == "object" and additional and not names and not has_patterns:
+    """Makes a part a struct with the properties of all cases, or a map, if one of these can hold its objects."""
+    objects = _distinct_objects(cases)
+    by_name: dict[str, Alternatives] = defaultdict(list)
+    for case in objects:
+        for name in _property_names(case):
+            by_name[name].append(case.property(name))
+    open_names = [set(_property_names(case)) for case in objects if _is_open(case)]
+    additional = [tuple(case.rules("additionalProperties")) for case in objects]
+    has_patterns = any(case.rules("patternProperties") for case in objects)
+
+    if are_column_names(by_name, is_nested=is_nested) and all(open_names):  # a member without names may be a map
+        children = {name: child_part(alternatives, f"{part.path}.{name}") for name, alternatives in by_name.items()}
+        part.set_children("object", children)
+        part.is_open = bool(open_names)
+        part.loose_names = by_name.keys() - set(by_name).intersection(*open_names)
+        part.required = set.intersection(*(case.required() for case in cases))
+    elif all(additional) and not by_name and not has_patterns:
         item = child_part(additional, f"{part.path}[]")
         if item.kind != "text":
-            part.kind = "map"
-            part.type = pa.map_(_STRING, item.type)
-            part.children = {"item": item}
-    elif case.type == "array" and case.rules("items") and not case.rules("prefixItems"):
-        item = child_part(case.item(0), f"{part.path}[]")
-        part.kind = "array"
-        part.type = pa.list_(item.as_field("item"))
-        part.children = {"item": item}
+            part.set_children("map", {"item": item})
 
 
 def are_column_names(names: dict[str, Any], *, is_nested: bool) -> bool:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import math
+import re
 from contextlib import suppress
 from decimal import Decimal
 from typing import Any, Final
@@ -18,6 +19,8 @@ from .json_types import Part
 NUMBERS: Final = ("integer", "number")
 _TEXT_DEPTH_MAX: Final = 400
 """Python's own limit on recursion would refuse different records in each version."""
+_DECIMAL_TEXT: Final = re.compile(r"-?[0-9]{1,99}(\.[0-9]{1,99})?([eE][-+]?[0-9]{1,3})?")
+"""Such as "2.50", which is how many programs keep JSON from rounding a decimal."""
 quote: Final = json.JSONEncoder(ensure_ascii=False).encode
 
 Place = tuple[str | int, ...]
@@ -86,6 +89,9 @@ def converted(value: Any, part: Part, place: Place = (), extra: dict[Any, Any] |
         return [converted(item, part.children["item"], (*place, index), extra) for index, item in enumerate(value)]
     if kind in (int, Decimal) and part.kind in NUMBERS and (number := number_for(value, part.type)) is not None:
         return number
+    is_decimal_text = kind is str and pa.types.is_decimal(part.type) and _DECIMAL_TEXT.fullmatch(value)
+    if is_decimal_text and (number := number_for(Decimal(value), part.type)) is not None:
+        return number
     if part.other_form and (usual_form := part.other_form(value)) is not None:
         return usual_form
     raise InvalidRecordError(f"{part.path} has a value that does not fit the type {part.type}")
@@ -95,7 +101,12 @@ def _converted_object(members: dict[str, Any], part: Part, place: Place, extra: 
     row = {}
     for name, member in members.items():
         if name in part.children:
-            row[name] = converted(member, part.children[name], (*place, name), extra)
+            try:
+                row[name] = converted(member, part.children[name], (*place, name), extra)
+            except InvalidRecordError:
+                if extra is None or name not in part.loose_names:
+                    raise
+                add_extra(extra, (*place, name), member)
         elif extra is not None and part.is_open:
             add_extra(extra, (*place, name), member)
         else:
@@ -202,6 +213,9 @@ def _parse_times(array: pa.StringArray, part: Part) -> pa.Array:
     try:  # RFC 3339 also allows small letters, and any number of digits
         texts = pc.replace_substring_regex(pc.ascii_upper(array), r"(\.\d{6})\d+", r"\1")
         is_local = pc.match_substring_regex(texts, r"[T ][\d:.]+$")  # as pydantic writes a naive datetime
+        if family(part.type) == "local timestamp":
+            has_zone = pc.match_substring_regex(texts, r"[T ][\d:.]+[-+Z]")
+            require(not has_zone.true_count, f"{part.path} has a time zone, and its column has none")
         if not (is_local.true_count and getattr(part.type, "tz", None)):
             return texts.cast(part.type)
         require(part.timezone, f'{part.path} has no time zone; name one, as in timezone="UTC"')

@@ -183,6 +183,8 @@ class RowMaker:
         rows = storable(named, raw["_value"], table.own_name, table.columns())
 
         self._warnings.check_types([*table.value_columns(), *table.value_columns(rows.schema)])
+        if reader.decoder.value.has_values_without_fields:
+            self._warnings.warn_of_values_without_fields()
         self._warnings.check_extra(named, is_limited=reader.decoder.value.is_limited)
         self._warnings.warn_of_lost_times(lost_times)
 

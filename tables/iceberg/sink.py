@@ -102,7 +102,7 @@ def sink(
     :param unwrap: in an upsert, the events of Debezium give the database's rows; False keeps their envelopes
     :param prefix: begins the names of the columns that are not fields of the value, such as `_offset`. It must be a
         word without dots, hyphens or spaces.
-    :param timezone: such as "UTC", for JSON times that should have a zone and lack it; otherwise their records are bad
+    :param timezone: such as "UTC", for JSON times that should have a zone and lack it
     :param metrics: serve metrics at HOST:PORT, or at this port of the loopback interface
     :param stop: when it is set, the sink commits what it has read, and returns
     :param arguments: keyword arguments, such as `bootstrap_servers` and `registry_url`. `ConnectionArguments` describes

@@ -16,6 +16,7 @@ from klamm.registry.brokers import Caller
 from klamm.registry.permissions import permissions_for
 from klamm.registry.store import Store
 from klamm.schemas.formats import format_of
+from klamm.schemas.registry_client import RegistryClient, RegistrySettings
 from klamm.schemas.schema import Difference, Direction, Forms, Schema
 from klamm.transport.http_limits import CLIENT
 
@@ -107,6 +108,21 @@ class RegistryApi:
         for _ in range(2):
             self._loop.run_until_complete(asyncio.sleep(5))
             self.topic.compact(self._loop.time())
+
+
+class InlineClient(RegistryClient):
+    """The real client, whose requests go straight to an instance in this process."""
+
+    def __init__(self, api: RegistryApi) -> None:
+        super().__init__(RegistrySettings(url="http://registry"))
+        self.api = api
+
+    def __deepcopy__(self, _: object) -> InlineClient:
+        return self
+
+    def _exchange(self, url: str, method: str, path: str, content: bytes | None) -> tuple[int, bytes]:
+        response = self.api.send(f"{method} {path}", content=content, headers={"Content-Type": "application/json"})
+        return response.status_code, response.content
 
 
 def record(name: str = "Order", **fields: Any) -> str:

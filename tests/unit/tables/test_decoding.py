@@ -7,6 +7,7 @@ import json
 import pickle
 from collections.abc import Iterator
 from datetime import UTC, datetime
+from decimal import Decimal
 from typing import Any
 from uuid import UUID
 
@@ -14,27 +15,25 @@ import fastavro
 import pyarrow as pa
 import pytest
 from google.protobuf.descriptor_pb2 import EnumValueDescriptorProto
-from harness.registry_api import RegistryApi, record
-from klamm.schemas.registry_client import RegistryClient, RegistrySettings, RegistryUnavailableError
+from harness.registry_api import InlineClient, RegistryApi, record
+from klamm.schemas.registry_client import RegistryUnavailableError
 from klamm.schemas.wire_format import frame
 from klamm.tables import InvalidRecordError, InvalidSchemaError, RegistryError
-from klamm.tables.decoding import Decoder
+from klamm.tables.decoding import Decoder, KnownColumns
 from klamm.tables.raw import from_lists
 
 V1, V2 = record(id="int"), record(id="long", note=("string", ""))
 OWN = ["_partition", "_offset", "_timestamp", "_key", "_headers", "_deleted", "_error", "_value"]
+NOON = datetime(2030, 1, 1, 12)
+LOCAL, ZONED = '"2030-01-01T12:00:00"', '"2030-01-01T13:00:00+01:00"'
 
 
-class Registry(RegistryClient):
+class Registry(InlineClient):
     def __init__(self, api: RegistryApi) -> None:
-        super().__init__(RegistrySettings(url="http://registry"))
-        self.api = api
+        super().__init__(api)
         self.is_down = False
         self.requests = 0
         self.refused = "no path"
-
-    def __deepcopy__(self, _: object) -> Registry:
-        return self
 
     def _exchange(self, url: str, method: str, path: str, content: bytes | None) -> tuple[int, bytes]:
         self.requests += 1
@@ -42,8 +41,7 @@ class Registry(RegistryClient):
             raise ConnectionRefusedError
         if path.startswith(self.refused):
             return 403, b'{"error_code": 40301, "message": "not allowed"}'
-        response = self.api.send(f"{method} {path}")
-        return response.status_code, response.content
+        return super()._exchange(url, method, path, content)
 
     def add(self, schema: str, subject: str = "t-value", kind: str = "AVRO") -> int:
         return self.api.register(subject, schema, schemaType=kind)[0]
@@ -168,7 +166,83 @@ def test_schemas_of_other_subjects_are_found_in_the_sample(registry: Registry) -
     assert rows(Decoder("t", registry, sample=batch), batch, "id", "value") == [(1, None), (None, "x")]
 
 
-def test_json_times_without_a_zone_need_the_users_word(registry: Registry) -> None:
+def test_keys_that_begin_like_ids_by_chance_are_not_looked_up(registry: Registry) -> None:
+    Decoder("t", registry, sample=raw(*[b"{}"] * 20, keys=[frame(number, b"key") for number in range(1, 21)]))
+    assert registry.requests == 2  # the versions of both subjects
+
+
+def json_records(registry: Registry, field: Any, *texts: str) -> pa.RecordBatch:
+    """Returns records whose field `a` has this JSON Schema and these values."""
+    schema_id = registry.add(json.dumps({"properties": {"a": field}, "additionalProperties": False}), kind="JSON")
+    return raw(*(frame(schema_id, f'{{"a":{text}}}'.encode()) for text in texts))
+
+
+@pytest.mark.parametrize("field", [{"type": "number"}, {"type": ["number", "string"]}])
+def test_a_given_decimal_gets_all_digits_of_a_json_schemas_numbers(registry: Registry, field: Any) -> None:
+    amounts = ["90071992547409.93", "1.234567890123456789", str(2**53 + 1)]
+    batch = json_records(registry, {"type": "array", "items": field}, *(f"[{amount}]" for amount in amounts * 3))
+    decoder = Decoder("t", registry, schema=pa.schema({"a": pa.list_(pa.decimal128(38, 18))}), sample=batch)
+    assert decoder.schema.names == ["a", *OWN]
+    copied = Decoder("t", registry, schema=decoder.value.given, earlier=decoder)
+    assert rows(decoder, batch, "a") == rows(copied, batch, "a") == [([Decimal(amount)],) for amount in amounts * 3]
+
+
+@pytest.mark.parametrize(
+    ("in_table", "texts", "expected"),
+    [
+        (None, [LOCAL, "1"], [NOON, None]),
+        (None, [LOCAL, ZONED], [json.loads(LOCAL), json.loads(ZONED)]),
+        (pa.timestamp("us", "UTC"), [LOCAL], [NOON]),
+        (pa.timestamp("us", "UTC"), [LOCAL, ZONED], [None, NOON.replace(tzinfo=UTC)]),
+        (pa.timestamp("us"), [ZONED], [NOON.replace(tzinfo=UTC)]),
+        (pa.timestamp("us"), [LOCAL, ZONED], [NOON, None]),
+        (pa.string(), [LOCAL], [json.loads(LOCAL)]),
+    ],
+)
+def test_the_records_show_whether_json_times_have_a_zone(
+    registry: Registry, in_table: Any, texts: list[str], expected: list[Any]
+) -> None:
+    batch = json_records(registry, {"type": "string", "format": "date-time"}, *texts)
+    known = in_table and KnownColumns(pa.struct([]), pa.struct({"a": in_table}), 0, has_text=False)
+    decoded = rows(Decoder("t", registry, sample=batch, known=known), batch, "a", "_error")
+    assert [value for value, _ in decoded] == expected
+    assert all(value is not None or ".a " in error for value, error in decoded)
+
+
+def test_an_avro_record_keeps_its_columns_in_a_union(registry: Registry) -> None:
+    paid, refund = record("Paid", cents="int", Refund="int"), record("Refund", cents="int")
+    batch = raw(
+        registry.avro(paid, {"cents": 1, "Refund": 0}),
+        registry.avro(f"[{refund},{paid}]", ("Paid", {"cents": 2, "Refund": 0})),
+        registry.avro(f"[{refund},{paid}]", ("Refund", {"cents": 3})),
+        registry.avro(refund, {"cents": 4}),
+    )
+    assert rows(Decoder("t", registry), batch, "cents", "Refund", "Refund_v2") == [
+        (1, 0, None),
+        (2, 0, None),
+        (None, None, {"cents": 3}),
+        (None, None, {"cents": 4}),
+    ]
+
+
+def test_avro_records_that_shared_their_columns_share_them_in_a_union(registry: Registry) -> None:
+    paid, refund = record("Paid", cents="int"), record("Refund", cents="int")
+    batch = raw(
+        registry.avro(paid, {"cents": 1}),
+        registry.avro(refund, {"cents": 2}),
+        *(registry.avro(f"[{paid},{refund}]", (name, {"cents": 3})) for name in ("Paid", "Refund")),
+    )
+    assert rows(Decoder("t", registry), batch, "cents") == [(1,), (2,), (3,), (3,)]
+
+
+def test_an_avro_union_without_the_earlier_record_gets_a_second_column(registry: Registry) -> None:
+    first, second, third = (json.loads(record(name, cents="int")) for name in "ABC")
+    registry.add(record(event=first))
+    registry.add(record(event=[second, third]))
+    assert Decoder("t", registry).schema.names == ["event", "event_v2", *OWN]
+
+
+def test_json_times_without_a_zone_that_the_sample_lacks_need_the_users_word(registry: Registry) -> None:
     times = {"type": "array", "items": {"type": "string", "format": "date-time"}}
     schema_id = registry.add(json.dumps({"properties": {"at": times}}), kind="JSON")
     good = frame(schema_id, b'{"at": ["2030-01-01T13:00:00", "2030-01-01T12:00:00Z"]}')

@@ -8,70 +8,17 @@ import json
 import subprocess
 import sys
 from pathlib import Path
-from typing import Any, Self
+from typing import Any
 
 import pyarrow as pa
 import pytest
+from harness.memory_source import Log, Source
+from harness.registry_api import InlineClient, RegistryApi
 from klamm.client import TopicPartition, errors
 from klamm.proto.restores import Restore
 from klamm.tables import scan
 from klamm.tables.connection import Connection
 from klamm.tables.files import save
-from klamm.tables.raw import from_lists
-
-Log = list[tuple[bytes | None, bytes | None] | None]
-"""A key and a value at each offset, or None for a marker."""
-
-
-class Source:
-    """Returns three offsets of each partition in a poll."""
-
-    api_timeout_ms = 1000
-
-    def is_receiving(self) -> bool:
-        return False
-
-    restores: tuple[Restore, ...] = ()
-
-    def __init__(self, *logs: Log) -> None:
-        self.logs = {TopicPartition("t", number): log for number, log in enumerate(logs)}
-        self.id, self.polls, self.opened = "first", 0, 0
-
-    def __enter__(self) -> Self:
-        self.opened += 1
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.opened -= 1
-
-    def topic_id(self, _: str) -> str:
-        return self.id
-
-    def topic_restores(self, _: str) -> tuple[Restore, ...]:
-        return self.restores
-
-    def partitions_for_topic(self, _: str) -> set[int]:
-        return set(range(len(self.logs)))
-
-    def beginning_offsets(self, names: Any) -> dict[TopicPartition, int]:
-        return dict.fromkeys(names, 0)
-
-    def end_offsets(self, names: Any) -> dict[TopicPartition, int]:
-        return {name: len(self.logs[name]) for name in names}
-
-    def assign(self, names: Any) -> None:
-        self.positions, self.active = dict.fromkeys(names, 0), set(names)
-        self.seek, self.position = self.positions.__setitem__, self.positions.__getitem__
-        self.pause, self.resume = self.active.remove, lambda *_: None
-
-    def poll_batch(self, _: float) -> pa.RecordBatch | None:
-        self.polls += 1
-        rows = []
-        for name in sorted(self.active):
-            polled = list(enumerate(self.logs[name]))[self.positions[name] :][:3]
-            rows += [(name.partition, offset, 0, each[0], [], each[1]) for offset, each in polled if each]
-            self.positions[name] += len(polled)
-        return from_lists(*zip(*rows, strict=True)) if rows else None
 
 
 @pytest.fixture
@@ -196,3 +143,17 @@ def test_a_field_with_the_name_of_a_column_can_be_chosen(source: Source) -> None
     source.logs = {TopicPartition("t", 0): [(None, b'{"_offset": 7}')]}
     assert pa.table(scan("t", columns=["_offset"])).to_pydict() == {"_offset": [0]}
     assert pa.table(scan("t", columns=["_offset_field"])).to_pydict() == {"_offset_field": [7]}
+
+
+def test_a_scan_warns_if_only_some_schemas_have_fields(
+    source: Source, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    with RegistryApi() as api:
+        monkeypatch.setattr(Connection, "registry", lambda _: InlineClient(api))
+        order = {"type": "object", "properties": {"id": {"type": "integer"}}}
+        api.register("t-value", json.dumps(order), schemaType="JSON")
+        scan("t")
+        assert not caplog.records
+        api.register("t-value", json.dumps({"anyOf": [order, {"type": "string"}]}), schemaType="JSON")
+        assert "value" in scan("t").schema.names
+        assert "'value'" in caplog.text

@@ -55,6 +55,15 @@ def decode(codec: JsonColumns, *records: bytes) -> list[Any]:
         ({"anyOf": [closed(b=INTEGER), {"type": "null"}]}, '{"b":1}', {"b": 1}),
         ({"allOf": [{"properties": {"b": INTEGER}}, closed(b={})]}, '{"b":1}', {"b": 1}),
         ({"anyOf": [INTEGER, STRING]}, '"1"', '"1"'),
+        ({"anyOf": [NUMBER, STRING]}, '"19.90"', "19.90"),
+        ({"anyOf": [NUMBER, STRING]}, "90071992547409.93", "90071992547409.93"),
+        ({"anyOf": [TIME, STRING | {"format": "date"}]}, '"2026-01-01"', "2026-01-01"),
+        ({"anyOf": [closed(b=INTEGER), closed(b=NUMBER, c=TIME)]}, '{"b":1}', {"b": 1.0, "c": None}),
+        ({"anyOf": [closed(b=INTEGER), closed(b=STRING)]}, '{"b":"1"}', {"b": '"1"'}),
+        ({"anyOf": [closed(b=INTEGER), {"type": "object"}]}, '{"c":1}', '{"c":1}'),
+        ({"anyOf": [{"type": "array", "items": closed(**{n: INTEGER})} for n in "bc"]}, "[{}]", [dict.fromkeys("bc")]),
+        (NUMBER, '"-Infinity"', float("-inf")),
+        (MONEY, '"15E-1"', Decimal("1.50")),
         ({"type": "object"}, '{"b": [0.12345678901234567890, "\\ud800"]}', '{"b":[0.12345678901234567890,"\\ud800"]}'),
         ({"type": "object", "additionalProperties": TIME}, '{"k":"2026-01-01T12:00:00Z"}', [("k", NOON)]),
         ({"type": "array", "items": {"$ref": "#"}}, '[{"a":[]}]', ['{"a":[]}']),
@@ -104,6 +113,27 @@ def test_properties_that_an_open_schema_does_not_name_are_kept() -> None:
     assert codec.encode(pa.array([plain], codec.type)) == [b'{"a":[]}']
     with pytest.raises(InvalidRecordError, match="_extra"):
         codec.encode(pa.array([more], codec.type))
+
+
+def test_a_value_of_another_type_in_an_open_member_of_a_union_is_kept() -> None:
+    codec = of({"anyOf": [{"type": "object", "properties": {name: INTEGER}} for name in "ab"]})
+    assert decode(codec, b'{"a":1,"b":"x"}') == [{"a": 1, "b": None, "_extra": '{"b":"x"}'}]
+
+
+def test_each_row_of_a_union_is_written_with_the_fields_of_its_member() -> None:
+    optional = {"type": ["string", "null"]}
+    paid = closed(kind={"const": "paid"}, cents=INTEGER, note=optional) | {"required": ["cents", "note"]}
+    refund = closed(kind={"const": "refund"}, cents=INTEGER, reason=optional)
+    codec = of({"oneOf": [paid, refund]})
+    records = [b'{"kind":"paid","cents":1,"note":null}', b'{"kind":"refund","cents":1,"reason":null}']
+    assert codec.encode(pa.array(decode(codec, *records), codec.type)) == records
+    with pytest.raises(InvalidRecordError):
+        codec.encode(pa.array([{"kind": "refund", "note": "of the other member"}], codec.type))
+
+
+def test_a_recursive_union_ends_in_json_text() -> None:
+    codec = of({"anyOf": [closed(leaf=INTEGER), closed(inner={"$ref": "#"})]})
+    assert decode(codec, b'{"inner":{"leaf":1}}') == [{"leaf": None, "inner": '{"leaf":1}'}]
 
 
 @pytest.mark.job("tables")
