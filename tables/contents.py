@@ -376,7 +376,7 @@ class Contents:
         except InvalidRecordError as error:
             return error.with_traceback(None)
         except pa.ArrowInvalid:
-            return InvalidRecordError("a widened column would change a value")
+            return InvalidRecordError("a column would change a value")
 
 
 def _by_writer(schema: Schema, payloads: Group) -> Iterator[tuple[Writer | str, Group]]:

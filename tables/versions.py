@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from ..schemas.schema import InvalidRecordError
 from .formats import ALIASES, BRANCH, NUMBER, RECORD
 from .formats.casts import family
 from .sources import source_of, with_source
@@ -172,21 +173,25 @@ class Column:
         is_same_kind = is_union in are_branches or not are_branches
         return is_same_kind or bool(self._known_records_in(struct) or self._branch_for(struct))
 
-    def convert(self, array: pa.Array, key: Hashable, to: pa.DataType) -> pa.Array:
+    def convert(self, array: pa.Array, key: Hashable, to: pa.DataType, path: str = "$") -> pa.Array:
         """Converts the values of one version to the united type.
 
         :param array: the values, with the type that this field has in that version
         :param key: the key of the version
         :param to: the type of `field()`
-        :raises pa.ArrowInvalid: a value would change
+        :param path: names the field in an error
+        :raises InvalidRecordError: a value would change
         """
         if pa.types.is_struct(to):
-            return self._convert_structs(array, key, to)
+            return self._convert_structs(array, key, to, path)
         if self.children:
-            return self._convert_lists(array, key, to)
-        return array if array.type == to else array.cast(to)
+            return self._convert_lists(array, key, to, f"{path}[]")
+        try:
+            return array if array.type == to else array.cast(to)
+        except pa.ArrowInvalid:
+            raise InvalidRecordError(f"{path} has a value that its widened column of {to} would change") from None
 
-    def _convert_structs(self, structs: pa.StructArray, key: Hashable, to: pa.StructType) -> pa.StructArray:
+    def _convert_structs(self, structs: pa.StructArray, key: Hashable, to: pa.StructType, path: str) -> pa.StructArray:
         is_null = structs.is_null() if structs.null_count else None
         if key in self._wrapped:
             structs = pa.StructArray.from_arrays([structs], [self._wrapped[key]])
@@ -199,7 +204,7 @@ class Column:
         arrays = []
         for child, field in zip(self.children, to, strict=True):
             pieces = [
-                child.convert(values.field(child.sources[own_key]), own_key, field.type)
+                child.convert(values.field(child.sources[own_key]), own_key, field.type, f"{path}.{child.name}")
                 for own_key, values in by_key.items()
                 if own_key in child.sources
             ]
@@ -209,16 +214,16 @@ class Column:
                 arrays.append(pieces[0] if pieces else pa.nulls(len(structs), field.type))
         return pa.StructArray.from_arrays(arrays, fields=to, mask=is_null)
 
-    def _convert_lists(self, lists: pa.ListArray, key: Hashable, to: pa.DataType) -> pa.Array:
+    def _convert_lists(self, lists: pa.ListArray, key: Hashable, to: pa.DataType, path: str) -> pa.Array:
         """Converts the items of lists or maps. In Arrow, a map is a list of structs with a key and a value."""
         if pa.types.is_map(to):
             key_column, value_column = self.children
             map_keys, map_values = lists.values.flatten()
-            map_keys = key_column.convert(map_keys, key, to.key_type)
-            map_values = value_column.convert(map_values, key, to.item_type)
+            map_keys = key_column.convert(map_keys, key, to.key_type, path)
+            map_values = value_column.convert(map_values, key, to.item_type, path)
             items = pa.StructArray.from_arrays([map_keys, map_values], fields=_items(to))
         else:
-            items = self.children[0].convert(lists.values, key, to.value_type)
+            items = self.children[0].convert(lists.values, key, to.value_type, path)
         validity, offsets, *_ = lists.buffers()
         return pa.Array.from_buffers(to, len(lists), [validity, offsets], offset=lists.offset, children=[items])
 
