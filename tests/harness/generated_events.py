@@ -83,7 +83,10 @@ _DECIMALS: Final = st.decimals(-(10**20), 10**20, places=7) | st.sampled_from([D
 INTEGER: Final = Scalar("int", int, st.integers(-(2**63), 2**63 - 1), "long", "INT64")
 STRING: Final = Scalar("str", str, _TEXTS, "string", "STRING")
 BOOLEAN: Final = Scalar("bool", bool, st.booleans(), "boolean", "BOOL")
-HUGE: Final = Scalar("huge int", int, st.sampled_from([1, 2**63, 10**30]))
+FLOAT: Final = Scalar("float", float, st.floats(allow_nan=False, allow_infinity=False), "double", "DOUBLE")
+AWARE_TIME: Final = Scalar("aware datetime", datetime, _AWARE, _logical("long", "timestamp-micros"), "Timestamp")
+NAIVE_TIME: Final = Scalar("naive datetime", datetime, _NAIVE, _logical("long", "local-timestamp-micros"))
+HUGE: Final = Scalar("huge int", int, st.sampled_from([1, 2**63, 10**30 + 1]))
 MIXED_TIME: Final = Scalar("any datetime", datetime, _NAIVE | _AWARE)
 PAIR: Final = Scalar("tuple", tuple[int, str], st.tuples(st.integers(0, 9), _TEXTS))
 ANYTHING: Final = Scalar("Any", Any, st.sampled_from([1, 0.5, "a", True, [1, "a"], {"a": {"b": 1}}]))
@@ -91,10 +94,10 @@ SCALARS: Final = (
     INTEGER,
     STRING,
     BOOLEAN,
-    Scalar("float", float, st.floats(allow_nan=False, allow_infinity=False), "double", "DOUBLE"),
+    FLOAT,
     Scalar("Decimal", Decimal, _DECIMALS, _logical("bytes", "decimal", precision=30, scale=7)),
-    Scalar("aware datetime", datetime, _AWARE, _logical("long", "timestamp-micros"), "Timestamp"),
-    Scalar("naive datetime", datetime, _NAIVE, _logical("long", "local-timestamp-micros")),
+    AWARE_TIME,
+    NAIVE_TIME,
     Scalar("date", date, st.dates(), _logical("int", "date")),
     Scalar("time", time, st.times(), _logical("long", "time-micros")),
     Scalar("timedelta", timedelta, st.timedeltas(timedelta(days=-999), timedelta(days=999))),

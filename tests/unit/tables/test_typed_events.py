@@ -21,9 +21,12 @@ import pydantic
 import pytest
 from harness.generated_events import (
     ANYTHING,
+    AWARE_TIME,
+    FLOAT,
     HUGE,
     INTEGER,
     MIXED_TIME,
+    NAIVE_TIME,
     PAIR,
     STRING,
     DataModels,
@@ -45,7 +48,7 @@ from harness.raw_records import Record as RawRecord
 from harness.registry_api import InlineClient, RegistryApi
 from harness.serialization import raw_record
 from harness.sink_lake import SinkLake
-from hypothesis import given, settings
+from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
 from klamm.client.consume.config import consumer_config
 from klamm.client.produce.config import producer_config
@@ -87,10 +90,19 @@ def test_strings_and_json_text_do_not_share_a_column() -> None:
     check_topics(st.just((paid, Either(paid, refund))), "json", "pydantic", has_registry=True, examples=4)
 
 
+@pytest.mark.parametrize(("form", "has_registry"), [("json", True), ("json", False), ("protobuf", True)])
+def test_two_kinds_of_events_give_one_field_related_types(form: str, has_registry: bool) -> None:
+    large = INTEGER._replace(values=st.sampled_from([2**53 + 1, 1]))
+    paid = Record("Paid", {"amount": large, "at": AWARE_TIME})
+    refund = Record("Refund", {"amount": FLOAT, "at": NAIVE_TIME if form == "json" else STRING})
+    check_topics(st.just((paid, Either(paid, refund))), form, "pydantic", has_registry=has_registry, examples=4)
+
+
 def check_topics(
     shapes: st.SearchStrategy[tuple[Shape, Shape]], form: str, library: str, *, has_registry: bool, examples: int
 ) -> None:
-    @settings(max_examples=examples, deadline=None)
+    # Shrinking would take longer than a test may run.
+    @settings(max_examples=examples, phases=[Phase.generate], report_multiple_bugs=False)
     @given(shapes, st.data())
     def check(old_and_new: tuple[Shape, Shape], data: st.DataObject) -> None:
         with RegistryApi() as api, tempfile.TemporaryDirectory() as folder:
@@ -173,10 +185,9 @@ class Topic:
         shapes = [shape for shape, _ in self._sent]
         has_schema = bool(self._client or self._schema)
         comparison = Comparison(self._form, self._library, shapes, has_schema=has_schema, is_table=is_table)
-        may_refuse = [HUGE, MIXED_TIME] if is_table else [HUGE]
         for (shape, event), row in zip(self._sent, rows.to_pylist(), strict=True):
             if row["_error"]:
-                paths = [path for path, inner in places(shape) if inner in may_refuse]
+                paths = refusable_paths(shapes, is_table=is_table)
                 assert any(f"{path} " in row["_error"] for path in paths), row["_error"]
                 continue
             cells: list[Cell] = [("", columns, row)]
@@ -221,6 +232,21 @@ def places(shape: Shape, path: str = "") -> Iterator[tuple[str, Shape]]:
                 yield from places(inner, f"{path}.{name}")
         case _:
             yield path, shape
+
+
+def refusable_paths(shapes: list[Shape], *, is_table: bool) -> list[str]:
+    """Returns the places that can have a value which their column cannot hold."""
+    by_path = defaultdict(set)
+    for path, shape in (place for whole in shapes for place in places(whole)):
+        by_path[path].add(shape[0])
+    conflicts = [[HUGE], [INTEGER, FLOAT]]
+    if is_table:
+        conflicts += [[MIXED_TIME], [AWARE_TIME, NAIVE_TIME]]
+    return [
+        path
+        for path, names in by_path.items()
+        if any(all(scalar.name in names for scalar in scalars) for scalars in conflicts)
+    ]
 
 
 class Comparison:
@@ -310,6 +336,8 @@ class Comparison:
 
     def _scalar(self, cell: Any, shape: Scalar) -> Any:
         """Returns the value of a cell. Only JSON has texts for times, and Avro and JSON have them for a few others."""
+        if shape is FLOAT and not isinstance(cell, str):  # a column of integers has the digits that JSON had
+            return float(cell)
         if not isinstance(cell, str) or shape.annotation is str:
             return cell
         assert self._form == "json" or shape.name in ("UUID", "enum")
