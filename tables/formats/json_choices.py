@@ -10,7 +10,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple, Protocol
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -19,11 +19,9 @@ from ...schemas.schema import InvalidRecordError
 from ..sources import source_of
 from . import BadRecordsError
 from .casts import LISTS, family
+from .json_reader import JsonReader
 from .json_types import Part
 from .json_values import NUMBERS
-
-if TYPE_CHECKING:
-    from .json import JsonColumns
 
 Route = tuple[str, ...]
 """The names that lead to a field, with "item" for the values in a list or a map."""
@@ -38,10 +36,19 @@ _DAY_AND_TIME: Final = r"\d{4}-\d\d-\d\d[Tt ]\d\d:\d\d[\d:.]*"
 _PATTERNS: Final = {_LOCAL: rf"\A{_DAY_AND_TIME}\z", _ZONED: rf"\A{_DAY_AND_TIME}[-+Zz]"}
 
 
+class SchemaReader(Protocol):
+    """The reader of a JSON Schema."""
+
+    declared_root: Part
+
+    def with_choices(self, choices: Choices, outer: Route) -> JsonReader:
+        """Returns a reader with the chosen types. `outer` is the route to the whole record."""
+
+
 class Sample(NamedTuple):
     """Some records of one JSON Schema."""
 
-    reader: JsonColumns
+    reader: SchemaReader
     route: Route
     """The route to a whole record among the columns."""
     data: pa.BinaryArray
@@ -98,14 +105,14 @@ def choose_times(samples: Iterable[Sample], table: pa.StructType, given: Choices
     it, because one stray record must not move the values of all others.
     """
     choices = times_in(table)
-    found: dict[Route, set[pa.DataType]] = defaultdict(set)
+    types_by_route: dict[Route, set[pa.DataType]] = defaultdict(set)
     samples = [sample for sample in samples if list(_time_routes(sample.reader.declared_root, ()))]
-    has_local_times = any(pc.match_substring_regex(each.data, f'"{_DAY_AND_TIME}"').true_count for each in samples)
+    has_local_times = any(pc.match_substring_regex(sample.data, f'"{_DAY_AND_TIME}"').true_count for sample in samples)
     if has_local_times or _LOCAL in choices.values():  # the usual records need no second look
         for sample in samples:
             for route, time_type in _times_of(sample, given):
-                found[route].add(time_type)
-    for route, types in found.items():
+                types_by_route[route].add(time_type)
+    for route, types in types_by_route.items():
         if len(types) == 1 and choices.get(route) != pa.string():
             choices[route] = types.pop()
         else:
