@@ -154,8 +154,7 @@ class AsyncQueueAdmin(AsyncDelayAdmin):
             if not is_refusal(error):
                 raise
             if defaults:  # even without its further topics, the queue should start at the first job, and pause
-                with suppress(GroupAuthorizationFailedError, InvalidConfigurationError):
-                    await self.alter_configs([ConfigResource(group.resource_type, name, defaults)])
+                await _alter_unless_refused(self, ConfigResource(group.resource_type, name, defaults))
             options = [word for topic in topics for word in ("--topic", topic)]
             logger.warning(
                 "queue_not_set_up queue=%r error=%s: it may skip earlier jobs and drop failed ones. An administrator "
@@ -175,6 +174,14 @@ class AsyncQueueAdmin(AsyncDelayAdmin):
                 if clock.monotonic_ms() > deadline_ms:
                     raise
                 await asyncio.sleep(0.05)
+
+
+async def _alter_unless_refused(admin: AsyncQueueAdmin, change: ConfigResource) -> None:
+    try:
+        await admin.alter_configs([change])
+    except KafkaError as error:
+        if not is_refusal(error):
+            raise
 
 
 async def _defaults_left_open(admin: AsyncQueueAdmin, name: str, entries: list[ConfigEntry]) -> dict[str, str]:
