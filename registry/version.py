@@ -23,7 +23,7 @@ class Content(NamedTuple):
     rule_set: Json | None = None
 
     def guid(self) -> str:
-        """Returns the GUID, which is the same in every registry.
+        """Returns the GUID, which is the same in every registry that stores the same text.
 
         MD5 can be made to collide, so equal GUIDs never count as equal content.
         """

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import base64
+import hashlib
 import re
 import tempfile
+import uuid
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -205,3 +207,23 @@ def test_maps_between_messages_at_several_depths(head: str, label: str, options:
             assert check(schema).normalized == forms.normalized
     if "features" not in options:
         assert of_descriptor.renumbered == of_text.normalized
+
+
+@pytest.mark.parametrize("has_guid", [True, False], ids=["export with GUIDs", "export without"])
+@pytest.mark.parametrize(
+    ("text", "sent"),
+    [(MAP_FIRST, MAP_LAST), (FROM_JAVA, descriptor_of(MAP_FIRST))],
+    ids=["text", "written-out entry"],
+)
+def test_an_import_keeps_the_guid_that_records_have_in_their_headers(
+    api: RegistryApi, text: str, sent: str, has_guid: bool
+) -> None:
+    """Confluent hashes its own layout, which has the maps first."""
+    guid = str(uuid.UUID(bytes=hashlib.md5(text.encode()).digest()))
+    api("PUT /mode/a", mode="IMPORT")
+    register(api, text, id=7, version=1, **({"guid": guid} if has_guid else {}))
+    api("DELETE /mode/a")
+    assert api(f"GET /schemas/guids/{guid}")["schema"] == text
+    for form in (text, sent):
+        registered = register(api, form)
+        assert (registered["id"], registered["guid"]) == (7, guid)
