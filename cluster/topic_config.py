@@ -481,6 +481,9 @@ THROTTLE_KEYS: Final = frozenset(
 )
 """The keys that throttle replication (KIP-73): the rates of brokers, and the replicas to which they apply."""
 
+THROTTLE_RATES: Final = (THROTTLE_KEYS - TOPIC_CONFIG_KEYS.keys()) | {"replica.alter.log.dirs.io.max.bytes.per.second"}
+"""The limits of brokers for moving replicas. Only a running cluster has them, and no file."""
+
 TIERING_KEYS: Final = frozenset(name for name in TOPIC_CONFIG_KEYS if name.startswith(("local.", "remote.")))
 
 CLUSTER_ONLY_KEYS: Final = frozenset(

@@ -171,8 +171,8 @@ class GroupConfig:
     min_session_timeout_ms: int = setting(
         "group.min.session.timeout.ms",
         6_000,
-        _milliseconds(),
-        "The shortest session timeout that a consumer of a classic group may ask for.",
+        _milliseconds(-1),
+        "The shortest session timeout that a consumer of a classic group may ask for. With 0 or -1, there is none.",
     )
     max_session_timeout_ms: int = setting(
         "group.max.session.timeout.ms",

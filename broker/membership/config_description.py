@@ -41,6 +41,7 @@ from ...cluster.settings.unsupported import Ignored, unsupported_for_groups
 from ...cluster.topic_config import (
     CLUSTER_CONFIG_KEYS,
     CLUSTER_ONLY_KEYS,
+    THROTTLE_RATES,
     TOPIC_CONFIG_KEYS,
     TopicConfig,
     default_replication_factor,
@@ -181,6 +182,8 @@ class ConfigDescriber:
     def _broker_configs(self, image: MetadataImage, name: str) -> Iterable[DescribedConfig]:
         for key in CLUSTER_CONFIG_KEYS.values():
             synonyms = self._broker_synonyms(image, name, key, _cluster_default(image, key))
+            if key.name in THROTTLE_RATES and synonyms[0].source is ConfigSource.DEFAULT:
+                continue  # as in Kafka: tools wait for a deleted throttle to disappear
             is_ignored = key.name in WITHOUT_EFFECT
             yield described_by(key.name, synonyms, key.type, key.documentation, read_only=False, is_ignored=is_ignored)
         dynamic = image.broker_config(self.broker_id) if name else image.cluster_config()

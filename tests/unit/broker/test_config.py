@@ -68,6 +68,12 @@ def test_groups_change_their_type_as_the_policy_says(tmp_path: Path, line: str, 
     assert (policy.allows_upgrade, policy.allows_downgrade) == (upgrade, downgrade)
 
 
+@pytest.mark.parametrize("shortest_ms", [0, -1])
+def test_the_shortest_session_can_be_left_to_the_consumers(tmp_path: Path, shortest_ms: int) -> None:
+    config = load(tmp_path, MINIMAL + f"group.min.session.timeout.ms={shortest_ms}\n")
+    assert config.groups.min_session_timeout_ms == shortest_ms
+
+
 def test_process_roles_may_stand_in_the_file_if_they_are_this_programs(tmp_path: Path) -> None:
     config = load(tmp_path, "process.roles=broker\n" + MINIMAL)
     assert "process.roles" not in config.properties

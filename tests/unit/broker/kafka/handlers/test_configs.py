@@ -10,7 +10,7 @@ from harness.metadata_cluster import cluster_of
 from kio.schema.errors import ErrorCode
 from klamm.broker.kafka.handlers import describe_configs
 from klamm.broker.kafka.handlers.describe_configs import _TYPES
-from klamm.cluster.topic_config import CLUSTER_CONFIG_KEYS, TOPIC_CONFIG_KEYS
+from klamm.cluster.topic_config import CLUSTER_CONFIG_KEYS, THROTTLE_RATES, TOPIC_CONFIG_KEYS
 
 TOPIC, BROKER, LOGGER, METRICS, GROUP = 2, 4, 8, 16, 32
 SET, DELETE, APPEND, SUBTRACT = range(4)
@@ -79,6 +79,18 @@ def test_each_setting_says_where_it_comes_from(version: int) -> None:
         assert broker["transaction.state.log.min.isr"].config_type == _TYPES["int"]
         assert all(config.documentation for config in (*topic.values(), *broker.values()))
         assert all(config.config_type for config in (*topic.values(), *broker.values()))
+
+
+@pytest.mark.parametrize("owner", ["1", ""])
+@pytest.mark.parametrize("name", sorted(THROTTLE_RATES))
+def test_a_throttle_is_described_only_while_it_is_set(name: str, owner: str) -> None:
+    handlers = Handlers(cluster_of(1, 2, 3))
+    for operation, value, expected in ((SET, "1000", ["1000"]), (DELETE, None, [])):
+        handlers.ask(
+            "incremental_alter_configs", resources=[altered((name, operation, value), kind=BROKER, name=owner)]
+        )
+        (result,) = handlers.ask("describe_configs", resources=[resource(BROKER, "1", [name])]).results
+        assert [config.value for config in result.configs] == expected
 
 
 def test_values_are_told_as_they_are_understood_and_not_as_they_were_typed() -> None:
