@@ -53,17 +53,26 @@ def for_fastavro(root: Type) -> Any:
 
     :raises InvalidSchemaError: fastavro refuses it
     """
-
-    def without_logical_type(node: dict[str, Any]) -> dict[str, Any]:
-        is_counted = node.get("type") in ("int", "long") and str(node.get("connect.name")) in COUNTED
-        if is_counted or str(node.get("logicalType")) in _NANOSECONDS:  # fastavro knows no infinity
-            node.pop("logicalType", None)
-        return node
-
+    document = json.loads(text_of(root))
+    _remove_logical_types(document)
     try:
-        return fastavro.parse_schema(json.loads(text_of(root), object_hook=without_logical_type))
+        return fastavro.parse_schema(document)
     except fastavro.schema.SchemaParseException as error:
         raise InvalidSchemaError(f"fastavro refuses the schema: {error}") from None
+
+
+def _remove_logical_types(node: Any, *, is_beside_integer: bool = False) -> None:
+    """fastavro knows no infinity. But in a union of an int and a long, only it knows which branch a number has."""
+    if isinstance(node, list):
+        kinds = [item.get("type") if isinstance(item, dict) else item for item in node]
+        for item in node:
+            _remove_logical_types(item, is_beside_integer="int" in kinds and "long" in kinds)
+    elif isinstance(node, dict):
+        is_counted = node.get("type") in ("int", "long") and str(node.get("connect.name")) in COUNTED
+        if (is_counted and not is_beside_integer) or str(node.get("logicalType")) in _NANOSECONDS:
+            node.pop("logicalType", None)
+        for inner in node.values():
+            _remove_logical_types(inner)
 
 
 def counted_type(schema: Type) -> Counted | None:
@@ -153,8 +162,9 @@ class Conversions:
     def _union(self, writer: Type, reader: Type, places: list[Place], path: str) -> Convert | None:
         by_name: dict[str, Convert] = {}
         by_class: dict[type, Convert] = {}
-        raw_classes = [_raw_class(branch) for branch in writer.members]
-        for branch, raw_class in zip(writer.members, raw_classes, strict=True):
+        branches = [branch for branch in writer.members if not _is_left_to_fastavro(branch, writer)]
+        raw_classes = [_raw_class(branch) for branch in branches]
+        for branch, raw_class in zip(branches, raw_classes, strict=True):
             convert = self.plan(branch, reader, places, path)
             if convert is None:
                 continue
@@ -191,6 +201,12 @@ def _branch_for(writer: Type, reader: Type) -> Type:
     branches = branches_for(reader, writer) if reader.kind == "union" else []
     with_full_name = [branch for branch in branches if writer.full_name in (branch.full_name, *branch.aliases)]
     return (with_full_name or branches or [reader])[0]
+
+
+def _is_left_to_fastavro(branch: Type, union: Type) -> bool:
+    """Returns True for a number whose logical type `for_fastavro` has kept."""
+    has_both_integers = INTEGERS.keys() <= {member.kind for member in union.members}
+    return has_both_integers and branch.kind in INTEGERS and notation(branch) not in ("", *_NANOSECONDS)
 
 
 def _raw_class(schema: Type) -> type:

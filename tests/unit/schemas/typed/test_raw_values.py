@@ -27,6 +27,9 @@ TIME = "io.debezium.time."
 PRICE = {"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": 2}
 NANOS = {"type": "long", "logicalType": "timestamp-nanos"}
 DAY = {"type": "int", "connect.name": TIME + "Date"}
+CONNECT = "org.apache.kafka.connect.data."
+CONNECT_DATE = {"type": "int", "logicalType": "date", "connect.name": CONNECT + "Date"}
+CONNECT_TIMESTAMP = {"type": "long", "logicalType": "timestamp-millis", "connect.name": CONNECT + "Timestamp"}
 Fee = make_dataclass("Fee", [("price", Decimal), ("day", date)])
 each_library = pytest.mark.parametrize(
     "make_type",
@@ -129,6 +132,23 @@ def test_nanoseconds_are_a_time_or_the_number_that_was_sent(make_type: Any) -> N
     assert write(event(field=EPOCH.replace(microsecond=1))) == b"\2\xd0\x0f"
     with pytest.raises(ValueError, match=r"Event\.field"):
         write(event(field=datetime(2026, 1, 1)))
+
+
+@pytest.mark.parametrize(
+    ("branches", "value"),
+    [
+        ([CONNECT_DATE, "long"], 2**40),
+        ([CONNECT_DATE, "long"], date(2020, 1, 2)),
+        (["null", "int", CONNECT_TIMESTAMP], 5),
+        ([CONNECT_TIMESTAMP, CONNECT_DATE], EPOCH + timedelta(days=3)),
+    ],
+)
+def test_avros_logical_types_tell_the_numbers_of_a_union_apart(branches: list[Any], value: Any) -> None:
+    writer = {"type": "record", "name": "Event", "fields": [{"name": "field", "type": branches}]}
+    assert read_avro({"field": value}, dict[str, Any], writer) == {"field": value}
+    event = make_dataclass("Event", [("field", type(value))])
+    written = encoder(model_of(event), avro(writer))(event(value))
+    assert decoder(model_of(event), avro(writer), None)(written) == event(value)
 
 
 def test_a_number_of_an_unknown_branch_is_not_guessed() -> None:
