@@ -137,12 +137,14 @@ class ReaderWatch:
             await _pause(await self.check_queues() * _PAUSE_SECONDS_PER_QUEUE_PARTITION)
 
     async def check_groups(self) -> int:
-        """Observes each group with members once. Returns the number of their partitions that it has looked at."""
+        """Observes each group once that has members, or whose members have hung. Returns the number of partitions."""
         now_ms = self._clock.monotonic_ms()
         count = 0
         uncommitted_count = 0
+        with_members: set[str] = set()
         time_slice = TimeSlice(self._clock)
         for group, offsets in self._groups.groups_with_members():
+            with_members.add(group.group_id)
             limit_ms = self._groups.settings.of(group.group_id).stall_warning_ms
             for name in self._partitions_of(group, offsets) if limit_ms else ():
                 if name not in offsets:
@@ -156,6 +158,13 @@ class ReaderWatch:
                     self._of_groups.observe(reader, position, offset, now_ms, limit_ms)
                 count += 1
                 await time_slice.pause()
+            await time_slice.pause()
+
+        for reader, stall in tuple(self._of_groups.known.items()):
+            if reader.group_id not in with_members and stall.has_hung and self._has_not_moved(reader, stall):
+                limit_ms = self._groups.settings.of(reader.group_id).stall_warning_ms
+                self._of_groups.observe(reader, stall.position, stall.offset, now_ms, limit_ms)
+                count += 1
             await time_slice.pause()
 
         def is_current(reader: Reader, stall: Stall) -> bool:

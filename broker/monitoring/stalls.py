@@ -21,6 +21,9 @@ OTHERS_COMMITTED: Final = -2
 
 Only new records count as waiting, because a consumer that has begun at the end commits nothing while it is idle.
 """
+HUNG_MS_MIN: Final = 60_000
+"""A stall of this length goes on when the last member leaves. A consumer that hangs leaves its group after
+max.poll.interval.ms, which is five minutes by default, whereas one that works commits every few seconds."""
 _NAME_LENGTH_MAX: Final = 100
 
 
@@ -28,7 +31,7 @@ class Reason(StrEnum):
     """What stands still. The values are labels of metrics."""
 
     OFFSET = "offset"
-    """The committed offset of a group with members."""
+    """The committed offset of a group that has members, or whose members have hung."""
     QUEUE = "queue"
     """The number of jobs that a queue has finished in a topic."""
     JOB = "job"
@@ -62,6 +65,11 @@ class Stall:
     def is_overdue(self) -> bool:
         return self.duration_ms >= self.limit_ms
 
+    @property
+    def has_hung(self) -> bool:
+        """True if the stall outlives the group's members. Without an offset, nothing shows that the group exists."""
+        return self.position >= 0 and self.duration_ms >= HUNG_MS_MIN
+
     def searched(self, offset: int, *, is_record: bool) -> None:
         """Takes the result of a search for the first waiting record, which has ended at this offset."""
         self.offset = offset
@@ -88,8 +96,9 @@ def message_of(reader: Reader, stall: Stall) -> str:
         )
     if reader.reason is Reason.OFFSET:
         return (
-            f"The group {name} has members and records that wait, but its offset has stayed at {stall.position} "
-            f"{duration}. Look at its consumers' logs, and run `klamm groups describe`. {advice}"
+            f"The group {name} has records that wait, but its offset has stayed at {stall.position} {duration}. "
+            "Look at its consumers' logs, and run `klamm groups describe`. A consumer that hangs leaves its group "
+            f"after a while. {advice}"
         )
     if reader.reason is Reason.QUEUE:
         return (

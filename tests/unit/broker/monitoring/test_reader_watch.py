@@ -25,6 +25,7 @@ from klamm.proto.problems_pb2 import ProblemKind
 from klamm.proto.records.transaction_marker import TransactionMarker
 
 LIMIT_MS = 600_000
+POLL_INTERVAL_MS = 300_000
 
 
 class Readers:
@@ -59,7 +60,7 @@ class Readers:
         return [SimpleNamespace(group_id="mails", type=GroupType.SHARE)]
 
     def offsets_of(self, group_id: str) -> dict[TopicPartition, Any]:
-        if self.committed[group_id] is None:
+        if self.committed.get(group_id) is None:
             return {}
         value = SimpleNamespace(offset=self.committed[group_id], topic_id=self.leader.partition().topic_id)
         return {TopicPartition("t", 0): value}
@@ -172,7 +173,7 @@ async def test_markers_aborted_records_and_open_transactions_are_no_lag(leader: 
 
 
 @with_share_leader()
-async def test_a_consumer_that_keeps_crashing_is_named_and_one_that_has_left_is_not(leader: ShareLeader) -> None:
+async def test_a_consumer_that_keeps_crashing_is_named_also_after_it_has_given_up(leader: ShareLeader) -> None:
     readers = Readers(leader)
     await leader.fill(3)
     readers.committed = {"billing": 1}
@@ -183,7 +184,29 @@ async def test_a_consumer_that_keeps_crashing_is_named_and_one_that_has_left_is_
         named = await readers.named_after(LIMIT_MS // 10)
     assert named == ["billing"]
     readers.without_members = {"billing"}
-    assert await readers.named_after(LIMIT_MS) == []
+    assert await readers.named_after(LIMIT_MS) == ["billing"]
+
+
+@with_share_leader()
+async def test_a_consumer_that_hangs_is_named_although_its_library_has_left_the_group(leader: ShareLeader) -> None:
+    """Clients leave after max.poll.interval.ms, which by default is much shorter than stall.warning.ms."""
+    readers = Readers(leader)
+    await leader.fill(3)
+    hung = ["deleted", "exempted", "hangs", "resubscribed", "skipped"]
+    readers.committed = dict.fromkeys([*hung, "stopped"], 1)
+    readers.committed["never-committed"] = None
+    assert await readers.named_after(POLL_INTERVAL_MS) == []
+    readers.committed["stopped"] = 2
+    assert await readers.named_after(5_000) == []
+    readers.without_members = set(readers.committed)
+    assert await readers.named_after(LIMIT_MS) == hung
+
+    del readers.committed["deleted"]
+    readers.limits_ms["exempted"] = 0
+    readers.without_members.remove("resubscribed")
+    readers.unsubscribed = {"resubscribed"}
+    readers.committed["skipped"] = 2
+    assert await readers.named_after(LIMIT_MS) == ["hangs"]
 
 
 @with_share_leader()
