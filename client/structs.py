@@ -436,6 +436,7 @@ class HiddenTopics(NamedTuple):
     total: int = 0
     under_replicated: int = 0
     offline: int = 0
+    under_min_isr: int = 0  # they refuse writes with acks=all
 
 
 class ClusterInfo(NamedTuple):

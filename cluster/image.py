@@ -90,6 +90,11 @@ class TopicImage:
     topic_id: TopicId
     partitions: tuple[PartitionImage, ...]
 
+    @property
+    def is_under_replicated(self) -> bool:
+        """True if a replica of any partition is not in sync."""
+        return any(len(partition.isr) < len(partition.replicas) for partition in self.partitions)
+
 
 @dataclass(frozen=True, slots=True)
 class MetadataImage:
@@ -301,6 +306,18 @@ class MetadataImage:
         return TopicConfig.resolve(
             self.topic_overrides(name), {**(static_defaults or {}), **self.file_settings(), **defaults}
         )
+
+    def under_min_isr(self, topic: TopicImage) -> list[int]:
+        """Returns the partitions of a topic that have a leader, but too few replicas in sync for acks=all."""
+        if not topic.is_under_replicated:  # the usual case, in which the settings need not be resolved
+            return []
+        config = self.topic_config(topic.name)
+        return [
+            partition.partition
+            for partition in topic.partitions
+            if partition.leader is not None
+            and len(partition.isr) < config.effective_min_insync_replicas(partition.replication_factor)
+        ]
 
     def broker_config(self, broker_id: BrokerId) -> Mapping[str, str]:
         """Returns the dynamic settings of one broker: its own, and the cluster-wide ones that it does not override."""

@@ -819,6 +819,7 @@ class TopicDescription(_message.Message):
     IS_COPY_FIELD_NUMBER: _builtins.int
     ERROR_MESSAGE_FIELD_NUMBER: _builtins.int
     RESTORES_FIELD_NUMBER: _builtins.int
+    UNDER_MIN_ISR_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     topic_id: _builtins.bytes
     error_code: _builtins.int
@@ -832,6 +833,10 @@ class TopicDescription(_message.Message):
     """its setting klamm.restores"""
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___PartitionDescription]: ...
+    @_builtins.property
+    def under_min_isr(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """the partitions whose leaders refuse writes with acks=all"""
+
     def __init__(
         self,
         *,
@@ -844,10 +849,11 @@ class TopicDescription(_message.Message):
         is_copy: _builtins.bool = ...,
         error_message: _builtins.str = ...,
         restores: _builtins.str = ...,
+        under_min_isr: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["delays_for", b"delays_for", "error_code", b"error_code", "error_message", b"error_message", "is_copy", b"is_copy", "is_internal", b"is_internal", "name", b"name", "partitions", b"partitions", "restores", b"restores", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["delays_for", b"delays_for", "error_code", b"error_code", "error_message", b"error_message", "is_copy", b"is_copy", "is_internal", b"is_internal", "name", b"name", "partitions", b"partitions", "restores", b"restores", "topic_id", b"topic_id", "under_min_isr", b"under_min_isr"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1100,21 +1106,25 @@ class HiddenTopics(_message.Message):
     TOTAL_FIELD_NUMBER: _builtins.int
     UNDER_REPLICATED_FIELD_NUMBER: _builtins.int
     OFFLINE_FIELD_NUMBER: _builtins.int
+    UNDER_MIN_ISR_FIELD_NUMBER: _builtins.int
     total: _builtins.int
     under_replicated: _builtins.int
     """those with a replica that is not in sync"""
     offline: _builtins.int
     """those with a partition that has no leader"""
+    under_min_isr: _builtins.int
+    """those with a partition whose leader refuses writes with acks=all"""
     def __init__(
         self,
         *,
         total: _builtins.int = ...,
         under_replicated: _builtins.int = ...,
         offline: _builtins.int = ...,
+        under_min_isr: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["offline", b"offline", "total", b"total", "under_replicated", b"under_replicated"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["offline", b"offline", "total", b"total", "under_min_isr", b"under_min_isr", "under_replicated", b"under_replicated"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

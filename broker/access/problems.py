@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from ...cluster.image import TopicImage
+from ...cluster.image import MetadataImage, TopicImage
 from ...cluster.problems import GROUP_ID_LENGTH_MAX
 from ...proto.broker_pb2 import HiddenTopics
 from ...proto.identifiers import NONE_ID
@@ -40,8 +40,9 @@ def hide_groups(report: ProblemReport, sees_group: Callable[[str], bool] | None)
             problem.message = HIDDEN_GROUP
 
 
-def count_hidden_topic(hidden: HiddenTopics, topic: TopicImage) -> None:
+def count_hidden_topic(hidden: HiddenTopics, image: MetadataImage, topic: TopicImage) -> None:
     """Adds a topic that the client may not describe to the counts, which tell its health and not its name."""
     hidden.total += 1
-    hidden.under_replicated += any(len(partition.isr) < len(partition.replicas) for partition in topic.partitions)
+    hidden.under_replicated += topic.is_under_replicated
     hidden.offline += any(partition.leader is None for partition in topic.partitions)
+    hidden.under_min_isr += bool(image.under_min_isr(topic))

@@ -324,6 +324,6 @@ async def _hidden_topics(image: MetadataImage, sees_topic: Callable[[str], bool]
     time_slice = TimeSlice()
     for name, topic in image.topics.items():
         if not sees_topic(name):
-            count_hidden_topic(hidden, topic)
+            count_hidden_topic(hidden, image, topic)
         await time_slice.pause()
     return hidden

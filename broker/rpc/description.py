@@ -67,6 +67,7 @@ def describe_topic(image: MetadataImage, topic: TopicImage) -> broker_pb2.TopicD
         delays_for=image.topic_overrides(topic.name).get(BINDING, ""),
         is_copy=bool(image.topic_overrides(topic.name).get(COPY_OF)),
         restores=image.topic_overrides(topic.name).get(RESTORES, ""),
+        under_min_isr=image.under_min_isr(topic),
     )
 
 

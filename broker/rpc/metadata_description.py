@@ -1,15 +1,16 @@
 """The response to GetMetadata, with cached descriptions of the topics that have not changed.
 
 A new image shares unchanged objects with the image before it. So a topic's description stays valid as long as the topic
-is the same object and the same brokers are alive. Thousands of topics are described in time slices, so that other tasks
-can run.
+is the same object, the same brokers are alive, and the settings that it depends on are the same. Thousands of topics
+are described in time slices, so that other tasks can run.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
+from typing import NamedTuple
 
-from ...cluster.image import MetadataImage, TopicImage
+from ...cluster.image import ConfigResourceKey, MetadataImage, TopicImage
 from ...cluster.process.time_slice import TimeSlice
 from ...proto import broker_pb2
 from ...proto.copies import COPY_OF
@@ -19,13 +20,21 @@ from ...proto.restores import RESTORES
 from .description import describe_broker, describe_brokers, describe_missing_topic, describe_topic
 
 
+class _Known(NamedTuple):
+    """A description, and what it was made from."""
+
+    topic: TopicImage
+    description: broker_pb2.TopicDescription
+    configs: Mapping[ConfigResourceKey, Mapping[str, str]] | None  # None: min.insync.replicas does not matter to it
+
+
 class MetadataDescriptions:
     """Describes topics and caches the descriptions. Lives on one event loop."""
 
     def __init__(self, broker_id: BrokerId, listener: str = GRPC_LISTENER) -> None:
         self._broker_id = broker_id
         self._listener = listener
-        self._known: dict[TopicId, tuple[TopicImage, broker_pb2.TopicDescription]] = {}
+        self._known: dict[TopicId, _Known] = {}
         self._alive: frozenset[BrokerId] = frozenset()
 
     async def describe(self, image: MetadataImage, names: Iterable[str] | None) -> broker_pb2.MetadataResponse:
@@ -58,8 +67,10 @@ class MetadataDescriptions:
         shown = settings.get(BINDING, ""), bool(settings.get(COPY_OF)), settings.get(RESTORES, "")
         if (
             known is None
-            or known[0] is not topic
-            or (known[1].delays_for, known[1].is_copy, known[1].restores) != shown
+            or known.topic is not topic
+            or (known.configs is not None and known.configs is not image.configs)
+            or (known.description.delays_for, known.description.is_copy, known.description.restores) != shown
         ):
-            known = self._known[topic.topic_id] = (topic, describe_topic(image, topic))
-        return known[1]
+            configs = image.configs if topic.is_under_replicated else None
+            known = self._known[topic.topic_id] = _Known(topic, describe_topic(image, topic), configs)
+        return known.description

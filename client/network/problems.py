@@ -106,4 +106,4 @@ def _known(number: int) -> int | None:
 def hidden_topics(response: DescribeClusterResponse) -> HiddenTopics:
     """Returns what a broker says about the topics that this user may not describe."""
     hidden = response.hidden_topics
-    return HiddenTopics(hidden.total, hidden.under_replicated, hidden.offline)
+    return HiddenTopics(hidden.total, hidden.under_replicated, hidden.offline, hidden.under_min_isr)

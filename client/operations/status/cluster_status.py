@@ -241,7 +241,7 @@ class ClusterStatus:
         hidden = self.hidden_topics
         total = hidden.total + len(topics)
         offline = hidden.offline + sum(bool(topic.offline) for topic in topics)
-        under_min_isr = sum(bool(topic.under_min_isr) for topic in topics)
+        under_min_isr = hidden.under_min_isr + sum(bool(topic.under_min_isr) for topic in topics)
         under_replicated = hidden.under_replicated + sum(bool(topic.under_replicated) for topic in topics)
         counts = (
             (offline, "partitions without a leader", Severity.CRITICAL),
@@ -426,11 +426,13 @@ def _readmit_command(controller: NodeStatus) -> str:
 
 
 def _topic(topic: TopicDescription) -> TopicStatus:
+    # Older brokers do not fill `under_min_isr`. A partition has eligible replicas only while its ISR is too small.
+    with_eligible = {p.partition for p in topic.partitions if p.leader_id >= 0 and p.eligible_leader_replicas}
     return TopicStatus(
         topic=topic.name,
         partitions=len(topic.partitions),
         under_replicated=tuple(p.partition for p in topic.partitions if is_under_replicated(p)),
         offline=tuple(p.partition for p in topic.partitions if p.leader_id < 0),
         is_copy=topic.is_copy,
-        under_min_isr=tuple(p.partition for p in topic.partitions if p.leader_id >= 0 and p.eligible_leader_replicas),
+        under_min_isr=tuple(sorted(with_eligible.union(topic.under_min_isr))),
     )

@@ -13,13 +13,17 @@ from harness.grpc_service import Call, grpc_service
 from harness.metadata_cluster import cluster_of
 from klamm.broker.access.problems import hide_groups, hide_topics
 from klamm.broker.groups.epoch_floor import EpochFloor
+from klamm.broker.rpc.admin import _hidden_topics
+from klamm.client.network.problems import hidden_topics
+from klamm.client.operations.status.cluster_status import ClusterStatus
 from klamm.cluster.problems import GROUP_ID_LENGTH_MAX, Finding, Problems
 from klamm.cluster.security.acls import AccessControlEntry, Operation, PatternType, Permission, ResourceType
 from klamm.cluster.security.authorization import Authorization
-from klamm.proto.broker_pb2 import DescribeClusterRequest
+from klamm.proto.broker_pb2 import DescribeClusterRequest, DescribeClusterResponse
 from klamm.proto.command_pb2 import CreateAclsCommand
 from klamm.proto.controller_pb2 import DescribeQuorumResponse
 from klamm.proto.problems_pb2 import ProblemKind
+from klamm.proto.severity import Severity
 
 
 @pytest.mark.rules("44")
@@ -69,6 +73,21 @@ def test_describe_cluster_hides_topics_in_the_reports_of_the_broker_and_of_the_c
     assert len(response.own_problems.problems) == len(response.quorum.problems.problems) == 1
     assert b"salaries" not in response.SerializeToString()
     assert problems.summary().problems[0].topic == "salaries"
+
+
+@pytest.mark.parametrize(("minimum", "severity"), [("2", Severity.WARNING), ("3", Severity.CRITICAL)])
+def test_refused_writes_are_critical_for_a_user_who_may_not_describe_the_topic(
+    minimum: str, severity: Severity
+) -> None:
+    cluster = cluster_of(1, 2, 3)
+    cluster.create_topic("salaries", 1, 3)
+    cluster.configure("salaries", min_insync_replicas=minimum)
+    cluster.fence(cluster.partition("salaries").replicas[-1])
+    hidden = asyncio.run(_hidden_topics(cluster.image, lambda _: False))
+
+    counts = hidden_topics(DescribeClusterResponse(hidden_topics=hidden))
+    status = ClusterStatus("id", "", 1, "controller-1", nodes=(), topics=(), hidden_topics=counts)
+    assert status.severity is severity
 
 
 def test_a_problem_of_a_hidden_group_or_topic_does_not_name_the_group() -> None:

@@ -10,6 +10,7 @@ from harness.metadata_cluster import cluster_of
 from klamm.broker.membership.reassignments import list_reassignments
 from klamm.broker.rpc.description import leader_hint
 from klamm.broker.rpc.metadata_description import MetadataDescriptions
+from klamm.client.operations.status.cluster_status import cluster_status
 from klamm.cluster.image import MetadataImage
 from klamm.proto.broker_pb2 import MetadataResponse
 from klamm.proto.errors import ErrorCode
@@ -145,3 +146,16 @@ def test_workers_belong_to_the_only_node() -> None:
     cluster.register(1001, worker_of=1)
     response = describe_metadata(cluster.image, [], MetadataDescriptions(BrokerId(1001)))
     assert {broker.broker_id for broker in response.only_node} == {1, 1001}
+
+
+@pytest.mark.parametrize("scope", ["orders", None], ids=["topic", "cluster"])
+def test_a_minimum_that_is_raised_while_a_broker_is_down_is_critical_in_the_status(scope: str | None) -> None:
+    cluster = cluster_of(1, 2, 3)
+    cluster.create_topic("orders", assignments=[[1, 2, 3]])
+    cluster.fence(3)
+    descriptions = MetadataDescriptions(BrokerId(1))
+    for minimum, expected in (("2", ()), ("3", (0,)), ("2", ())):
+        cluster.configure(scope, min_insync_replicas=minimum)
+        metadata = asyncio.run(descriptions.describe(cluster.image, None))
+        status = cluster_status((), None, metadata, cluster_id="", bootstrap_servers="", kafka_bootstrap_servers="")
+        assert [topic.under_min_isr for topic in status.topics or ()] == [expected]
