@@ -117,6 +117,11 @@ def test_the_status_does_not_take_a_missing_permission_for_lost_controllers(
     klamm_as(user, "status --wait")
 
 
+def test_monitoring_with_the_status(new_user: NewUser) -> None:
+    output = klamm_as(new_user("Monitoring with the status"), "status")
+    assert "healthy" in output and "orders" not in output
+
+
 def test_no_broker_may_stop_on_the_word_of_a_user_who_cannot_see_all_topics(
     secure_node: LocalCluster, admin: Admin, tmp_path: Path
 ) -> None:
