@@ -3,16 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final
 
 from ...cluster.image import MetadataImage, TopicImage
 from ...cluster.problems import GROUP_ID_LENGTH_MAX
 from ...proto.broker_pb2 import HiddenTopics
 from ...proto.identifiers import NONE_ID
-from ...proto.problems_pb2 import ProblemReport
-
-HIDDEN: Final = "It concerns a topic that you may not describe. Ask a user who may."
-HIDDEN_GROUP: Final = "It concerns a group that you may not describe. Ask a user who may."
+from ...proto.problems import kind_name
+from ...proto.problems_pb2 import Problem, ProblemReport
 
 
 def hide_topics(report: ProblemReport, sees_topic: Callable[[str], bool] | None) -> None:
@@ -25,7 +22,7 @@ def hide_topics(report: ProblemReport, sees_topic: Callable[[str], bool] | None)
     for problem in (*report.problems, *report.events):
         if problem.topic and not sees_topic(problem.topic):
             problem.topic = problem.group_id = ""
-            problem.message = HIDDEN
+            problem.message = _hidden_message(problem, "topic")
             problem.partition = problem.first_offset = problem.end_offset = NONE_ID
 
 
@@ -37,7 +34,12 @@ def hide_groups(report: ProblemReport, sees_group: Callable[[str], bool] | None)
         may_be_cut = len(problem.group_id) >= GROUP_ID_LENGTH_MAX  # then the permission cannot be checked
         if problem.group_id and (may_be_cut or not sees_group(problem.group_id)):
             problem.group_id = ""
-            problem.message = HIDDEN_GROUP
+            problem.message = _hidden_message(problem, "group")
+
+
+def _hidden_message(problem: Problem, resource: str) -> str:
+    """Names the kind of problem, which is all that a user for monitoring has to go by."""
+    return f"It reports {kind_name(problem.kind)} for a {resource} that you may not describe. Ask a user who may."
 
 
 def count_hidden_topic(hidden: HiddenTopics, image: MetadataImage, topic: TopicImage) -> None:

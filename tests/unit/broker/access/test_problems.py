@@ -101,3 +101,4 @@ def test_a_problem_of_a_hidden_group_or_topic_does_not_name_the_group() -> None:
     assert [problem.group_id for problem in report.problems] == ["billing", "", "", ""]
     assert b"secret" not in report.SerializeToString()
     assert b"payroll" not in report.SerializeToString()
+    assert all("group_stalled" in problem.message for problem in report.problems[1:])  # so one knows what is wrong
