@@ -93,7 +93,9 @@ _ERRORS: Final = {
     "DeleteAcls": f"{_CONTROLLER} SECURITY_DISABLED",
     "DescribeConfigs": _CONFIGS,
     "AlterConfigs": _CONFIG_CHANGE,
-    "AlterReplicaLogDirs": f"{_CLUSTER} KAFKA_STORAGE_ERROR LOG_DIR_NOT_FOUND REPLICA_NOT_AVAILABLE",
+    "AlterReplicaLogDirs": (
+        f"{_CLUSTER} KAFKA_STORAGE_ERROR LOG_DIR_NOT_FOUND REPLICA_NOT_AVAILABLE UNKNOWN_TOPIC_OR_PARTITION"
+    ),
     "DescribeLogDirs": f"{_CLUSTER} KAFKA_STORAGE_ERROR",
     "SaslAuthenticate": "SASL_AUTHENTICATION_FAILED ILLEGAL_SASL_STATE",
     "CreatePartitions": (

@@ -160,7 +160,8 @@ class ConsumerGroupConfig:
         MigrationPolicy.BIDIRECTIONAL,
         _parse_migration_policy,
         "Whether a group with members may change from the classic protocol to that of KIP-848 (`upgrade`), back "
-        "(`downgrade`), both (`bidirectional`) or neither (`disabled`).",
+        "(`downgrade`), both (`bidirectional`) or neither (`disabled`). With `disabled`, no classic consumer can join "
+        "a group that has members and uses KIP-848.",
     )
 
 

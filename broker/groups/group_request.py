@@ -170,6 +170,11 @@ class OffsetCommitRequest:
         has_no_member = self.member_id == UNKNOWN_MEMBER_ID and self.group_instance_id is None
         return self.generation_or_member_epoch < 0 and has_no_member
 
+    @property
+    def is_only_for_classic_members(self) -> bool:
+        """True for OffsetCommit before version 9, whose response cannot say that a member's epoch is stale."""
+        return not self.understands_member_epochs and not self.is_transactional
+
 
 @dataclass(frozen=True, slots=True)
 class TransactionOffsetCommitRequest:

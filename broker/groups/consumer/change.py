@@ -3,7 +3,7 @@
 A change begins with members that join, leave or change their subscription. The rest follows from that, in this order:
 
     1. the topics that regular expressions match, and the subscribed topics as they are now
-    2. a new group epoch, if a subscription, a topic or the set of members has changed
+    2. a new group epoch, if a subscription, a topic, the set of members or the preferred assignor has changed
     3. a new target assignment, if its epoch is behind that of the group
     4. one step of one member towards its target
 """
@@ -16,6 +16,7 @@ from dataclasses import replace
 
 from ....proto.identifiers import TopicId
 from ..group_request import Partitions
+from ..modern.membership import FIRST_EPOCH
 from ..modern.topics_view import TopicMetadata, TopicsView
 from .current_assignment import reconcile
 from .member import ConsumerGroupMember, MemberState
@@ -168,9 +169,14 @@ class GroupChange:
     def must_bump(self) -> bool:
         return self._must_bump
 
+    def changes_assignor(self, known: Sequence[str]) -> bool:
+        """Returns True if the members now prefer another assignor, as after a rolling restart of static members."""
+        before = self._state.members
+        return self.members is not before and _preferred_assignor(before, known) != self.preferred_assignor(known)
+
     def bump(self) -> None:
         self._must_bump = False
-        self.group_epoch = max(self.group_epoch, self._topics_view.epoch_floor()) + 1
+        self.group_epoch = max(self.group_epoch, FIRST_EPOCH, self._topics_view.epoch_floor()) + 1
         self._add(ConsumerGroupMetadataKey(self.group_id), ConsumerGroupMetadataValue(self.group_epoch))
         if not self.members:  # no heartbeat will come that makes a new target (KAFKA-20442)
             self._advance_assignment_epoch()
@@ -191,8 +197,7 @@ class GroupChange:
 
         In a draw, or if none asks for any, the first in `known` wins.
         """
-        votes = Counter(member.server_assignor for member in self.members.values())
-        return max(known, key=lambda name: votes[name])
+        return _preferred_assignor(self.members, known)
 
     def retarget(self, assign: ServerAssignor) -> None:
         """Computes a new target assignment for the group's epoch."""
@@ -249,6 +254,11 @@ class GroupChange:
 
     def _add(self, key: object, value: object = None) -> None:
         self.records.append(record(key, value))  # type: ignore[arg-type]
+
+
+def _preferred_assignor(members: Mapping[str, ConsumerGroupMember], known: Sequence[str]) -> str:
+    votes = Counter(member.server_assignor for member in members.values())
+    return max(known, key=lambda name: votes[name])
 
 
 def _asked_for(member: ConsumerGroupMember) -> _AskedFor:

@@ -24,7 +24,7 @@ from ....proto.consumer_protocol import (
 )
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import TopicId, TopicPartition
-from ..group_config import ConsumerGroupConfig
+from ..group_config import ConsumerGroupConfig, MigrationPolicy
 from ..group_request import (
     CONSUMER_PROTOCOL_TYPE,
     UNKNOWN_MEMBER_ID,
@@ -88,6 +88,8 @@ class ClassicJoin:
     def _refusal(self, known: ConsumerGroupMember | None) -> ErrorCode:
         request = self._request
         state = self._state
+        if self._config.migration_policy is MigrationPolicy.DISABLED:
+            return ErrorCode.INCONSISTENT_GROUP_PROTOCOL
         if known is None and len(state.members) >= self._config.max_size:
             return ErrorCode.GROUP_MAX_SIZE_REACHED
         names = {name for name, _ in request.protocols}

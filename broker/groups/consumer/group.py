@@ -523,8 +523,8 @@ class ConsumerGroup:
     # --- offsets ---
 
     def check_offset_commit(self, request: OffsetCommitRequest, now_ms: int) -> ErrorCode:
-        """Returns NONE, UNKNOWN_MEMBER_ID or STALE_MEMBER_EPOCH, which is ILLEGAL_GENERATION for members of the classic
-        protocol.
+        """Returns NONE, UNKNOWN_MEMBER_ID, UNSUPPORTED_VERSION or STALE_MEMBER_EPOCH, which is ILLEGAL_GENERATION for
+        members of the classic protocol.
 
         Other clients may commit while the group has no members, and in transactions.
 
@@ -536,10 +536,14 @@ class ConsumerGroup:
             return ErrorCode.NONE
         if request.is_transactional and request.is_anonymous:
             return ErrorCode.NONE
+        member = self._state.members.get(request.member_id)
+        if member is None:
+            return ErrorCode.UNKNOWN_MEMBER_ID
+        if request.is_only_for_classic_members and not member.uses_classic_protocol:
+            return ErrorCode.UNSUPPORTED_VERSION
         error = self._check_member_epoch(request.member_id, member_epoch)
-        if error not in (ErrorCode.STALE_MEMBER_EPOCH, ErrorCode.ILLEGAL_GENERATION):
+        if error is ErrorCode.NONE:
             return error
-        member = self._state.members[request.member_id]
         is_good = member_epoch < member.member_epoch and all(
             (topic := self._topics.topics.topic(offset.topic)) is not None
             and member.may_commit(topic.topic_id, offset.partition, member_epoch)

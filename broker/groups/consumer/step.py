@@ -31,7 +31,7 @@ def take_step(
     :raises InvalidTopicRegexError: a new expression is invalid.
     """
     topics.follow(change)
-    if change.must_bump:
+    if change.must_bump or change.changes_assignor(assignors):
         change.bump()
         logger.info("group_epoch_bumped group=%s epoch=%d", change.group_id, change.group_epoch)
     if may_assign and change.group_epoch > change.assignment_epoch:

@@ -14,6 +14,8 @@ JOIN_EPOCH: Final = 0
 LEAVE_EPOCH: Final = -1
 LEAVE_FOR_A_WHILE_EPOCH: Final = -2
 """Sent by a static member that leaves and will come back (KIP-345)."""
+FIRST_EPOCH: Final = 1
+"""The epoch of a new group before any member has joined. As in Kafka, its first member therefore gets epoch 2."""
 
 
 class Refused(NamedTuple):

@@ -29,7 +29,7 @@ from ..group_request import (
 from ..group_settings import SettingsOfGroups
 from ..modern.heartbeat_pace import HeartbeatPace
 from ..modern.member_deadlines import MemberDeadlines, one_batch_of
-from ..modern.membership import JOIN_EPOCH, LEAVE_EPOCH, Refused
+from ..modern.membership import FIRST_EPOCH, JOIN_EPOCH, LEAVE_EPOCH, Refused
 from ..modern.pending_appends import PendingAppends
 from ..modern.topics_view import NO_TOPICS, NewestTopics, TopicKey
 from ..share_config import SIMPLE_ASSIGNOR
@@ -133,7 +133,8 @@ class ShareGroup:
 
     def create(self, now_ms: int) -> Effects:
         """Writes the record of a group that has none, so that it lasts even without members and partitions."""
-        records = [] if self._state.epoch else [self._state.epoch_record(self._next_epoch())]
+        epoch = FIRST_EPOCH + self._topics().epoch_floor()
+        records = [] if self._state.epoch else [self._state.epoch_record(epoch)]
         return self._pending.append(_Change(records, now_ms), map(encoded, records)) if records else []
 
     # --- heartbeats ---
@@ -233,7 +234,7 @@ class ShareGroup:
         return target | assign(kafka_clients, self._topics(), self._target)
 
     def _next_epoch(self) -> int:
-        return max(self._state.epoch, self._topics().epoch_floor()) + 1
+        return max(self._state.epoch, FIRST_EPOCH, self._topics().epoch_floor()) + 1
 
     def _may_assign(self, now_ms: int) -> bool:
         """Returns False within share.assignment.interval.ms of the last assignment (KIP-1263)."""

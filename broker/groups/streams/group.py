@@ -302,7 +302,7 @@ class StreamsGroup:
     # --- offsets ---
 
     def check_offset_commit(self, request: OffsetCommitRequest, now_ms: int) -> ErrorCode:
-        """Returns NONE, UNKNOWN_MEMBER_ID or STALE_MEMBER_EPOCH.
+        """Returns NONE, UNKNOWN_MEMBER_ID, UNSUPPORTED_VERSION or STALE_MEMBER_EPOCH.
 
         Others may commit in transactions, or if there is no member.
 
@@ -314,6 +314,8 @@ class StreamsGroup:
             return ErrorCode.NONE
         if request.member_id not in self._state.members:
             return ErrorCode.UNKNOWN_MEMBER_ID
+        if request.is_only_for_classic_members:
+            return ErrorCode.UNSUPPORTED_VERSION
         held = self._state.current(request.member_id)
         is_good = epoch <= held.member_epoch and all(
             self._may_commit(held, offset, epoch) for offset in request.offsets

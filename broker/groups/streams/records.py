@@ -7,10 +7,9 @@ from dataclasses import dataclass, field
 from enum import IntEnum
 from typing import Final, NamedTuple
 
+from ..modern.membership import FIRST_EPOCH
 from .topology import TaskId, Tasks, Topology
 
-FIRST_EPOCH: Final = 1
-"""The epoch of a new group and its assignment. A member cannot be given epoch 0, which means "join"."""
 NOT_VALIDATED: Final = -1
 
 

@@ -10,7 +10,8 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
 from ..group_request import GroupState
-from .records import FIRST_EPOCH, CurrentAssignment, GroupMetadata, MemberMetadata, RecordType, StreamsRecord
+from ..modern.membership import FIRST_EPOCH
+from .records import CurrentAssignment, GroupMetadata, MemberMetadata, RecordType, StreamsRecord
 from .topology import NO_TASKS, Tasks, Topology
 
 _NEW_GROUP: Final = GroupMetadata()

@@ -34,8 +34,18 @@ async def handle(request: AlterReplicaLogDirsRequest, context: RequestContext) -
             error = ErrorCode.CLUSTER_AUTHORIZATION_FAILED
             if allowed:
                 context.permissions.log_change("move_to_disk_requested", topic=name, partition=number, log_dir=path)
-                error = context.broker.log_dirs.move(TopicPartition(name, number), path)
+                error = _move(TopicPartition(name, number), path, context)
                 await time_slice.pause()
             partitions.append(AlterReplicaLogDirPartitionResult(partition_index=number, error_code=error))
         results.append(AlterReplicaLogDirTopicResult(topic_name=name, partitions=tuple(partitions)))
     return AlterReplicaLogDirsResponse(throttle_time=NO_THROTTLE, results=tuple(results))
+
+
+def _move(name: TopicPartition, path: str, context: RequestContext) -> ErrorCode:
+    """Begins the move. As in Kafka, the directory is remembered even for a partition that does not exist yet."""
+    error = context.broker.log_dirs.move(name, path)
+    topic = context.broker.image().topics.get(name.topic)
+    exists = topic is not None and 0 <= name.partition < len(topic.partitions)
+    if error is ErrorCode.REPLICA_NOT_AVAILABLE and not exists:
+        return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+    return error

@@ -6,7 +6,8 @@
     6    leader epochs (KIP-320)
     7    group.instance.id (KIP-345)
     8    flexible
-    9    members of KIP-848; an unknown group gets GROUP_ID_NOT_FOUND, and in older versions ILLEGAL_GENERATION
+    9    members of KIP-848, which get UNSUPPORTED_VERSION in older versions; an unknown group gets GROUP_ID_NOT_FOUND,
+         and in older versions ILLEGAL_GENERATION
     10   topics by id (KIP-848)
 
 Kafka wrote the offsets of version 0 to ZooKeeper. Here they go to the coordinator, like all others. The time of version

@@ -183,7 +183,12 @@ class LogHousekeeping:
         config = self._config
         if self._disk.is_full:
             by_time.append(_FULL_DISK_PAUSE_MS)
-        return max(20, min([config.checkpoint_interval_ms, config.retention_check_interval_ms, *by_time]))
+        intervals_ms = (
+            config.checkpoint_interval_ms,
+            config.retention_check_interval_ms,
+            config.producer_id_expiration_check_interval_ms,
+        )
+        return max(20, min(*intervals_ms, *by_time))
 
     # -- flushes
 

@@ -92,7 +92,9 @@ def check_commit(group: StreamsGroup, thread: Thread, task: TaskId, lost_in: Map
 
     def is_taken(epoch: int) -> bool:
         offset = OffsetToCommit(_INPUTS[task.subtopology_id], task.partition, Offset(1), None, "")
-        request = OffsetCommitRequest("g", epoch, thread.member_id, thread.instance_id, (offset,))
+        request = OffsetCommitRequest(
+            "g", epoch, thread.member_id, thread.instance_id, (offset,), understands_member_epochs=True
+        )
         return group.check_offset_commit(request, 0) is ErrorCode.NONE
 
     state, who = group._state, thread.member_id

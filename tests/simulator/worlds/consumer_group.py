@@ -285,7 +285,9 @@ class ConsumerGroupWorld:
             for one, partition in consumer.owned
             if (name := self.topics.name_of(one)) is not None
         )
-        commit = OffsetCommitRequest("g", consumer.epoch, consumer.member_id, consumer.instance_id, offsets)
+        commit = OffsetCommitRequest(
+            "g", consumer.epoch, consumer.member_id, consumer.instance_id, offsets, understands_member_epochs=True
+        )
         refused = self.test.group.check_offset_commit(commit, self.now_ms) if offsets else ErrorCode.NONE
         assert refused is ErrorCode.NONE, f"seed {self.seed}: {consumer.member_id} may not commit what it owns"
 

@@ -574,7 +574,7 @@ def test_no_heartbeat_response_rests_on_an_append_of_unknown_outcome() -> None:
         await settled()
         log.replicate()
         result = await third
-        assert (result.error, result.member_epoch) == (NONE, 1)
+        assert (result.error, result.member_epoch) == (NONE, 2)
         assert result.assignment
 
     run(scenario, brokers=(1, 2))
@@ -587,9 +587,9 @@ def test_records_of_a_group_ahead_of_those_that_say_that_it_exists_are_loaded() 
         coordinator, replica = under_test.coordinator, under_test.log.replicas[1]
         await coordinator.consumer_group_heartbeat(consumer_heartbeat("g", "m", 0))
         result = await coordinator.consumer_group_heartbeat(
-            consumer_heartbeat("g", "m", 1, subscribed_topic_names=("t", "not there"))
+            consumer_heartbeat("g", "m", 2, subscribed_topic_names=("t", "not there"))
         )
-        assert (result.error, result.member_epoch) == (NONE, 2)
+        assert (result.error, result.member_epoch) == (NONE, 3)
         before = await coordinator.consumer_group_describe(["g"])
         assert before[0].members[0].target_assignment
         last = {record.key: record for batch in replica.batches for record in batch.records}

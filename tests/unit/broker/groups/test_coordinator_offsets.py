@@ -397,11 +397,13 @@ def test_offsets_of_a_consumer_group_expire_once_it_is_empty_long_enough_whoever
     async def scenario(under_test: CoordinatorUnderTest) -> None:
         coordinator = under_test.coordinator
         joined = await coordinator.consumer_group_heartbeat(consumer_groups.join_request("m", "t"))
-        request = commit_request("g", {("t", 0): 1}, generation=joined.member_epoch, member_id="m")
+        request = commit_request(
+            "g", {("t", 0): 1}, generation=joined.member_epoch, member_id="m", understands_member_epochs=True
+        )
         assert (await coordinator.commit_offsets(request)).errors == (NONE,)
         for _ in range(8 * 24 * 3):  # eight days in which it only sends heartbeats
             await asyncio.sleep(1200)
-            result = await coordinator.consumer_group_heartbeat(consumer_groups.heartbeat_request("m", 1))
+            result = await coordinator.consumer_group_heartbeat(consumer_groups.heartbeat_request("m", 2))
             assert result.error is NONE
         await coordinator.consumer_group_heartbeat(consumer_groups.heartbeat_request("m", -1))
         await asyncio.sleep(3 * 24 * 3600)
@@ -422,11 +424,13 @@ def test_a_classic_consumer_that_never_finishes_to_join_keeps_the_offsets_of_an_
     async def scenario(under_test: CoordinatorUnderTest) -> None:
         coordinator = under_test.coordinator
         joined = await coordinator.consumer_group_heartbeat(consumer_groups.join_request("m", "t"))
-        request = commit_request("g", {("t", 0): 1}, generation=joined.member_epoch, member_id="m")
+        request = commit_request(
+            "g", {("t", 0): 1}, generation=joined.member_epoch, member_id="m", understands_member_epochs=True
+        )
         assert (await coordinator.commit_offsets(request)).errors == (NONE,)
         for _ in range(8 * 24 * 3):
             await asyncio.sleep(1200)
-            await coordinator.consumer_group_heartbeat(consumer_groups.heartbeat_request("m", 1))
+            await coordinator.consumer_group_heartbeat(consumer_groups.heartbeat_request("m", 2))
         await coordinator.consumer_group_heartbeat(consumer_groups.heartbeat_request("m", -1))
         await asyncio.sleep(3 * 24 * 3600)
         refused = await coordinator.join(replace(join_request("g", member_id), require_known_member_id=True))

@@ -25,7 +25,7 @@ def test_a_new_session_timeout_and_interval_apply_from_the_next_heartbeat() -> N
     tested.join("one", "a")
     configure(tested, consumer_session_timeout_ms=60_000, consumer_heartbeat_interval_ms=9_000)
     tested.reload()  # so that the group counts as quiet
-    assert tested.beat("one", 1).heartbeat_interval_ms == 9_000
+    assert tested.beat("one", 2).heartbeat_interval_ms == 9_000
     tested.tick(59_999)
     assert tested.group.member_count == 1
     tested.tick(60_000)
@@ -38,11 +38,11 @@ def test_members_that_join_within_the_assignment_interval_wait_for_its_end() -> 
     assert assigned(tested.join("one", "a")) == {"a": [0]}
     tested.tick(2_999)
     assert [assigned(tested.join(member, topic)) for member, topic in (("two", "b"), ("three", "c"))] == [{}, {}]
-    assert (tested.beat("two", 1).member_epoch, tested.group.state) == (1, GroupState.ASSIGNING)
+    assert (tested.beat("two", 2).member_epoch, tested.group.state) == (2, GroupState.ASSIGNING)
     tested.beat("three", -1)
     tested.tick(3_000)
-    response = tested.beat("two", 1)
-    assert (response.member_epoch, assigned(response)) == (4, {"b": [0]})
+    response = tested.beat("two", 2)
+    assert (response.member_epoch, assigned(response)) == (5, {"b": [0]})
 
 
 def test_heartbeats_are_due_before_the_session_ends_whatever_is_stored() -> None:

@@ -261,7 +261,10 @@ def test_members_of_both_protocols_commit_offsets_and_only_under_their_epoch() -
         clients = await started(under_test, ClassicClient, ConsumerClient)
         for client in clients:
             offsets = {(one.topic, one.partition): 7 for one in client.owned}
-            request = commit_request(GROUP, offsets, generation=client.epoch, member_id=client.member_id)
+            old_version = commit_request(GROUP, offsets, generation=client.epoch, member_id=client.member_id)
+            error = ErrorCode.UNSUPPORTED_VERSION if isinstance(client, ConsumerClient) else NONE
+            assert set((await coordinator.commit_offsets(old_version)).errors) == {error}
+            request = replace(old_version, understands_member_epochs=True)
             assert set((await coordinator.commit_offsets(request)).errors) == {NONE}
             later = replace(request, generation_or_member_epoch=client.epoch + 1)
             stale = ErrorCode.STALE_MEMBER_EPOCH if isinstance(client, ConsumerClient) else ErrorCode.ILLEGAL_GENERATION
@@ -334,6 +337,32 @@ def test_a_policy_without_upgrade_keeps_the_new_protocol_out(value: MigrationPol
         assert "group.consumer.migration.policy" in result.message
         assert await group_type(under_test) == (GroupType.CLASSIC, GroupState.STABLE)
         await stop(clients)
+
+    run(scenario, config=policy(value))
+
+
+@pytest.mark.parametrize("value", [MigrationPolicy.BIDIRECTIONAL, MigrationPolicy.UPGRADE, MigrationPolicy.DOWNGRADE])
+def test_the_policy_decides_whether_the_last_classic_member_downgrades_the_group(value: MigrationPolicy) -> None:
+    async def scenario(under_test: CoordinatorUnderTest) -> None:
+        (consumer,) = await started(under_test, ConsumerClient)
+        classic = ClassicClient(under_test)
+        classic.start()
+        await until_shared_out(consumer, classic)
+        await consumer.close()
+        await until_shared_out(classic)
+        kind, _ = await group_type(under_test)
+        assert kind is (GroupType.CONSUMER if value is MigrationPolicy.UPGRADE else GroupType.CLASSIC)
+        await stop([classic])
+
+    run(scenario, config=policy(value))
+
+
+@pytest.mark.parametrize("value", MigrationPolicy)
+def test_an_empty_group_changes_its_protocol_under_every_policy(value: MigrationPolicy) -> None:
+    async def scenario(under_test: CoordinatorUnderTest) -> None:
+        for kind in (ClassicClient, ConsumerClient, ClassicClient):
+            (client,) = await started(under_test, kind)
+            await client.close()
 
     run(scenario, config=policy(value))
 

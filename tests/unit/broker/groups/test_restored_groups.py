@@ -72,6 +72,15 @@ def test_no_member_gets_an_epoch_of_the_lost_history(join: Join, is_in_backup: b
     run_virtual(main)
 
 
+@pytest.mark.parametrize(("join", "epoch"), [(classic, 1), (consumer, 2), (share, 2), (streams, 2)])
+def test_without_a_restore_the_first_member_gets_the_same_epoch_as_in_kafka(join: Join, epoch: int) -> None:
+    async def main(loop: VirtualLoop) -> None:
+        async with CoordinatorUnderTest(loop, topics=TOPICS) as test:
+            assert await join(test) == epoch
+
+    run_virtual(main)
+
+
 def test_a_wrong_setting_cannot_use_up_the_epochs() -> None:
     async def main(loop: VirtualLoop) -> None:
         async with CoordinatorUnderTest(loop, topics=TOPICS) as test:

@@ -9,7 +9,7 @@ from harness import classic_groups
 from harness.classic_members import join, numbers, subscription, sync
 from harness.consumer_groups import FakeTopics, GroupUnderTest, assigned
 from klamm.broker.coordination.effects import Append
-from klamm.broker.groups.group_config import ConsumerGroupConfig, GroupConfig
+from klamm.broker.groups.group_config import ConsumerGroupConfig, GroupConfig, MigrationPolicy
 from klamm.broker.groups.group_request import (
     GroupState,
     HeartbeatRequest,
@@ -36,8 +36,8 @@ def mixed(**settings: Any) -> tuple[GroupUnderTest, JoinResult]:
     joined = join(test, join(test).member_id)
     assert numbers(sync(test, joined)) == []  # they still belong to `a`
     assert beat(test, joined) is NONE
-    assert assigned(test.beat("a", 1)) == {"t": [0, 1]}
-    test.beat("a", 1, {"t": [0, 1]})
+    assert assigned(test.beat("a", 2)) == {"t": [0, 1]}
+    test.beat("a", 2, {"t": [0, 1]})
     assert beat(test, joined) is ErrorCode.REBALANCE_IN_PROGRESS
     joined = join(test, joined.member_id)
     assert numbers(sync(test, joined)) == [2, 3]
@@ -54,8 +54,21 @@ def test_a_new_member_is_given_an_id_first_and_then_joins_with_it() -> None:
     assert (refused.error, refused.member_id) == (ErrorCode.MEMBER_ID_REQUIRED, "client-1")
     assert len(test.log) == before
     joined = join(test, refused.member_id)
-    assert joined == JoinResult(NONE, "client-1", 2, "consumer", "range")  # nobody leads
+    assert joined == JoinResult(NONE, "client-1", 3, "consumer", "range")  # nobody leads
     assert join(test, require_known_member_id=False).member_id == "client-2"
+
+
+@pytest.mark.parametrize("policy", MigrationPolicy)
+@pytest.mark.parametrize("instance_id", [None, "i", "other"])
+def test_only_disabled_migration_keeps_classic_members_out(policy: MigrationPolicy, instance_id: str | None) -> None:
+    test = GroupUnderTest(FakeTopics({"t": 4}), GroupConfig(consumer=ConsumerGroupConfig(migration_policy=policy)))
+    test.join("a", "t", group_instance_id="i")
+    log = list(test.log)
+    joined = join(test, group_instance_id=instance_id, require_known_member_id=False)
+    if policy is MigrationPolicy.DISABLED:
+        assert (joined.error, test.log) == (ErrorCode.INCONSISTENT_GROUP_PROTOCOL, log)
+    else:
+        assert joined.error is NONE
 
 
 def test_a_cooperative_member_gives_up_what_is_missing_in_its_assignment() -> None:
@@ -180,7 +193,7 @@ def test_a_member_that_syncs_after_the_downgrade_joins_again_if_the_protocol_has
     joined = join(test, "m", protocols=both)
     join(test, "n")  # now each has its share
     assert joined.protocol_name == "cooperative-sticky"
-    test.beat("a", 1, {})
+    test.beat("a", 2, {})
     if comes_back:
         group = test.group.downgraded_for(classic_groups.join(group_instance_id="i"), test.now_ms)
         assert group is not None
@@ -202,7 +215,7 @@ def test_another_coordinator_knows_the_members_of_both_protocols() -> None:
     test.reload()
     assert beat(test, joined) is NONE
     assert numbers(sync(test, joined)) == [2, 3]
-    assert test.beat("a", 2).error is NONE
+    assert test.beat("a", 3).error is NONE
     assert test.group.metadata_bytes == test.group.metadata_bytes_of(joined.member_id, None) > 0
     test.tick(0)
     assert test.group.next_deadline_ms() == classic_groups.SESSION_MS

@@ -44,15 +44,15 @@ SESSION_MS = 45_000
 
 
 def two_members() -> GroupUnderTest:
-    """`a` has partitions 0 and 1 of `t`, `b` has 2 and 3; both are at epoch 2."""
+    """`a` has partitions 0 and 1 of `t`, `b` has 2 and 3; both are at epoch 3."""
     test = GroupUnderTest(FakeTopics({"t": 4}))
     assert assigned(test.join("a", "t")) == {"t": [0, 1, 2, 3]}
     assert assigned(test.join("b", "t")) == {}
-    assert assigned(test.beat("a", 1)) == {"t": [0, 1]}
-    result = test.beat("a", 1, {"t": [0, 1]})
-    assert (result.member_epoch, assigned(result)) == (2, None)
-    result = test.beat("b", 2)
-    assert (result.member_epoch, assigned(result)) == (2, {"t": [2, 3]})
+    assert assigned(test.beat("a", 2)) == {"t": [0, 1]}
+    result = test.beat("a", 2, {"t": [0, 1]})
+    assert (result.member_epoch, assigned(result)) == (3, None)
+    result = test.beat("b", 3)
+    assert (result.member_epoch, assigned(result)) == (3, {"t": [2, 3]})
     assert test.group.state is GroupState.STABLE
     return test
 
@@ -63,12 +63,12 @@ def test_the_first_member_gets_everything_at_epoch_1() -> None:
     assert result == ConsumerGroupHeartbeatResult(
         ErrorCode.NONE,
         member_id="a",
-        member_epoch=1,
+        member_epoch=2,
         heartbeat_interval_ms=SHORTEST_MS,
         assignment=result.assignment,
     )
     assert assigned(result) == {"t": [0, 1]}
-    assert assigned(test.beat("a", 1)) is None
+    assert assigned(test.beat("a", 2)) is None
     assert test.group.state is GroupState.STABLE
     assert not test.group.is_gone
 
@@ -78,12 +78,12 @@ def test_partitions_move_once_their_owner_has_revoked_them() -> None:
     test.join("a", "t")
     assert assigned(test.join("b", "t")) == {}
     assert test.group.state is GroupState.RECONCILING
-    assert assigned(test.beat("a", 1)) == {"t": [0]}  # it must revoke the other one, and stays at epoch 1
-    assert test.beat("a", 1).member_epoch == 1
-    assert test.beat("a", 1, {"t": [0, 1]}).member_epoch == 1  # not revoked yet
-    assert assigned(test.beat("b", 2)) is None
-    assert test.beat("a", 1, {"t": [0]}).member_epoch == 2
-    assert assigned(test.beat("b", 2)) == {"t": [1]}
+    assert assigned(test.beat("a", 2)) == {"t": [0]}  # it must revoke the other one, and stays at epoch 2
+    assert test.beat("a", 2).member_epoch == 2
+    assert test.beat("a", 2, {"t": [0, 1]}).member_epoch == 2  # not revoked yet
+    assert assigned(test.beat("b", 3)) is None
+    assert test.beat("a", 2, {"t": [0]}).member_epoch == 3
+    assert assigned(test.beat("b", 3)) == {"t": [1]}
     assert test.group.state is GroupState.STABLE
 
 
@@ -92,8 +92,8 @@ def test_a_member_that_leaves_frees_its_partitions_for_the_next_heartbeat_of_oth
     result = test.beat("b", -1)
     assert (result.error, result.member_id, result.member_epoch) == (ErrorCode.NONE, "b", -1)
     assert test.group.state is GroupState.ASSIGNING
-    result = test.beat("a", 2)
-    assert (result.member_epoch, assigned(result)) == (3, {"t": [0, 1, 2, 3]})
+    result = test.beat("a", 3)
+    assert (result.member_epoch, assigned(result)) == (4, {"t": [0, 1, 2, 3]})
     test.beat("a", -1)
     assert test.group.state is GroupState.EMPTY
     assert test.group.check_delete() is ErrorCode.NONE
@@ -112,7 +112,7 @@ def test_an_empty_group_has_an_assignment_of_its_own_epoch_kafka_20442(leaves: b
         test.tick(test.now_ms + SESSION_MS)
     for _ in range(2):
         described = test.group.described_consumer_group()
-        assert (described.state, described.group_epoch, described.assignment_epoch) == (GroupState.EMPTY, 2, 2)
+        assert (described.state, described.group_epoch, described.assignment_epoch) == (GroupState.EMPTY, 3, 3)
         test.reload()
 
 
@@ -120,7 +120,7 @@ def test_partitions_that_are_being_revoked_are_described_kafka_20431() -> None:
     test = GroupUnderTest(FakeTopics({"t": 2}))
     test.join("a", "t")
     test.join("b", "t")
-    assert assigned(test.beat("a", 1)) == {"t": [0]}
+    assert assigned(test.beat("a", 2)) == {"t": [0]}
     member = test.group.described_consumer_group().members[0]
     assert (member.assignment, member.target_assignment) == ({topic_id("t"): (0, 1)}, {topic_id("t"): (0,)})
 
@@ -128,13 +128,13 @@ def test_partitions_that_are_being_revoked_are_described_kafka_20431() -> None:
 def test_the_answer_that_was_lost_is_given_again() -> None:
     test = two_members()
     test.beat("b", -1)
-    test.beat("a", 2)  # the answer (epoch 3 and two more partitions) is lost
-    result = test.beat("a", 2, {"t": [0, 1]}, rebalance_timeout_ms=5, subscribed_topic_names=("t",))
-    assert (result.error, result.member_epoch, assigned(result)) == (ErrorCode.NONE, 3, {"t": [0, 1, 2, 3]})
-    assert test.beat("a", 2).error is ErrorCode.FENCED_MEMBER_EPOCH  # the heartbeat does not say what the member owns
-    assert test.beat("a", 1, {"t": [0]}).error is ErrorCode.FENCED_MEMBER_EPOCH
-    assert test.beat("a", 4, {"t": [0]}).error is ErrorCode.FENCED_MEMBER_EPOCH
-    assert test.beat("c", 3).error is ErrorCode.UNKNOWN_MEMBER_ID
+    test.beat("a", 3)  # the answer (epoch 4 and two more partitions) is lost
+    result = test.beat("a", 3, {"t": [0, 1]}, rebalance_timeout_ms=5, subscribed_topic_names=("t",))
+    assert (result.error, result.member_epoch, assigned(result)) == (ErrorCode.NONE, 4, {"t": [0, 1, 2, 3]})
+    assert test.beat("a", 3).error is ErrorCode.FENCED_MEMBER_EPOCH  # the heartbeat does not say what the member owns
+    assert test.beat("a", 2, {"t": [0]}).error is ErrorCode.FENCED_MEMBER_EPOCH
+    assert test.beat("a", 5, {"t": [0]}).error is ErrorCode.FENCED_MEMBER_EPOCH
+    assert test.beat("c", 4).error is ErrorCode.UNKNOWN_MEMBER_ID
 
 
 @pytest.mark.parametrize("subscription", [{"subscribed_topic_names": ("t",)}, {"subscribed_topic_regex": "t"}])
@@ -142,55 +142,55 @@ def test_a_full_heartbeat_gets_the_whole_assignment(subscription: dict[str, Any]
     """A member sends all fields after a lost answer, which may have been the one with its assignment."""
     test = GroupUnderTest(FakeTopics({"t": 2}))
     test.join("a", **{"subscribed_topic_names": None, **subscription})
-    result = test.beat("a", 1, {}, rebalance_timeout_ms=REBALANCE_TIMEOUT_MS, **subscription)
+    result = test.beat("a", 2, {}, rebalance_timeout_ms=REBALANCE_TIMEOUT_MS, **subscription)
     assert assigned(result) == {"t": [0, 1]}
 
 
 def test_a_fenced_member_joins_again_under_its_id() -> None:
     test = two_members()
     result = test.join("a", "t")
-    assert (result.error, result.member_epoch, assigned(result)) == (ErrorCode.NONE, 2, {"t": [0, 1]})
+    assert (result.error, result.member_epoch, assigned(result)) == (ErrorCode.NONE, 3, {"t": [0, 1]})
 
 
 def test_a_silent_member_is_fenced_when_its_session_ends() -> None:
     test = two_members()
     test.now_ms = SESSION_MS - 1
-    test.beat("a", 2)
+    test.beat("a", 3)
     test.tick(SESSION_MS - 1)
     assert test.group.state is GroupState.STABLE
     assert test.group.next_deadline_ms() == SESSION_MS
     test.tick(SESSION_MS)
-    assert test.beat("b", 2).error is ErrorCode.UNKNOWN_MEMBER_ID
-    assert assigned(test.beat("a", 2)) == {"t": [0, 1, 2, 3]}
+    assert test.beat("b", 3).error is ErrorCode.UNKNOWN_MEMBER_ID
+    assert assigned(test.beat("a", 3)) == {"t": [0, 1, 2, 3]}
 
 
 def test_a_new_target_is_no_sign_of_life() -> None:
     test = two_members()
     test.now_ms = 40_000
-    test.beat("a", 2)
+    test.beat("a", 3)
     test.join("c", "t")  # changes the target assignment of a and b
     test.tick(SESSION_MS)
-    assert test.beat("b", 2).error is ErrorCode.UNKNOWN_MEMBER_ID
+    assert test.beat("b", 3).error is ErrorCode.UNKNOWN_MEMBER_ID
 
 
 def test_a_member_that_does_not_revoke_in_time_is_fenced() -> None:
     test = GroupUnderTest(FakeTopics({"t": 2}))
     test.join("a", "t")
     test.join("b", "t")
-    test.beat("a", 1)
+    test.beat("a", 2)
     for now_ms in range(0, REBALANCE_TIMEOUT_MS, 1_000):
         test.tick(now_ms)
-        assert test.beat("a", 1, {"t": [0, 1]}).member_epoch == 1
+        assert test.beat("a", 2, {"t": [0, 1]}).member_epoch == 2
     test.tick(REBALANCE_TIMEOUT_MS)
-    assert test.beat("a", 1).error is ErrorCode.UNKNOWN_MEMBER_ID
-    assert assigned(test.beat("b", 2)) == {"t": [0, 1]}
+    assert test.beat("a", 2).error is ErrorCode.UNKNOWN_MEMBER_ID
+    assert assigned(test.beat("b", 3)) == {"t": [0, 1]}
 
 
 def test_a_loaded_group_goes_on_where_it_was_and_gives_full_time_outs() -> None:
     test = GroupUnderTest(FakeTopics({"t": 2}))
     test.join("a", "t")
     test.join("b", "t")
-    test.beat("a", 1)
+    test.beat("a", 2)
     before = test.group.described_consumer_group()
     test.reload()
     assert test.group.described_consumer_group() == before
@@ -198,39 +198,39 @@ def test_a_loaded_group_goes_on_where_it_was_and_gives_full_time_outs() -> None:
     test.tick(100_000)
     test.now_ms = 100_000 + REBALANCE_TIMEOUT_MS - 1
     test.tick(test.now_ms)
-    assert test.beat("a", 1, {"t": [0]}).member_epoch == 2
-    assert assigned(test.beat("b", 2)) == {"t": [1]}
+    assert test.beat("a", 2, {"t": [0]}).member_epoch == 3
+    assert assigned(test.beat("b", 3)) == {"t": [1]}
 
 
 def test_topics_that_come_grow_and_go_make_a_new_epoch() -> None:
     test = GroupUnderTest(FakeTopics({"t": 1}))
     test.join("a", "t", "u")
     for epoch, topics, expected in (
-        (2, FakeTopics({"t": 2, "x": 9}), {"t": [0, 1]}),
-        (3, FakeTopics({"t": 2, "u": 1}), {"t": [0, 1], "u": [0]}),
+        (3, FakeTopics({"t": 2, "x": 9}), {"t": [0, 1]}),
+        (4, FakeTopics({"t": 2, "u": 1}), {"t": [0, 1], "u": [0]}),
     ):
         test.set_topics(topics)
         result = test.beat("a", epoch - 1)
         assert (result.member_epoch, assigned(result)) == (epoch, expected)
     test.set_topics(FakeTopics({"u": 1}))
-    assert assigned(test.beat("a", 3)) == {"u": [0]}
-    assert test.beat("a", 3, {"u": [0]}).member_epoch == 4
+    assert assigned(test.beat("a", 4)) == {"u": [0]}
+    assert test.beat("a", 4, {"u": [0]}).member_epoch == 5
     log = list(test.log)
     test.set_topics(FakeTopics({"u": 1, "y": 1}))
-    assert test.beat("a", 4).member_epoch == 4
+    assert test.beat("a", 5).member_epoch == 5
     assert test.log == log
     test.set_topics(FakeTopics({"u": 1}, generation="2"))  # deleted and created again
-    assert assigned(test.beat("a", 4)) == {}
-    assert assigned(test.beat("a", 4, {})) == {"u2": [0]}
+    assert assigned(test.beat("a", 5)) == {}
+    assert assigned(test.beat("a", 5, {})) == {"u2": [0]}
 
 
 def test_a_subscription_that_changes_makes_a_new_epoch() -> None:
     test = GroupUnderTest(FakeTopics({"t": 1, "u": 1}))
     test.join("a", "t")
     assert test.group.is_subscribed_to("t")
-    assert assigned(test.beat("a", 1, subscribed_topic_names=("u",))) == {}
-    result = test.beat("a", 1, {})
-    assert (result.member_epoch, assigned(result)) == (2, {"u": [0]})
+    assert assigned(test.beat("a", 2, subscribed_topic_names=("u",))) == {}
+    result = test.beat("a", 2, {})
+    assert (result.member_epoch, assigned(result)) == (3, {"u": [0]})
     assert not test.group.is_subscribed_to("t")
 
 
@@ -240,11 +240,11 @@ def test_a_subscription_by_regular_expression() -> None:
     assert assigned(result) == {"foo-1": [0]}
     assert test.group.is_subscribed_to("foo-1")
     test.set_topics(FakeTopics({"foo-1": 1, "bar": 1, "foo-2": 1}, version=2))
-    assert assigned(test.beat("a", 1)) == {"foo-1": [0], "foo-2": [0]}
+    assert assigned(test.beat("a", 2)) == {"foo-1": [0], "foo-2": [0]}
     test.reload()
     assert test.group.is_subscribed_to("foo-2")
     assert assigned(test.join("b", "bar", subscribed_topic_regex=r"foo-\d")) == {"bar": [0]}
-    assert assigned(test.beat("a", 2, subscribed_topic_regex="bar")) == {}
+    assert assigned(test.beat("a", 3, subscribed_topic_regex="bar")) == {}
     (described, _) = test.group.described_consumer_group().members
     assert (described.subscribed_topic_regex, described.subscribed_topic_names) == ("bar", ())
 
@@ -276,12 +276,12 @@ def test_a_static_member_that_comes_back_gets_what_it_had() -> None:
     assert test.beat("a", -2, group_instance_id="i").member_epoch == -2
     log = len(test.log)
     result = test.join("b", "t", group_instance_id="i")
-    assert (result.member_id, result.member_epoch, assigned(result)) == ("b", 1, {"t": [0, 1]})
+    assert (result.member_id, result.member_epoch, assigned(result)) == ("b", 2, {"t": [0, 1]})
     assert len(test.log) > log
     test.reload()
-    assert test.beat("b", 1, group_instance_id="i").error is ErrorCode.NONE
-    assert test.beat("a", 1).error is ErrorCode.UNKNOWN_MEMBER_ID
-    assert test.beat("a", 1, group_instance_id="i").error is ErrorCode.FENCED_INSTANCE_ID
+    assert test.beat("b", 2, group_instance_id="i").error is ErrorCode.NONE
+    assert test.beat("a", 2).error is ErrorCode.UNKNOWN_MEMBER_ID
+    assert test.beat("a", 2, group_instance_id="i").error is ErrorCode.FENCED_INSTANCE_ID
 
 
 def test_an_instance_id_is_released_by_leaving_or_by_the_end_of_the_session() -> None:
@@ -289,11 +289,11 @@ def test_an_instance_id_is_released_by_leaving_or_by_the_end_of_the_session() ->
     test.join("a", "t", group_instance_id="i")
     assert test.join("b", "t", group_instance_id="i").error is ErrorCode.UNRELEASED_INSTANCE_ID
     assert assigned(test.join("a", "t", group_instance_id="i")) == {"t": [0, 1]}  # the same process asks again
-    assert test.beat("x", 1, group_instance_id="i").error is ErrorCode.FENCED_INSTANCE_ID
+    assert test.beat("x", 2, group_instance_id="i").error is ErrorCode.FENCED_INSTANCE_ID
     assert test.beat("x", -1, group_instance_id="i").error is ErrorCode.FENCED_INSTANCE_ID
     assert test.beat("x", -1, group_instance_id="j").error is ErrorCode.UNKNOWN_MEMBER_ID
     test.beat("a", -2, group_instance_id="i")
-    assert test.beat("a", 1, group_instance_id="i").error is ErrorCode.FENCED_MEMBER_EPOCH
+    assert test.beat("a", 2, group_instance_id="i").error is ErrorCode.FENCED_MEMBER_EPOCH
     test.tick(SESSION_MS)
     result = test.join("b", "t", group_instance_id="i")
     assert (result.error, assigned(result)) == (ErrorCode.NONE, {"t": [0, 1]})
@@ -323,6 +323,27 @@ def test_the_assignor_that_most_ask_for_is_used() -> None:
     assert "uniform, range" in result.message
 
 
+def test_static_members_that_come_back_with_another_assignor_get_its_assignment() -> None:
+    test = GroupUnderTest(FakeTopics({"t": 3, "u": 3}))
+    for name in "ab":
+        test.join(name, "t", "u", group_instance_id=name, server_assignor="uniform")
+    epochs = [test.group.described_consumer_group().assignment_epoch]
+    for name in "ab":
+        test.beat(name, -2, group_instance_id=name)
+        test.join(f"new-{name}", "t", "u", group_instance_id=name, server_assignor="range")
+        epochs.append(test.group.described_consumer_group().assignment_epoch)
+    assert epochs == [3, 3, 4]  # a draw keeps the default
+    for member in test.group.described_consumer_group().members:
+        assert member.target_assignment[topic_id("t")] == member.target_assignment[topic_id("u")]
+
+
+@pytest.mark.parametrize(("assignor", "epoch"), [("uniform", 2), ("range", 3)])
+def test_a_heartbeat_that_names_an_assignor_raises_the_epoch_if_it_is_another(assignor: str, epoch: int) -> None:
+    test = GroupUnderTest(FakeTopics({"t": 1}))
+    test.join("a", "t")
+    assert test.beat("a", 2, server_assignor=assignor).member_epoch == epoch
+
+
 @pytest.mark.parametrize(
     ("fields", "sentence"),
     [
@@ -345,7 +366,7 @@ def test_the_assignor_that_most_ask_for_is_used() -> None:
 )
 def test_every_field_is_checked(fields: dict[str, Any], sentence: str) -> None:
     test = GroupUnderTest(FakeTopics({"t": 1}))
-    result = test.ask(replace(heartbeat_request("a", 1), **fields))
+    result = test.ask(replace(heartbeat_request("a", 2), **fields))
     assert (result.error, result.message) == (ErrorCode.INVALID_REQUEST, sentence)
     assert test.log == []
 
@@ -358,7 +379,8 @@ def test_a_heartbeat_to_no_group() -> None:
 
 def check_commit(test: GroupUnderTest, member_id: str, epoch: int, *partitions: tuple[str, int]) -> ErrorCode:
     offsets = tuple(OffsetToCommit(topic, partition, Offset(5), None, "") for topic, partition in partitions)
-    return test.group.check_offset_commit(OffsetCommitRequest("g", epoch, member_id, None, offsets), 0)
+    request = OffsetCommitRequest("g", epoch, member_id, None, offsets, understands_member_epochs=True)
+    return test.group.check_offset_commit(request, 0)
 
 
 def test_offsets_are_committed_and_fetched_at_the_current_epoch() -> None:
@@ -368,28 +390,28 @@ def test_offsets_are_committed_and_fetched_at_the_current_epoch() -> None:
         return check_commit(test, member_id, epoch, ("t", 0))
 
     test.join("a", "t")
-    assert commit("a", 1) is ErrorCode.NONE
+    assert commit("a", 2) is ErrorCode.NONE
     assert commit("a", 0) is ErrorCode.STALE_MEMBER_EPOCH
-    assert commit("a", 2) is ErrorCode.STALE_MEMBER_EPOCH
+    assert commit("a", 3) is ErrorCode.STALE_MEMBER_EPOCH
     assert commit("", -1) is ErrorCode.UNKNOWN_MEMBER_ID
     assert test.group.check_offset_fetch(None, -1) is ErrorCode.NONE
-    assert test.group.check_offset_fetch("a", 1) is ErrorCode.NONE
+    assert test.group.check_offset_fetch("a", 2) is ErrorCode.NONE
     assert test.group.check_offset_fetch("a", 0) is ErrorCode.STALE_MEMBER_EPOCH
-    assert test.group.check_offset_fetch("b", 1) is ErrorCode.UNKNOWN_MEMBER_ID
+    assert test.group.check_offset_fetch("b", 2) is ErrorCode.UNKNOWN_MEMBER_ID
     test.beat("a", -1)
     assert commit("", -1) is ErrorCode.NONE
 
 
 def test_a_commit_that_crosses_the_answer_with_the_next_epoch_counts_for_what_the_member_kept() -> None:
     """KIP-1251: otherwise commitSync of a Java consumer sometimes fails while others join."""
-    test = two_members()  # `a` had all four in epoch 1
+    test = two_members()  # `a` had all four in epoch 2
     for _ in range(2):
-        assert check_commit(test, "a", 1, ("t", 0), ("t", 1)) is ErrorCode.NONE
-        assert check_commit(test, "a", 1, ("t", 0), ("t", 2)) is ErrorCode.STALE_MEMBER_EPOCH, "it is `b`'s by now"
-        assert check_commit(test, "a", 1, ("gone", 0)) is ErrorCode.STALE_MEMBER_EPOCH
-        assert check_commit(test, "a", 0, ("t", 0)) is ErrorCode.STALE_MEMBER_EPOCH, "before it was assigned"
-        assert check_commit(test, "b", 1, ("t", 2)) is ErrorCode.STALE_MEMBER_EPOCH
-        assert check_commit(test, "a", 3, ("t", 0)) is ErrorCode.STALE_MEMBER_EPOCH
+        assert check_commit(test, "a", 2, ("t", 0), ("t", 1)) is ErrorCode.NONE
+        assert check_commit(test, "a", 2, ("t", 0), ("t", 2)) is ErrorCode.STALE_MEMBER_EPOCH, "it is `b`'s by now"
+        assert check_commit(test, "a", 2, ("gone", 0)) is ErrorCode.STALE_MEMBER_EPOCH
+        assert check_commit(test, "a", 1, ("t", 0)) is ErrorCode.STALE_MEMBER_EPOCH, "before it was assigned"
+        assert check_commit(test, "b", 2, ("t", 2)) is ErrorCode.STALE_MEMBER_EPOCH
+        assert check_commit(test, "a", 4, ("t", 0)) is ErrorCode.STALE_MEMBER_EPOCH
         test.reload()  # another coordinator knows it from the log
 
 
@@ -397,21 +419,21 @@ def test_a_commit_of_an_earlier_epoch_counts_for_what_is_still_to_be_revoked() -
     test = two_members()
     test.join("c", "t")
     test.join("d", "t")
-    kept = assigned(test.beat("a", 2))
+    kept = assigned(test.beat("a", 3))
     assert kept == {"t": [0]}
-    assert check_commit(test, "a", 1, ("t", 1)) is ErrorCode.NONE
-    test.beat("a", 2, kept)
-    assert check_commit(test, "a", 1, ("t", 0)) is ErrorCode.NONE
-    assert check_commit(test, "a", 1, ("t", 1)) is ErrorCode.STALE_MEMBER_EPOCH
+    assert check_commit(test, "a", 2, ("t", 1)) is ErrorCode.NONE
+    test.beat("a", 3, kept)
+    assert check_commit(test, "a", 2, ("t", 0)) is ErrorCode.NONE
+    assert check_commit(test, "a", 2, ("t", 1)) is ErrorCode.STALE_MEMBER_EPOCH
 
 
 def test_a_partition_that_comes_back_is_the_members_own_since_then_alone() -> None:
     test = two_members()
     test.beat("b", -1)
-    assert assigned(test.beat("a", 2)) == {"t": [0, 1, 2, 3]}
-    assert check_commit(test, "a", 2, ("t", 1)) is ErrorCode.NONE
-    assert check_commit(test, "a", 2, ("t", 2)) is ErrorCode.STALE_MEMBER_EPOCH
-    assert check_commit(test, "a", 3, ("t", 2)) is ErrorCode.NONE
+    assert assigned(test.beat("a", 3)) == {"t": [0, 1, 2, 3]}
+    assert check_commit(test, "a", 3, ("t", 1)) is ErrorCode.NONE
+    assert check_commit(test, "a", 3, ("t", 2)) is ErrorCode.STALE_MEMBER_EPOCH
+    assert check_commit(test, "a", 4, ("t", 2)) is ErrorCode.NONE
 
 
 def test_lists_and_descriptions() -> None:
@@ -420,7 +442,7 @@ def test_lists_and_descriptions() -> None:
     assert (listed.protocol_type, listed.state, listed.type) == ("consumer", GroupState.STABLE, GroupType.CONSUMER)
     assert test.group.described().error is ErrorCode.GROUP_ID_NOT_FOUND
     described = test.group.described_consumer_group()
-    assert (described.group_epoch, described.assignment_epoch, described.assignor_name) == (2, 2, "uniform")
+    assert (described.group_epoch, described.assignment_epoch, described.assignor_name) == (3, 3, "uniform")
     assert [member.member_id for member in described.members] == ["a", "b"]
     assert described.members[0].assignment == described.members[0].target_assignment
     assert test.group.check_delete() is ErrorCode.NON_EMPTY_GROUP
@@ -475,9 +497,9 @@ def test_no_response_shows_what_is_not_committed() -> None:
     assert group.state is GroupState.EMPTY  # not in the log yet
     group.appended(append.token)
     assert group.state is GroupState.STABLE
-    assert _beat(group, 2, heartbeat_request("a", 1)) == []  # the answer depends on records that are not committed yet
+    assert _beat(group, 2, heartbeat_request("a", 2)) == []  # the answer depends on records that are not committed yet
     assert [effect.ticket for effect in group.committed(append.token, 1) if isinstance(effect, Reply)] == [1, 2]
-    [reply] = _beat(group, 3, heartbeat_request("a", 1))
+    [reply] = _beat(group, 3, heartbeat_request("a", 2))
     assert isinstance(reply, Reply)
 
 
@@ -514,17 +536,17 @@ def test_a_member_that_does_not_revoke_is_fenced_though_the_first_try_could_not_
     test = GroupUnderTest(FakeTopics({"t": 2}))
     test.join("a", "t")
     test.join("b", "t")
-    test.beat("a", 1)
+    test.beat("a", 2)
     test.now_ms = REBALANCE_TIMEOUT_MS
     [append] = test.group.tick(test.now_ms)
     assert isinstance(append, Append)
     assert test.group.failed(append.token, ErrorCode.NOT_ENOUGH_REPLICAS, test.now_ms) == []
     test.now_ms += 200
-    assert test.beat("a", 1, {"t": [0, 1]}).error is ErrorCode.NONE
+    assert test.beat("a", 2, {"t": [0, 1]}).error is ErrorCode.NONE
     assert test.group.next_deadline_ms() == REBALANCE_TIMEOUT_MS + 500
     test.tick(REBALANCE_TIMEOUT_MS + 500)
-    assert test.beat("a", 1, {"t": [0, 1]}).error is ErrorCode.UNKNOWN_MEMBER_ID
-    assert assigned(test.beat("b", 2)) == {"t": [0, 1]}
+    assert test.beat("a", 2, {"t": [0, 1]}).error is ErrorCode.UNKNOWN_MEMBER_ID
+    assert assigned(test.beat("b", 3)) == {"t": [0, 1]}
 
 
 def test_members_whose_sessions_end_together_are_fenced_in_batches_that_the_log_takes() -> None:
@@ -575,8 +597,8 @@ def test_a_member_in_a_state_of_a_newer_coordinator_joins_again() -> None:
     test.join("a", "t")
     key = ConsumerGroupCurrentMemberAssignmentKey("g", "a")
     test.group.replay(key, ConsumerGroupCurrentMemberAssignmentValue(1, 0, 99, {topic_id("t"): {0: 1, 1: 1}}, {}))
-    assert test.beat("a", 1, {"t": [0, 1]}).error is ErrorCode.FENCED_MEMBER_EPOCH
-    assert test.beat("a", 1).error is ErrorCode.FENCED_MEMBER_EPOCH
+    assert test.beat("a", 2, {"t": [0, 1]}).error is ErrorCode.FENCED_MEMBER_EPOCH
+    assert test.beat("a", 2).error is ErrorCode.FENCED_MEMBER_EPOCH
     result = test.join("a", "t")
     assert (result.error, assigned(result)) == (ErrorCode.NONE, {"t": [0, 1]})
     assert test.group.state is GroupState.STABLE

@@ -25,10 +25,10 @@ def test_an_expression_matches_what_the_member_may_see_and_follows_its_permissio
     assert assigned(test.join("a", **fields)) == {"t": [0]}
     sees.names.add("hidden")
     test.set_topics(TOPICS)
-    assert assigned(test.beat("a", 1, {"t": [0]}, sees_topic=sees)) == {"hidden": [0], "t": [0]}
+    assert assigned(test.beat("a", 2, {"t": [0]}, sees_topic=sees)) == {"hidden": [0], "t": [0]}
     sees.names.remove("hidden")
     test.set_topics(TOPICS)
-    assert assigned(test.beat("a", 2, {"hidden": [0], "t": [0]}, sees_topic=sees)) == {"t": [0]}
+    assert assigned(test.beat("a", 3, {"hidden": [0], "t": [0]}, sees_topic=sees)) == {"t": [0]}
 
 
 def test_another_coordinator_shows_no_more_topics_than_the_one_before() -> None:
@@ -36,7 +36,7 @@ def test_another_coordinator_shows_no_more_topics_than_the_one_before() -> None:
     test, few, many = GroupUnderTest(TOPICS), Sees("t"), Sees("t", "hidden")
     test.join("a", subscribed_topic_regex=".*", sees_topic=few)
     test.join("b", subscribed_topic_regex="h.*", sees_topic=few)
-    epoch = test.beat("a", 1, {"t": [0]}, sees_topic=few).member_epoch
+    epoch = test.beat("a", 2, {"t": [0]}, sees_topic=few).member_epoch
     test.reload()
     assert test.beat("a", epoch, {"t": [0]}, sees_topic=few).member_epoch == epoch
     assert test.group._change().subscribed_topics() == {"t"}
@@ -50,7 +50,7 @@ def test_the_same_expression_of_another_client_matches_what_that_one_may_see() -
     test = GroupUnderTest(TOPICS)
     test.join("a", subscribed_topic_regex=".*", sees_topic=Sees("t"))
     test.join("b", subscribed_topic_regex=".*")
-    test.beat("a", 1, {"t": [0]})
+    test.beat("a", 2, {"t": [0]})
     assert test.group._change().subscribed_topics() == {"t", "hidden"}
 
 

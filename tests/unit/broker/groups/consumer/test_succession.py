@@ -26,7 +26,7 @@ class World:
         self.due_ms = self.test.now_ms + result.heartbeat_interval_ms
 
     def beat(self, connection_id: int) -> ConsumerGroupHeartbeatResult:
-        return self.test.beat("a", 1, group_instance_id="i", connection_id=connection_id)
+        return self.test.beat("a", 2, group_instance_id="i", connection_id=connection_id)
 
     def join(self, member_id: str = "b") -> Ticket:
         """Another process wants the place."""

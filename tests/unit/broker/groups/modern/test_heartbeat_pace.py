@@ -13,18 +13,18 @@ def test_the_second_member_of_a_new_group_has_its_partitions_in_less_than_a_seco
     interval_ms = test.join("a", "t").heartbeat_interval_ms
     for _ in range(20):  # some seconds later, just after a heartbeat of the first
         test.now_ms += interval_ms
-        interval_ms = test.beat("a", 1).heartbeat_interval_ms
+        interval_ms = test.beat("a", 2).heartbeat_interval_ms
     began_ms = test.now_ms
     joined = test.join("b", "t")
     assert assigned(joined) == {}
     test.now_ms += interval_ms
-    assert assigned(test.beat("a", 1)) == {"t": [0]}
-    assert test.beat("a", 1, {"t": [0]}).member_epoch == 2
+    assert assigned(test.beat("a", 2)) == {"t": [0]}
+    assert test.beat("a", 2, {"t": [0]}).member_epoch == 3
     test.now_ms = max(test.now_ms, began_ms + joined.heartbeat_interval_ms)
-    result = test.beat("b", 2)
+    result = test.beat("b", 3)
     while assigned(result) is None:
         test.now_ms += result.heartbeat_interval_ms
-        result = test.beat("b", 2)
+        result = test.beat("b", 3)
     assert assigned(result) == {"t": [1]}
     assert test.now_ms - began_ms < 1_000
 
@@ -34,12 +34,12 @@ def test_a_group_that_no_longer_changes_returns_to_the_configured_interval() -> 
     intervals = [test.join("a", "t").heartbeat_interval_ms]
     while intervals[-1] < CONFIGURED_MS:
         test.now_ms += intervals[-1]
-        intervals.append(test.beat("a", 1).heartbeat_interval_ms)
+        intervals.append(test.beat("a", 2).heartbeat_interval_ms)
     assert intervals == sorted(intervals)
     assert intervals[0] == SHORTEST_MS
     assert len(intervals) < 150
     test.reload()
-    assert test.beat("a", 1).heartbeat_interval_ms == CONFIGURED_MS
+    assert test.beat("a", 2).heartbeat_interval_ms == CONFIGURED_MS
 
 
 def test_a_coordinator_that_loads_a_group_within_a_rebalance_goes_on_quickly() -> None:
@@ -47,7 +47,7 @@ def test_a_coordinator_that_loads_a_group_within_a_rebalance_goes_on_quickly() -
     test.join("a", "t")
     test.join("b", "t")
     test.reload()
-    assert test.beat("b", 2).heartbeat_interval_ms == SHORTEST_MS
+    assert test.beat("b", 3).heartbeat_interval_ms == SHORTEST_MS
 
 
 def test_many_groups_that_change_together_get_longer_intervals() -> None:

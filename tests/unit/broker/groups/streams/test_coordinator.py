@@ -146,6 +146,8 @@ def test_an_empty_group_changes_its_type_both_ways_and_keeps_its_offsets() -> No
         await groups.leave(LeaveRequest("g", (LeavingMember(member_id, None),)))
         epoch = (await groups.streams_group_heartbeat(join_request("m"))).member_epoch
         assert await after_failover() == (GroupType.STREAMS, GroupState.STABLE, 5)
+        old_version = commit_request("g", {("in", 0): 6}, generation=epoch, member_id="m")
+        assert (await groups.commit_offsets(old_version)).errors == (ErrorCode.UNSUPPORTED_VERSION,)
         for sent, error in ((epoch + 1, ErrorCode.ILLEGAL_GENERATION), (epoch, NONE)):
             commit = transactional(commit_request("g", {("in", 0): 6}, generation=sent, member_id="m"))
             assert (await groups.commit_transaction_offsets(commit)).errors == (error,)

@@ -28,16 +28,24 @@ def test_a_move_is_answered_for_each_replica_and_shown_as_a_future_log(version: 
     dirs = registered(disk, "/a", "/b", "/dead")
     filled(dirs, 3)
     replicas: Any = SimpleNamespace(partitions=SimpleNamespace(get=lambda *_: None))
-    handlers = Handlers(MetadataCluster(), log_dirs=dirs, replica_manager=replicas)
-    wanted = {"/b": (0, 1), "/none": (2,), "/dead": (3,)}
+    cluster = MetadataCluster()
+    cluster.become_controller()
+    cluster.start_brokers(1)
+    cluster.create_topic("t", 4, 1)
+    handlers = Handlers(cluster, log_dirs=dirs, replica_manager=replicas)
+    wanted = {"/b": (0, 1, 4), "/none": (2,), "/dead": (3,)}
     asked = [{"path": path, "topics": [{"name": "t", "partitions": numbers}]} for path, numbers in wanted.items()]
     (topic,) = handlers.ask("alter_replica_log_dirs", version, dirs=asked).results
     assert [each.error_code for each in topic.partitions] == [
         ErrorCode.none,
         ErrorCode.replica_not_available,
+        ErrorCode.unknown_topic_or_partition,
         ErrorCode.log_dir_not_found,
         ErrorCode.kafka_storage_error,
     ]
+    missing = [{"path": "/b", "topics": [{"name": "missing", "partitions": (0,)}]}]
+    (topic,) = handlers.ask("alter_replica_log_dirs", version, dirs=missing).results
+    assert topic.partitions[0].error_code is ErrorCode.unknown_topic_or_partition
     source, target, dead = handlers.ask("describe_log_dirs", topics=None).results
     (current,), (future,) = source.topics[0].partitions, target.topics[0].partitions
     assert (current.is_future_key, future.is_future_key, future.partition_size, future.offset_lag) == (

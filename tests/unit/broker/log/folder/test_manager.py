@@ -677,6 +677,31 @@ def test_the_background_flushes_what_is_rolled_or_asked_for(place: Place) -> Non
     asyncio.run(main())
 
 
+def test_producers_expire_at_their_own_interval_between_checkpoints(place: Place) -> None:
+    async def main() -> None:
+        _, clock = place
+        config = LogManagerConfig(
+            checkpoint_interval_ms=3_600_000,
+            producer_id_expiration_ms=1000,
+            producer_id_expiration_check_interval_ms=20,
+        )
+        manager = opened(place, config=config)
+        log = manager.create("t", TOPIC_ID, 0, CONFIG)
+        append(log, b"x", timestamp=clock.wall_ms(), producer_id=7, base_sequence=0)
+        manager.start()
+        await asyncio.sleep(0)
+        assert list(log.producer_states) == [7]
+
+        def has_expired() -> bool:
+            clock.advance(1000)  # one check notices that the producer is idle, and a later one forgets it
+            return not list(log.producer_states)
+
+        await _until(has_expired)
+        await manager.shutdown(clean=False)
+
+    asyncio.run(main())
+
+
 def test_retention_runs_in_the_background_and_spares_what_is_not_committed(place: Place) -> None:
     async def main() -> None:
         disk, clock = place
