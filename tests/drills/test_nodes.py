@@ -96,7 +96,13 @@ def test_a_node_runs_out_of_file_descriptors() -> None:
         node = drill.cluster.layout.node(2)
         for _ in range(200):
             leaked_connections.enter_context(socket.create_connection((node.host, node.kafka_port)))
-        used = drill.cluster.wait_until(lambda: (count := process.num_fds()) > 200 and count)
+
+        def has_accepted_all() -> bool:
+            clients = [each for each in process.net_connections() if each.raddr and each.laddr.port == node.kafka_port]
+            return len(clients) >= 200
+
+        drill.cluster.wait_until(has_accepted_all)
+        used = process.num_fds()
 
         process.rlimit(resource.RLIMIT_NOFILE, (used + 10, used + 10))
         drill.expect_problem("few_descriptors", "warning", status="file descriptors", page="limit", is_healthy=True)

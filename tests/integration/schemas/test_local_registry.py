@@ -68,7 +68,7 @@ def test_klamm_up_adds_a_registry_and_brings_it_back(tmp_path: Path) -> None:
         cluster = StandingCluster.load(tmp_path / ".klamm")
         assert "The cluster is healthy" in klamm("klamm status")
         klamm("klamm topics delete _schemas --yes")
-        wait_for(RegistryClient(RegistrySettings(url=url)).problems)
+        wait_for(lambda: RegistryClient(RegistrySettings(url=url)).health().problems)
         assert f"the registry at {url} has failed: It is not ready" in klamm("klamm status", exit_code=1)
         cluster.processes.kill(cluster.layout.node("registry-1"))
         assert "registry-1 is down" in klamm("klamm status", exit_code=1)
