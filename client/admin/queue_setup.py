@@ -40,6 +40,8 @@ logger = logging.getLogger(__name__)
 
 _JOB_TOPIC: Final = {"retention.ms": str(14 * 86_400_000)}
 _DEAD_LETTERS: Final = {"retention.ms": str(30 * 86_400_000), "cleanup.policy": "delete", TAKES_DEAD_LETTERS: "true"}
+_LIMITED: Final = frozenset({ATTEMPTS, LOCK})
+"""The settings whose defaults a cluster's limits can forbid."""
 _BATCH_BYTES: Final = "max.message.bytes"
 _HEADERS_BYTES: Final = 16 * 1024
 """Room for the headers that a dead letter has beyond those of its record."""
@@ -135,7 +137,8 @@ class AsyncQueueAdmin(AsyncDelayAdmin):
         """Sets up a group without start offsets for its first worker, unless somebody has given it a setting.
 
         Unlike `ensure_queue`, it creates no topic of jobs and keeps the cluster's own defaults. If the brokers refuse
-        a step, it logs a warning, because the worker can still run.
+        a step, it logs a warning, because the worker can still run. It also finishes the setup of a worker that was
+        interrupted, or whose topics did not exist yet.
 
         :raises KafkaError: an error that a retry may fix
         """
@@ -143,9 +146,10 @@ class AsyncQueueAdmin(AsyncDelayAdmin):
         defaults: dict[str, str] = {}
         try:
             entries = (await self.describe_configs([group]))[group]
-            if any(entry.source == "GROUP" for entry in entries):
+            if all(entry.source != "GROUP" for entry in entries):
+                defaults = await _defaults_left_open(self, name, entries)
+            elif not _has_settings_of_worker(name, entries):
                 return
-            defaults = await _defaults_left_open(self, name, entries)
             ensure = partial(_ensure, self, name, list(topics), None, {}, True, defaults)
             await self._until_topics_are_known(ensure)
         except GroupIdNotFoundError:
@@ -184,11 +188,20 @@ async def _alter_unless_refused(admin: AsyncQueueAdmin, change: ConfigResource) 
             raise
 
 
+def _has_settings_of_worker(name: str, entries: list[ConfigEntry]) -> bool:
+    """Returns True if a group has exactly the settings that its first worker gives it, in a single request."""
+    own = {entry.name: entry.value for entry in entries if entry.source == "GROUP" and entry.name != TOPICS}
+    unset = {entry.name for entry in entries if entry.source == "DEFAULT"}
+    usual = {**DEFAULTS, DEAD_LETTER_TOPIC: dead_letter_topic_of(name)}
+    lacks_one = not unset.isdisjoint(usual.keys() - _LIMITED)
+    return not lacks_one and own.items() <= usual.items()
+
+
 async def _defaults_left_open(admin: AsyncQueueAdmin, name: str, entries: list[ConfigEntry]) -> dict[str, str]:
     """Returns the defaults of a queue, without those that the cluster sets itself, or that its limits forbid."""
     unset = {entry.name for entry in entries if entry.source == "DEFAULT"}
     defaults = {key: value for key, value in DEFAULTS.items() if key in unset}
-    for key in sorted(defaults.keys() & {ATTEMPTS, LOCK}):
+    for key in sorted(defaults.keys() & _LIMITED):
         try:
             change = ConfigResource(ConfigResourceType.GROUP, name, {key: defaults[key]})
             await admin.alter_configs([change], validate_only=True)
@@ -253,13 +266,14 @@ async def _ensure(
     # Any reader can add to `begun` by subscribing, so only the topics that the caller names are listed.
     if TOPICS not in given:
         await _list_topics(admin, name, own.get(TOPICS, ""), named_topics, begun)
-    if new := [(topic, 0) for topic in topics if topic not in begun]:
-        await admin._alter_share_offsets(name, dict.fromkeys(new))
     for topic in topics if delays else ():
         try:
             await admin.ensure_delays(topic)
         except TopicAuthorizationFailedError as error:  # the queue works without delays
             logger.warning("delays_not_set_up topic=%r: %s", topic, error)
+    # The start offsets come last, because workers take them as the sign that nothing is left to do.
+    if new := [(topic, 0) for topic in topics if topic not in begun]:
+        await admin._alter_share_offsets(name, dict.fromkeys(new))
 
 
 async def _list_topics(admin: AsyncQueueAdmin, name: str, listed: str, topics: list[str], begun: set[str]) -> None:

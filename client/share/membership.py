@@ -45,7 +45,8 @@ _TIMEOUT_MS_MAX: Final = 2**62
 """A longer `job_timeout_ms` does not fit into a subscription, and counts as none."""
 
 SetUpQueue = Callable[[ShareConsumerConfig, ClusterClient, Sequence[str]], Awaitable[None]]
-"""Is called with the topics before the first join, if the group has no start offsets."""
+"""Is called with the topics before the first join, if the group has no start offsets, and again with those of them
+that are created later."""
 
 
 class Membership:
@@ -61,6 +62,7 @@ class Membership:
         self._config = config
         self._set_up_queue = set_up_queue
         self._is_queue_checked = False
+        self._late_topics: set[str] = set()  # did not exist when the queue was set up
         self._on_joined = on_joined
         self._on_refused = on_refused
         self._cluster = ClusterClient(config)
@@ -184,6 +186,7 @@ class Membership:
                 return
             try:
                 await self._cluster.refresh(subscription.topics)
+                await self._set_up_late_topics()
             except KafkaError as error:
                 await self._pause(error)
                 continue
@@ -240,8 +243,15 @@ class Membership:
                 return  # the join is refused too, and its error names what a worker needs
             raise
         if is_new:
+            self._late_topics = {name for name in subscription.topics if self._cluster.cache.topic(name) is None}
             await self._set_up_queue(self._config, self._cluster, subscription.topics)
         self._is_queue_checked = True
+
+    async def _set_up_late_topics(self) -> None:
+        """Finishes the setup for topics that have been created since, for example by their first job."""
+        if created := sorted(filter(self._cluster.cache.topic, self._late_topics)):
+            await self._set_up_queue(self._config, self._cluster, created)
+            self._late_topics.difference_update(created)
 
     async def _check_queue_was_kept(self, subscription: pb.Subscription) -> None:
         """Checks that a cluster which has replaced the former one knows how far the group has come (rule 51).
