@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import marshal
 import time
+from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, ExitStack, suppress
 from functools import partial
@@ -49,6 +50,7 @@ _IN_MEMORY: Final = {
     "pandas.DataFrame",
     "polars.DataFrame",
 }
+_CONVERSION_ERRORS: Final = (pa.ArrowInvalid, pa.ArrowTypeError, OverflowError)
 _LEFTOVERS: Final = {UNKNOWN: "binary", EXTRA.name: "string"}
 """The columns in which a scan keeps the fields that have no column, with the families of their types."""
 _PRODUCER: Final[dict[str, Any]] = {
@@ -113,7 +115,7 @@ def write(
     connection = Connection(**arguments)
     count = 0
     with ExitStack() as stack:
-        reader = stack.enter_context(pa.RecordBatchReader.from_stream(frame))
+        reader = stack.enter_context(_reader_of(frame))
         registry = connection.registry()
         has_fields = any(not name.startswith(prefix) for name in reader.schema.names)
         chooses_format = format is None and has_fields
@@ -137,6 +139,34 @@ def write(
             error.add_note("No row was committed." if transactional_id else f"Rows written before that: {count}.")
             raise
     return count
+
+
+def _reader_of(frame: Any) -> pa.RecordBatchReader:
+    """Returns the frame's rows.
+
+    :raises InvalidRecordError: a column of pandas holds objects that have no common type
+    """
+    try:
+        return pa.RecordBatchReader.from_stream(frame)
+    except _CONVERSION_ERRORS:
+        if not hasattr(frame, "iloc") or not _is_in_memory(frame):
+            raise
+        # pyarrow names no row, so look for the shortest beginning of the frame that it refuses.
+        row = bisect_left(range(len(frame)), True, key=lambda last: bool(_unconvertible_column(frame.iloc[: last + 1])))
+        if row == len(frame):
+            raise
+        problem = _unconvertible_column(frame.iloc[: row + 1])
+        raise InvalidRecordError(f"row {row} does not fit: {problem}") from None
+
+
+def _unconvertible_column(frame: Any) -> str | None:
+    """Describes the first column of a pandas frame that Arrow cannot hold, if there is one."""
+    for name, column in frame.items():
+        try:
+            pa.array(column, from_pandas=True)
+        except _CONVERSION_ERRORS as error:
+            return f"its value in the column {name!r} has no type in common with the earlier ones ({error})"
+    return None
 
 
 def _with_index_as_columns(frame: Any) -> Any:

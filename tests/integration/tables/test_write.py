@@ -283,6 +283,15 @@ def test_a_frame_in_memory_is_checked_before_its_first_record(
     assert rows("orders", "note")[1:] == [{"note": b""}] * 4 + [{"note": bytes(5000)}]
 
 
+@pytest.mark.parametrize(("good", "bad"), [(1, "n/a"), ("tea", 1), (1, 2**70), (1, object())])
+def test_a_cell_of_pandas_that_does_not_fit_its_column_is_named(good: Any, bad: Any) -> None:
+    import pandas as pd
+
+    frame = pd.DataFrame({"id": range(9), "count": pd.Series([good] * 6 + [bad, good, bad], dtype=object)})
+    with pytest.raises(InvalidRecordError, match=r"row 6 .*count"):
+        write("orders", frame, bootstrap_servers="127.0.0.1:1")
+
+
 def test_a_topic_that_does_not_exist_yet_has_limits_too(klamm: Kit, way: dict[str, Any]) -> None:
     frame = pa.table({"_value": [b"small", random.Random(1).randbytes(1_200_000)]})
     with pytest.raises(MessageSizeTooLargeError, match="Row 1 "):
