@@ -123,16 +123,18 @@ def _model_schema(source: str, *, is_open: bool) -> Schema:
 
 
 def schema_of(source: object, schema_type: str | None = None) -> Schema:
-    """Reads a schema that a program gives as a dict, a text or the Path of a file.
+    """Reads a schema that a program gives as a dict, a text or the Path of a file, or a union of Avro as a list.
 
     :raises TypeError: it is none of these
     :raises ValueError: there is no such `schema_type`
     """
     if isinstance(source, os.PathLike):
         source = Path(source).read_text(encoding="utf-8")
-    if not isinstance(source, str | Mapping):
-        raise TypeError(f'a schema is a dict, a text, the Path of a file, or "{LATEST}", not {source!r}')
-    text = source if isinstance(source, str) else json.dumps(dict(source))
+    if not isinstance(source, str | Mapping | list):
+        raise TypeError(f'a schema is a dict, a list, a text, the Path of a file, or "{LATEST}", not {source!r}')
+    if isinstance(source, Mapping):
+        source = dict(source)
+    text = source if isinstance(source, str) else json.dumps(source)
     if schema_type is not None and schema_type.upper() not in SchemaType.__members__:
         raise ValueError(f"schema_type must be one of {', '.join(SchemaType)}, not {schema_type!r}")
     return Schema(_type_of(text) if schema_type is None else SchemaType(schema_type.upper()), text)

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from ..schemas.registry_client import RegistryClient
     from ..schemas.resolver import Resolver
 
-SchemaSource: TypeAlias = str | Mapping[str, Any] | os.PathLike[str] | type | UnionType
+SchemaSource: TypeAlias = str | Mapping[str, Any] | list[Any] | os.PathLike[str] | type | UnionType
 
 
 class RecordSchemas:
@@ -49,7 +49,7 @@ class RecordSchemas:
         from ..schemas.subjects import register_model
         from ..schemas.typed.codecs import encoder
 
-        model = None if isinstance(source, str | Mapping | os.PathLike) else model_of(source)
+        model = None if isinstance(source, str | Mapping | list | os.PathLike) else model_of(source)
         try:
             client = self._client()
             if model is not None:

@@ -10,7 +10,7 @@ from ...proto.errors import KafkaError, SchemaRegistryError, SchemaRegistryUnava
 from .conversion import Conversion, Part
 from .models.model import Model
 
-SchemaSource = str | Mapping[str, Any] | os.PathLike[str]
+SchemaSource = str | Mapping[str, Any] | list[Any] | os.PathLike[str]
 
 
 @runtime_checkable

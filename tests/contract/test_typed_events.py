@@ -288,6 +288,7 @@ def test_a_delayed_job_has_the_schema_of_its_own_topic(klamm: Kit, confluent: Sc
 
 def test_the_guide_runs_without_confluent_kafka_and_the_packages_of_the_server(klamm: Kit, tmp_path: Path) -> None:
     klamm.topic("mixed", partitions=1).seed([b"?", {"item": "salt"}])
+    klamm.topic("payments").seed([{"cents": 5}])
     absent = ["confluent_kafka", "jsonschema", "referencing", "grpc_tools", "cachetools", "starlette", "httpx"]
     program = [
         f"import sys; sys.modules.update(dict.fromkeys({absent}))",
@@ -296,6 +297,9 @@ def test_the_guide_runs_without_confluent_kafka_and_the_packages_of_the_server(k
         sample("typed-bad-record"),
         sample("typed-registry", {"http://localhost:8081": klamm.registry_url}),
         sample("typed-avro"),
+        sample("typed-second-kind"),
+        "with Consumer('payments', value_type=Paid | Refund, auto_offset_reset='earliest') as consumer:",
+        "    assert next(consumer).value == Paid(cents=5)",
         "with Consumer('mixed', value_type=Order, auto_offset_reset='earliest') as consumer:",
         "    print(next_order(consumer).item)",
         "from klamm.proto.records_pb2 import Header",

@@ -42,6 +42,8 @@ class ClassShape(Shape):
     """Validates the fields, and returns an instance."""
     literals: dict[str, list[Any]]
     """The allowed values of each field that could serve as a tag."""
+    required_literals: frozenset[str] = frozenset()
+    """Those of these fields that the library does not let a record leave out."""
     is_discriminated: bool
     """True if the library itself insists on a tag to choose this member of a union."""
     fields: dict[Hashable, Place] = field(default_factory=dict)

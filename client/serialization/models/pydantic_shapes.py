@@ -69,11 +69,14 @@ class PydanticShapes:
             body = body["schema"]
         parts: dict[Hashable, Any] = {Every.VALUE: body["extras_schema"]} if "extras_schema" in body else {}
         literals = {}
+        required_literals = set()
         for name, field in fields_in(body).items():
             for read_name in read_names(name, field, schema.get("config", {})):
                 parts[read_name] = field["schema"]
                 if values := self._literal_values(field["schema"]):
                     literals[read_name] = values
+                    if field["schema"]["type"] != "default" and field.get("required", True):
+                        required_literals.add(read_name)
         for name, field in fields_in(body).items():
             for first, *rest in alias_paths(field.get("validation_alias", name)):
                 if rest:
@@ -90,7 +93,14 @@ class PydanticShapes:
         def build(fields: dict[str, Any]) -> Any:
             return validator().validate_python(fields, strict=False)
 
-        return ClassShape(cls=cls, parts=parts, literals=literals, is_discriminated=is_discriminated, build=build)
+        return ClassShape(
+            cls=cls,
+            parts=parts,
+            literals=literals,
+            required_literals=frozenset(required_literals),
+            is_discriminated=is_discriminated,
+            build=build,
+        )
 
     def _literal_values(self, schema: CoreSchema) -> list[Any]:
         """Returns the values of a `Literal` as a record has them, and none for any other type."""

@@ -38,7 +38,7 @@ def missing_tag(places: Iterable[Place]) -> str | None:
 
 
 def check_tags(content: Any, place: Place) -> None:
-    """Checks that JSON has the tag of each union. If the tags have defaults, pydantic does not insist on them.
+    """Checks that JSON has the tag of each union. If several tags have defaults, pydantic would guess.
 
     :raises ValueError: one is missing or unknown
     """
@@ -100,7 +100,17 @@ def _class_without_name(record: NamedRecord, place: Place) -> ClassShape | None:
     expected = " or ".join(shape.name for shape in place.classes)
     if record.names:
         raise ValueError(f"{place.path} must be {expected}, but the name of its Avro record is {record.names[0]}")
-    raise ValueError(f"{place.path} must be {expected}, but its tag is missing or unknown")
+    if place.tags & record.fields.keys() or not place.tags:
+        raise ValueError(f"{place.path} must be {expected}, but its tag is missing or unknown")
+
+    # A record from before the union has no tag. If only one class can do without, the library has no other choice.
+    with_default = [shape for shape in place.classes if place.tags.isdisjoint(shape.required_literals)]
+    if len(with_default) == 1:
+        return with_default[0]
+    raise ValueError(
+        f"{place.path} must be {expected}, but it has no tag. If it is older than the union, let only the tag of its "
+        "own class have a default"
+    )
 
 
 def _allows(shape: ClassShape, tags: dict[str, Any]) -> bool:

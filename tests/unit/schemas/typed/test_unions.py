@@ -113,6 +113,32 @@ def test_json_needs_a_known_tag_even_if_the_tags_have_defaults(fields: dict[str,
             read(raw_record(json.dumps(content).encode()), value_type=annotation)
 
 
+def test_records_from_before_the_union_belong_to_the_only_class_whose_tag_has_a_default() -> None:
+    cancelled = create_model("Cancelled", __base__=Cancelled, kind=(Literal["cancelled"], ...))
+    old = write(Placed(id=7), value_type=Placed)
+    for union in (TaggedPlaced | cancelled, cancelled | TaggedPlaced):
+        assert read(old, value_type=union).value == TaggedPlaced(id=7)
+        new = cancelled(id=7, kind="cancelled")
+        assert read(write(new, value_type=union), value_type=union).value == new
+        for fields in ({"payment": "bank"}, {"kind": "shipped"}, {"kind": None}):
+            with pytest.raises(BadRecordError):
+                read(raw_record(json.dumps({"id": 7} | fields).encode()), value_type=union)
+        with pytest.raises(ValueError, match="Shipped"):
+            read_avro(("shop.Shipped", {"id": 7}), EVENTS, union)
+
+    class Lost(TypedDict, total=False):
+        id: int
+        kind: Literal["lost"]
+
+    for other in (TaggedCancelled, Lost):
+        with pytest.raises(BadRecordError, match="default"):
+            read(old, value_type=TaggedPlaced | other)
+
+
+def test_a_union_of_avro_can_be_given_as_a_list() -> None:
+    assert schema_of(EVENTS) == schema_of(json.dumps(EVENTS))
+
+
 @pytest.mark.parametrize(
     ("union", "cancelled"),
     [
