@@ -179,6 +179,8 @@ def _fates(fates: Mapping[str, Fate]) -> str:
             unless = f" unless it is `{'` or `'.join(fate.harmless.split())}`" if fate.harmless else ""
             advice = re.sub(r"(\w+) \(docs/([\w/-]+\.md)\)", r"[\1](../\2)", fate.advice)
             rows.append(f"| `{name}` | **refused**{unless} | {advice} |")
+        elif fate is not None and fate.harmful is not None:
+            rows.append(f"| `{name}` | no effect, but `{fate.harmful}` is **refused** | {fate.advice} |")
         else:
             rows.append(f"| `{name}` | honoured | |" if fate is None else f"| `{name}` | no effect | {fate.reason} |")
     return "\n".join(rows) + "\n"

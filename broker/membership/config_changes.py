@@ -35,7 +35,7 @@ from ...cluster.records import (
 )
 from ...cluster.security.audit_trail import log_change
 from ...cluster.settings.kafka_names import KAFKA_BROKER_SETTINGS
-from ...cluster.settings.unsupported import Refused, unsupported
+from ...cluster.settings.unsupported import unsupported
 from ...cluster.topic_config import CLUSTER_CONFIG_KEYS, DEAD_LETTER_ENABLE
 from ...proto.command_pb2 import (
     ALTER_CONFIG_DELETE,
@@ -143,7 +143,7 @@ class ConfigChanges:
             )
             return f"{name}: there is no such listener; the brokers have {', '.join(known)}"
         fate = None if general in self.describer.definition.keys else unsupported(general)
-        if isinstance(fate, Refused) and fate.refuses(config.value):
+        if fate is not None and fate.refuses(config.value):
             return f"{name}: {fate.advice}"
         return scope_error(name, of_cluster=not resource.resource_name)
 

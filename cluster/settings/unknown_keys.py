@@ -52,7 +52,7 @@ def declared_only(properties: Mapping[str, str], definition: ConfigDefinition, e
     unknown: list[str] = []
     for name, value in properties.items():
         fate = None if name in definition.keys else _fate(name, definition)
-        if isinstance(fate, Refused) and fate.refuses(value):
+        if fate is not None and fate.refuses(value):
             errors.add(f"{name}: {fate.advice}", name)
         elif isinstance(fate, Ignored):
             ignored.append(name)

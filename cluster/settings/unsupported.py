@@ -1,8 +1,8 @@
 """Decides how to treat the settings of Apache Kafka that Klamm does not implement.
 
 A setting that only tunes Kafka, or belongs to something that Klamm does without, is ignored, and the log says so. One
-whose loss would weaken safety or security is refused, with what to do. A declared key always takes precedence over
-these tables. docs/reference/kafka-settings.md is generated from them.
+whose loss would weaken safety or security, or mislead about where users' records are placed, is refused, with what to
+do. A declared key always takes precedence over these tables. docs/reference/kafka-settings.md is generated from them.
 """
 
 from __future__ import annotations
@@ -15,9 +15,18 @@ from ..topic_tuning import WITHOUT_EFFECT
 
 @dataclass(frozen=True, slots=True)
 class Ignored:
-    """A setting that is accepted, and has no effect."""
+    """A setting that is accepted, and has no effect. Only the number `harmful` is refused, with `advice`."""
 
     reason: str
+    harmful: int | None = None
+    advice: str = ""
+
+    def refuses(self, value: str) -> bool:
+        """Returns True if the value asks for something that Klamm does not do."""
+        try:
+            return int(value) == self.harmful
+        except ValueError:
+            return False
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,16 +41,17 @@ class Refused:
         return value.lower() not in ("", *self.harmless.lower().split())
 
 
+_TUNES: Final = "tunes Kafka's threads, buffers or timers"
 # By reason. A name that ends with a dot stands for all that begin with it.
 _IGNORED: Final = {
-    "tunes Kafka's threads, buffers or timers": """
+    _TUNES: """
         add.partitions.to.txn. background.threads controller.performance. controller.socket.timeout.ms
         delete.records.purgatory.purge.interval.requests fetch.purgatory.purge.interval.requests
         group.consumer.assignor.offload.enable group.share.assignor.offload.enable
         group.streams.assignor.offload.enable share.fetch.purgatory.purge.interval.requests
         group.consumer.regex.refresh.interval.ms group.coordinator.append.linger.ms
         group.coordinator.background.threads group.coordinator.cached.buffer.max.bytes group.coordinator.threads
-        initial.broker.registration.timeout.ms log.cleaner.io.buffer. log.cleaner.threads log.dir.failure.timeout.ms
+        initial.broker.registration.timeout.ms log.cleaner.io.buffer. log.dir.failure.timeout.ms
         log.flush.offset.checkpoint.interval.ms log.flush.scheduler.interval.ms
         log.flush.start.offset.checkpoint.interval.ms log.initial.task.delay.ms max.request.partition.size.limit
         num.io.threads num.network.threads num.recovery.threads.per.data.dir num.replica.alter.log.dirs.threads
@@ -69,7 +79,6 @@ _IGNORED: Final = {
     "Klamm always does this": "controlled.shutdown.enable transaction.partition.verification.enable",
     "no kind of group can be switched off with it": "group.coordinator.rebalance.protocols",
     "a listener opens when the node can check the permissions of its clients": "early.start.listeners",
-    "new replicas may be placed in every directory": "cordoned.log.dirs",
     "Klamm needs no share coordinator: a share group's state is in __consumer_offsets": """
         group.share.initialize.retry.interval.ms share.coordinator.
     """,
@@ -105,13 +114,27 @@ _NO_POLICY: Final = Refused(
 _REFUSED: Final = {
     "alter.config.policy.class.name": _NO_POLICY,
     "client.quota.callback.class": Refused(f"{_NO_CODE}; remove it, and set quotas (docs/security/quotas.md)"),
+    "confluent.log.placement.constraints": Refused(
+        "Klamm spreads replicas over all racks; remove it, and set broker.rack or name the replicas of each topic"
+    ),
+    "confluent.tier.enable": Refused(
+        "Klamm would keep all records on its disks; remove it, and set up tiering (docs/operations/object-storage.md)",
+        "false",
+    ),
     "controller.quorum.auto.join.enable": Refused(
         "remove it, and give a new controller its vote with `klamm controller add`", "false"
+    ),
+    "cordoned.log.dirs": Refused(
+        "Klamm places new replicas in every directory; remove it, and to retire a disk, move its replicas and take it "
+        "out of log.dirs, as the guide (docs/operations/disks.md) says"
     ),
     "create.topic.policy.class.name": _NO_POLICY,
     "principal.builder.class": Refused(
         f"{_NO_CODE}; use ssl.principal.mapping.rules instead",
         "org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder",
+    ),
+    "rsm.config.encryption.enabled": Refused(
+        "Klamm does not encrypt the records in its bucket; remove it, and turn on the bucket's own encryption", "false"
     ),
     "sasl.oauthbearer.jwt.validator.class": Refused(
         f"{_NO_CODE}; remove it, and set sasl.oauthbearer.jwks.endpoint.url",
@@ -126,6 +149,9 @@ UNSUPPORTED: Final[dict[str, Ignored | Refused]] = {
     **{name: Ignored(reason) for reason, names in _IGNORED.items() for name in names.split()},
     **{name: Ignored(reason) for name, reason in WITHOUT_EFFECT.items()},
     "log.roll.jitter.hours": Ignored(WITHOUT_EFFECT["log.roll.jitter.ms"]),
+    "log.cleaner.threads": Ignored(
+        _TUNES, harmful=0, advice="0 does not stop compaction; set log.cleaner.enable=false in the broker's file"
+    ),
     **_REFUSED,
 }
 

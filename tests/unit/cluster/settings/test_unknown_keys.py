@@ -55,6 +55,25 @@ def test_a_refused_setting_may_ask_for_what_klamm_does_anyway() -> None:
     assert remarks("remote.log.storage.system.enable=False\ncreate.topic.policy.class.name=\nbroker.rack=") == ()
 
 
+@pytest.mark.parametrize("role", ROLES)
+@pytest.mark.parametrize(
+    ("name", "misleading", "harmless"),
+    [
+        ("cordoned.log.dirs", "/data", ""),
+        ("cordoned.log.dirs", "*", ""),
+        ("log.cleaner.threads", "0", "1"),
+        ("confluent.log.placement.constraints", '{"version":1}', ""),
+        ("confluent.tier.enable", "true", "false"),
+        ("rsm.config.encryption.enabled", "true", "false"),
+    ],
+)
+def test_a_value_that_promises_to_place_or_protect_records_is_refused(
+    role: Role, name: str, misleading: str, harmless: str
+) -> None:
+    assert refusal(f"{name}={misleading}", role).startswith(f"{name}: ")
+    remarks(f"{name}={harmless}\nconfig.strict.enable=true", role)
+
+
 def test_keys_that_kafka_ignores_give_one_line() -> None:
     """Compose files give settings of clients to brokers. The nearest name is only told if it is near."""
     (line,) = remarks("max.request.size=1\nbuffer.memory=2\nnum.partition=3")

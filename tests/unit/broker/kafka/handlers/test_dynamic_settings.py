@@ -183,6 +183,8 @@ def test_a_brokers_own_value_comes_before_the_clusters_and_its_files() -> None:
         ("1", "listener.name.grpc.ssl.keystore.password", "a", "no effect"),
         ("1", "listener.name.kafka.ssl.client.auth", "required", "refuses all clients"),
         ("1", "principal.builder.class", "org.example.Builder", "runs no code"),
+        ("1", "cordoned.log.dirs", "/data", "every directory"),
+        ("", "log.cleaner.threads", "0", "does not stop compaction"),
     ],
 )
 def test_what_a_broker_could_not_use_is_not_stored(name: str, key: str, value: str, why: str) -> None:
@@ -190,6 +192,11 @@ def test_what_a_broker_could_not_use_is_not_stored(name: str, key: str, value: s
     error = alter(handlers, BROKER, name, {key: value, "log.retention.ms": "5"})
     assert error.startswith("invalid_request") and why in error
     assert not handlers.image.configured(BROKER)
+
+
+@pytest.mark.parametrize("value", ["", None])
+def test_a_refused_setting_can_be_emptied_or_deleted(value: str | None) -> None:
+    assert alter(broker(), BROKER, "1", {"cordoned.log.dirs": value}) == ""
 
 
 def test_passwords_are_never_shown(tmp_path: Path) -> None:
