@@ -271,7 +271,13 @@ class BrokerComponents:
     def _build_admin_commands(self, workers: Workers | NoWorkers) -> None:
         config = self._config
         describer = ConfigDescriber(
-            config.node_id, BROKER_DEFINITION, config.properties, log_levels, lambda: self._dynamic.rejected
+            config.node_id,
+            BROKER_DEFINITION,
+            config.properties,
+            log_levels,
+            lambda: self._dynamic.rejected,
+            written=config.written,
+            session_timeout_ms=lambda: self.lifecycle.session_timeout_ms,
         )
         self._commands = AdminCommands(
             broker_id=config.node_id,

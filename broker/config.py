@@ -19,7 +19,8 @@ from ..cluster.security.authorization import Authorization, authorization_remark
 from ..cluster.settings.cluster_wide import OF_A_BROKER, ClusterWideConfig, given_texts
 from ..cluster.settings.config_errors import ConfigErrors
 from ..cluster.settings.config_file import read_properties
-from ..cluster.settings.kafka_properties import PROTOCOL_MAP, from_kafka
+from ..cluster.settings.kafka_names import PROTOCOL_MAP
+from ..cluster.settings.kafka_properties import from_kafka
 from ..cluster.settings.node_config import (
     REQUIRED,
     Address,
@@ -315,6 +316,7 @@ class BrokerConfig:
     topic_defaults: Mapping[str, str]  # by the broker's names for them
     # The lines of the file, under Klamm's names and without process.roles. They may have passwords.
     properties: Mapping[str, str] = field(repr=False)
+    written: Mapping[str, str] = field(default_factory=dict, compare=False)  # see `Translation.written`
     remarks: tuple[str, ...] = ()  # what the log should say about a file of Apache Kafka
     worker_of: BrokerId | None = None  # the broker that has started this one
     external_grpc: ListenerConfig | None = None
@@ -366,7 +368,12 @@ class BrokerConfig:
             properties[HTTP_LISTENER.name] = str(http)
         own = BrokerConfig.from_properties(properties)
         return replace(
-            own, monitoring=replace(own.monitoring, listen=http), worker_of=self.node_id, remarks=(), cluster_wide={}
+            own,
+            monitoring=replace(own.monitoring, listen=http),
+            worker_of=self.node_id,
+            written=self.written,
+            remarks=(),
+            cluster_wide={},
         )
 
     @property
@@ -440,6 +447,7 @@ class BrokerConfig:
             topic_defaults=topic_defaults,
             cluster_wide=given_texts(OF_A_BROKER, values),
             properties=properties,
+            written=translation.written,
             remarks=(
                 *translation.remarks,
                 *errors.take_remarks(),
@@ -461,7 +469,7 @@ BROKER_DEFINITION: Final = ConfigDefinition(
     (
         *keys_of(BrokerConfig),
         *(
-            NodeConfigKey(name, parse_text, None, CLUSTER_CONFIG_KEYS[name].documentation)
+            NodeConfigKey(name, str, None, CLUSTER_CONFIG_KEYS[name].documentation)
             for name in sorted(STATIC_TOPIC_DEFAULTS)
         ),
     ),

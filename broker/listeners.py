@@ -11,13 +11,13 @@ Settings for TLS and SASL apply to all listeners, or to one, which takes precede
 from __future__ import annotations
 
 import ssl
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import KW_ONLY, dataclass, field, replace
 from typing import Final
 
 from ..cluster.security.principal_rules import DEFAULT_RULES, PrincipalRule
 from ..cluster.settings.config_errors import PROTECTS_NOTHING, ConfigErrors
-from ..cluster.settings.kafka_properties import PROTOCOL_MAP
+from ..cluster.settings.kafka_names import PROTOCOL_MAP
 from ..cluster.settings.nearest_name import with_nearest_names
 from ..cluster.settings.node_config import Address, ConfigDefinition, ConfigValues, parse_int
 from ..cluster.settings.node_network_keys import NodeNetworkConfig
@@ -53,6 +53,18 @@ _OF_NODES: Final = frozenset(key.name for key in keys_of(NodeNetworkConfig) if k
 _ANYWHERE: Final = frozenset({"0.0.0.0", "::"})
 _INT_MAX: Final = 2**31 - 1
 _LOGIN_SECONDS_MAX: Final = 10.0
+_NO_LIMIT: Final = 2**40
+"""Stands in for a limit that is switched off: a terabyte, or 34 years in milliseconds."""
+
+
+def _parse_limit(*, minimum: int, unlimited: tuple[int, ...]) -> Callable[[str], int]:
+    """Returns a parser for a limit, which also takes the numbers with which Kafka switches it off."""
+    parse = parse_int(minimum=minimum)
+    return lambda text: int(text) if text.strip() in map(str, unlimited) else parse(text)
+
+
+def _limit(value: int) -> int:
+    return value if value > 0 else _NO_LIMIT
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,16 +133,19 @@ class KafkaConfig:
     queued_request_bytes_max: int = setting(
         "queued.max.request.bytes",
         QUEUED_REQUEST_BYTES,
-        parse_int(minimum=1024),
+        _parse_limit(minimum=1024, unlimited=(-1, 0)),
         "The memory for Kafka requests that arrive or wait to be processed, over all connections. One user gets at "
         "most half of it. Beyond its share, the broker stops reading a user's large requests until others are done. "
-        "A [memory limit](../security/memory.md#run-with-a-memory-limit) may reduce the default.",
+        "A [memory limit](../security/memory.md#run-with-a-memory-limit) may reduce the default. With -1 or 0, there "
+        "is no limit.",
+        convert=_limit,
     )
     connections_idle_ms_max: int = setting(
         "connections.max.idle.ms",
         600_000,
-        parse_int(minimum=1),
-        "Kafka connections that are idle for this long are closed.",
+        _parse_limit(minimum=1, unlimited=(-1,)),
+        "Kafka connections that are idle for this long are closed. With -1, they stay open.",
+        convert=_limit,
     )
     connections_max: int = setting(
         "max.connections",
@@ -157,9 +172,9 @@ class KafkaConfig:
     connection_rate_max: int = setting(
         "max.connection.creation.rate",
         _INT_MAX,
-        parse_int(minimum=1, maximum=_INT_MAX),
-        "How many Kafka connections per second the broker accepts. Those beyond it wait for their turn. With the "
-        "prefix listener.name.NAME., it limits one listener. Limits for single addresses are quotas: "
+        parse_int(minimum=0, maximum=_INT_MAX),
+        "How many Kafka connections per second the broker accepts; 0 counts as 1. Those beyond it wait for their turn. "
+        "With the prefix listener.name.NAME., it limits one listener. Limits for single addresses are quotas: "
         "connection_creation_rate.",
     )
     unauthenticated_per_ip_max: int = same_setting(GrpcLimits, "unauthenticated_per_ip_max")

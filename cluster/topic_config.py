@@ -325,7 +325,7 @@ class TopicConfig:
     )
     segment_index_bytes: int = _topic_setting(
         "segment.index.bytes",
-        integer(minimum=8),
+        integer(minimum=4),
         default=10 * 1024 * 1024,
         broker_name="log.index.size.max.bytes",
         doc="The largest size of a segment's offset index. When the index is full, a new segment starts.",

@@ -22,7 +22,6 @@ from ..cluster.settings.node_config import (
     ConfigDefinition,
     ConfigValues,
     parse_addresses,
-    parse_bool,
     parse_int,
     parse_listeners,
     parse_properties,
@@ -32,7 +31,17 @@ from ..cluster.settings.node_config import (
 )
 from ..cluster.settings.node_network_keys import NodeNetworkConfig, node_network, open_network_remarks
 from ..cluster.settings.node_protection_keys import NODE_LISTENER_PREFIX
-from ..cluster.settings.setting import build, derived_from, key_of, keys_of, section, setting, values_of, view
+from ..cluster.settings.setting import (
+    build,
+    derived_from,
+    key_of,
+    keys_of,
+    same_setting,
+    section,
+    setting,
+    values_of,
+    view,
+)
 from ..cluster.settings.unknown_keys import FileConfig, declared_only
 from ..proto.errors import KafkaConfigurationError
 from ..proto.identifiers import NodeId
@@ -208,19 +217,8 @@ class ControllerConfig:
         "behind gets a snapshot.",
     )
     cluster_wide: Mapping[str, str] = derived_from(ControllersClusterWideConfig, default_factory=dict)
-    auto_leader_rebalance: bool = setting(
-        "auto.leader.rebalance.enable",
-        True,
-        parse_bool,
-        "Whether the active controller moves leadership back to the preferred leaders, as when a broker has restarted.",
-    )
-    leader_imbalance_check_s: int = setting(
-        "leader.imbalance.check.interval.seconds",
-        300,
-        parse_int(minimum=1, maximum=86_400),
-        "How often, in seconds, the active controller checks for partitions that are not led by their preferred "
-        "leader.",
-    )
+    auto_leader_rebalance: bool = same_setting(ControllersClusterWideConfig, "auto_leader_rebalance")
+    leader_imbalance_check_s: int = same_setting(ControllersClusterWideConfig, "leader_imbalance_check_s")
     network: NodeNetwork = derived_from(NodeNetworkConfig)  # the way to the other nodes
     authorization: Authorization = section(Authorization)
     monitoring: MonitoringConfig = section(MonitoringConfig)

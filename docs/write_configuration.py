@@ -14,7 +14,13 @@ from klamm.broker.config import BROKER_DEFINITION, STATIC_TOPIC_DEFAULTS
 from klamm.broker.groups.group_config import GroupConfig
 from klamm.broker.log.compaction.cleaner_config import LogCleanerConfig
 from klamm.cluster.dynamic_keys import STORE_KEYS, is_dynamic, scope_error
-from klamm.cluster.group_settings import GROUP_CONFIG_KEYS, INTERNAL_GROUP_KEYS, KLAMM_GROUP_KEYS, LIMITS
+from klamm.cluster.group_settings import (
+    GROUP_CONFIG_KEYS,
+    INTERNAL_GROUP_KEYS,
+    KLAMM_GROUP_KEYS,
+    LARGE_GROUP_ASSIGNMENT_INTERVAL_MS,
+    LIMITS,
+)
 from klamm.cluster.settings.kafka_names import KAFKA_BROKER_SETTINGS, KAFKA_GROUP_SETTINGS, KAFKA_TOPIC_SETTINGS
 from klamm.cluster.settings.kafka_properties import TRANSLATED
 from klamm.cluster.settings.node_config import REQUIRED, Address, NodeConfigKey
@@ -35,6 +41,36 @@ _PART: Final = re.compile(r"(<!-- generated: (\w+) -->\n).*?(<!-- end -->)", re.
 _ENDLESS: Final = frozenset({2**31 - 1, 2**63 - 1, float("inf")})
 _MILLISECONDS: Final = {"d": 86_400_000, "h": 3_600_000, "min": 60_000, "s": 1000}
 _BYTES: Final = {"GiB": 2**30, "MiB": 2**20, "KiB": 2**10}
+
+_TOO_MANY_PARTITIONS: Final = "at most 10,000, because no topic can have more partitions"
+_TINY_SEGMENTS: Final = "at least 14, like `segment.bytes`; no record would fit into a smaller segment"
+_NARROWER: Final = {
+    "broker.heartbeat.interval.ms": "not 0 or -1, with which the broker would send heartbeats without a pause",
+    "broker.session.timeout.ms": "not 0 or -1, with which every broker would be fenced at once",
+    "connection.failed.authentication.delay.ms": (
+        "at most 10,000, because a failed login takes up one of a limited number of places while it waits"
+    ),
+    "connections.max.idle.ms": "not 0, which would close every connection; -1 keeps them open",
+    "default.replication.factor": "not 0 or -1, with which no topic could be created",
+    "group.max.session.timeout.ms": "not 0 or -1, with which no consumer could stay in a group",
+    "log.cleaner.dedupe.buffer.size": "not 0 or -1, which leave no room for keys",
+    "log.cleaner.io.max.bytes.per.second": "not 0 or -1, with which compaction would never end",
+    "log.flush.interval.ms": "not -1, which Kafka does not allow for a topic's `flush.ms` either",
+    "log.roll.ms": "not 0 or -1, which Kafka does not allow for a topic's `segment.ms` either",
+    "num.partitions": _TOO_MANY_PARTITIONS,
+    "offset.metadata.max.bytes": "not -1, with which every commit would fail",
+    "offsets.topic.num.partitions": _TOO_MANY_PARTITIONS,
+    "offsets.topic.segment.bytes": _TINY_SEGMENTS,
+    "replica.lag.time.max.ms": "not 0 or -1, with which no follower would stay in sync",
+    "sasl.oauthbearer.clock.skew.seconds": "not -1, which would refuse valid tokens",
+    "sasl.oauthbearer.jwks.endpoint.refresh.ms": "not 0 or -1, with which the broker would fetch keys without a pause",
+    "sasl.server.max.receive.size": "not 0 or -1: a client needs some room to log in, and must not get unlimited room",
+    "socket.connection.setup.timeout.ms": "not 0 or -1, with which no connection could be opened",
+    "socket.request.max.bytes": "at least 1,024, because ordinary requests of clients would not fit into less",
+    "transaction.state.log.num.partitions": _TOO_MANY_PARTITIONS,
+    "transaction.state.log.segment.bytes": _TINY_SEGMENTS,
+}
+"""Why Klamm refuses values that Kafka allows. tests/contract/test_kafka_setting_names.py checks the list."""
 
 
 def _default(name: str, value: Any) -> str:
@@ -145,6 +181,8 @@ def group_settings() -> str:
             low, high = LIMITS.get(name, (None, None))
             limits = f"{0 if low is None else low.default} to {high.default}" if high else ""
             default = _default(name, None if key.default is None else key.parse(key.default))
+            if name.endswith(".assignment.interval.ms"):
+                default += f", or in large groups {_default(name, LARGE_GROUP_ASSIGNMENT_INTERVAL_MS)}"
             rows.append(f"| `{name}` | {default} | {limits} | {key.documentation} |")
     return (
         "\n".join(rows)
@@ -172,6 +210,10 @@ def _known(fate: Fate) -> Fate:
     return fate
 
 
+def _honoured(name: str) -> str:
+    return f"| `{name}` | honoured | {_NARROWER[name]} |" if name in _NARROWER else f"| `{name}` | honoured | |"
+
+
 def _fates(fates: Mapping[str, Fate]) -> str:
     rows = ["| setting | in Klamm | why, or what to do |", "| --- | --- | --- |"]
     for name, fate in sorted(fates.items()):
@@ -182,7 +224,7 @@ def _fates(fates: Mapping[str, Fate]) -> str:
         elif fate is not None and fate.harmful is not None:
             rows.append(f"| `{name}` | no effect, but `{fate.harmful}` is **refused** | {fate.advice} |")
         else:
-            rows.append(f"| `{name}` | honoured | |" if fate is None else f"| `{name}` | no effect | {fate.reason} |")
+            rows.append(_honoured(name) if fate is None else f"| `{name}` | no effect | {fate.reason} |")
     return "\n".join(rows) + "\n"
 
 

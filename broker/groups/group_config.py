@@ -184,8 +184,9 @@ class GroupConfig:
     initial_rebalance_delay_ms: int = setting(
         "group.initial.rebalance.delay.ms",
         0,
-        _milliseconds(0),
+        _milliseconds(-1),
         "How long the first rebalance of an empty classic group waits for more members to join.",
+        convert=lambda delay_ms: max(delay_ms, 0),
     )
     new_member_join_timeout_ms: int = 300_000  # no key, as in Kafka: for a new member id (KIP-394)
     is_strict: bool = False  # no key: test clusters refuse what Kafka refuses, so that no test passes only here
@@ -248,7 +249,7 @@ class GroupConfig:
     offsets_topic_replication_factor: int | None = setting(
         "offsets.topic.replication.factor",
         None,
-        parse_int(minimum=1, maximum=1_000),
+        parse_int(minimum=1, maximum=2**15 - 1),
         "The replication factor of __consumer_offsets. It takes effect when the topic is created. Default: 3, or the "
         "number of brokers if there are fewer.",
     )

@@ -105,7 +105,7 @@ class ConnectionLimits:
         rates = {"": config.connection_rate_max} | {
             listener.name: listener.connection_rate_max for listener in config.listeners
         }
-        self._rates_max = {name: rate for name, rate in rates.items() if rate < _NO_RATE_LIMIT}
+        self._rates_max = {name: max(rate, 1) for name, rate in rates.items() if rate < _NO_RATE_LIMIT}
         self._rates = {name: self._rates.get(name) or SampledRate() for name in self._rates_max}
 
     def start(

@@ -8,9 +8,10 @@ settings that delete data, the value of another broker comes before this broker'
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import Any, Final
 
@@ -25,6 +26,7 @@ from ...cluster.group_settings import (
     has_author,
 )
 from ...cluster.image import MetadataImage
+from ...cluster.memory_scale import MEMORY_SCALE
 from ...cluster.records import (
     CONFIG_RESOURCE_BROKER,
     CONFIG_RESOURCE_BROKER_LOGGER,
@@ -36,6 +38,7 @@ from ...cluster.remote_log import SYSTEM_ENABLE
 from ...cluster.secret_settings import is_secret
 from ...cluster.security.tool_state import ADMINISTRATOR_SETTINGS
 from ...cluster.settings.deleting import DELETING_SETTINGS, safest
+from ...cluster.settings.kafka_names import PROTOCOL_MAP
 from ...cluster.settings.node_config import Address, ConfigDefinition, ConfigValues
 from ...cluster.settings.unsupported import Ignored, unsupported_for_groups
 from ...cluster.topic_config import (
@@ -50,6 +53,7 @@ from ...cluster.topic_names import topic_name_error
 from ...cluster.topic_tuning import WITHOUT_EFFECT
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import BrokerId
+from .derived_settings import controller_configs, derived_configs, protocol_map
 from .described_config import ConfigSource, ConfigSynonym, DescribedConfig, DescribedResource, described_by
 
 RESOURCE_TYPES: Final = (
@@ -65,6 +69,10 @@ _ADVERTISED_LISTENERS: Final = "advertised.listeners"
 _TRANSACTIONS_REPLICATION_FACTOR: Final = "transaction.state.log.replication.factor"
 _TRANSACTIONS_MIN_ISR: Final = "transaction.state.log.min.isr"
 _STATE_REPLICATION_FACTORS: Final = ("offsets.topic.replication.factor", _TRANSACTIONS_REPLICATION_FACTOR)
+_SCALED_WITH_MEMORY: Final = ("log.cleaner.dedupe.buffer.size", "queued.max.request.bytes")
+_CERTIFICATES: Final = ("ssl.keystore.certificate.chain", "ssl.truststore.certificates")
+"""They are no secrets, but Kafka hides them."""
+_GROUP_KEYS_BY_SYNONYM: Final = {key.broker_synonym: name for name, key in GROUP_CONFIG_KEYS.items()}
 _INT_MAX: Final = 2**31 - 1
 
 
@@ -77,6 +85,8 @@ class ConfigDescriber:
     properties: Mapping[str, str]  # as written in the file
     log_levels: Callable[[], Mapping[str, str]] = dict  # by logger
     rejected: Callable[[], Collection[str]] = frozenset  # the dynamic settings that this broker cannot use
+    written: Mapping[str, str] = field(default_factory=dict)  # see `Translation.written`
+    session_timeout_ms: Callable[[], int] = int  # as the controllers have told it; 0 until then
 
     def describe(
         self, image: MetadataImage, resource_type: int, name: str, keys: Collection[str] | None = None
@@ -180,6 +190,16 @@ class ConfigDescriber:
     # --- brokers ---------------------------------------------------------------------------------------------
 
     def _broker_configs(self, image: MetadataImage, name: str) -> Iterable[DescribedConfig]:
+        configs = list(self._declared_configs(image, name))
+        if name:
+            values = {config.name: config.value for config in configs}
+            derived = derived_configs(values, self.written)
+            # Two of them can also be set dynamically. Then they are described as such, so that they can be deleted.
+            configs += (_without_secret(config) for config in derived if config.name not in values)
+            configs += controller_configs(image, self.session_timeout_ms(), self.written)
+        return configs
+
+    def _declared_configs(self, image: MetadataImage, name: str) -> Iterable[DescribedConfig]:
         for key in CLUSTER_CONFIG_KEYS.values():
             synonyms = self._broker_synonyms(image, name, key, _cluster_default(image, key))
             if key.name in THROTTLE_RATES and synonyms[0].source is ConfigSource.DEFAULT:
@@ -213,11 +233,19 @@ class ConfigDescriber:
             value = synonyms[0].value
         elif name == _ADVERTISED_LISTENERS:
             value = self._advertised(image)
+        elif name == PROTOCOL_MAP:
+            listeners = self._static_values["listeners"][0] or ""
+            value = protocol_map(listeners, self.written.get(name, ""), value or "")
         elif name == SYSTEM_ENABLE:  # a bucket's URL turns it on
             value = image.file_settings().get(name, value)
         elif value is None and (number := self._state_topic_default(image, name)) is not None:
             value = number
             type_name = "int"
+        if value is None and name in _GROUP_KEYS_BY_SYNONYM:  # the interval between the assignments of small groups
+            value = GroupSettings.resolve({}, self.group_defaults(image)).text(_GROUP_KEYS_BY_SYNONYM[name])
+            type_name = "int"
+        if name in _SCALED_WITH_MEMORY and value is not None and value == str(key.default):
+            value = str(MEMORY_SCALE.of(int(value)))
         synonyms = synonyms or [ConfigSynonym(name, value, ConfigSource.DEFAULT)]
         if broker_name and (held_back := _held_back(image, name, value)):
             synonyms = [*held_back, *synonyms]
@@ -334,7 +362,8 @@ def _held_back(image: MetadataImage, name: str, own: str | None) -> list[ConfigS
 def _without_secret(config: DescribedConfig) -> DescribedConfig:
     """Removes all values of a setting if one of them is secret."""
     values = [config.value, *(synonym.value for synonym in config.synonyms)]
-    if not any(is_secret(config.name, value or "") for value in values):
+    has_secret = any(is_secret(config.name, value or "") for value in values)
+    if not has_secret and split_key(config.name)[1] not in _CERTIFICATES:
         return config
     synonyms = tuple(replace(synonym, value=None) for synonym in config.synonyms)
     return replace(config, value=None, synonyms=synonyms, is_sensitive=True)
@@ -374,6 +403,8 @@ def _text(value: Any) -> str | None:
         return value
     if isinstance(value, bool):
         return "true" if value else "false"
+    if isinstance(value, float):
+        return str(min(value, sys.float_info.max))  # Java cannot read "inf"
     if isinstance(value, Mapping):
         return ",".join(f"{name}://{address}" for name, address in value.items())
     if isinstance(value, (tuple, list)) and not isinstance(value, Address):

@@ -74,14 +74,14 @@ class TransactionConfig:
     topic_replication_factor: int | None = setting(
         "transaction.state.log.replication.factor",
         None,
-        parse_int(minimum=1, maximum=1_000),
+        parse_int(minimum=1, maximum=2**15 - 1),
         "The replication factor of __transaction_state. It takes effect when the topic is created. Default: 3, or "
         "the number of brokers if there are fewer.",
     )
     topic_min_isr: int | None = setting(
         "transaction.state.log.min.isr",
         None,
-        parse_int(minimum=1, maximum=1_000),
+        parse_int(minimum=1, maximum=_INT_MAX),
         "`min.insync.replicas` of __transaction_state. It takes effect when the topic is created. Default: that of "
         "other topics, which is 2 with three replicas.",
     )

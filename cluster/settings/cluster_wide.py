@@ -18,7 +18,7 @@ from ..config_key import text_of
 from ..remote_log import SYSTEM_ENABLE
 from ..topic_config import CLUSTER_CONFIG_KEYS, PARTITIONS_PER_TOPIC_MAX
 from .node_config import ConfigDefinition, ConfigValues, parse_bool, parse_int
-from .setting import keys_of, setting
+from .setting import key_of, keys_of, setting
 
 DELETE_TOPIC_ENABLE: Final = "delete.topic.enable"
 MIN_INSYNC_REPLICAS: Final = "min.insync.replicas"
@@ -62,10 +62,28 @@ class ControllersClusterWideConfig(ClusterWideConfig):
     unclean_leader_election: bool = setting(
         UNCLEAN_ELECTION_ENABLE, False, parse_bool, _documentation(UNCLEAN_ELECTION_ENABLE)
     )
+    # Only the active controller acts on these two. It publishes them so that brokers can describe them.
+    auto_leader_rebalance: bool = setting(
+        "auto.leader.rebalance.enable",
+        True,
+        parse_bool,
+        "Whether the active controller moves leadership back to the preferred leaders, as when a broker has restarted.",
+    )
+    leader_imbalance_check_s: int = setting(
+        "leader.imbalance.check.interval.seconds",
+        300,
+        parse_int(minimum=1),
+        "How often, in seconds, the active controller checks for partitions that are not led by their preferred "
+        "leader.",
+    )
 
 
 OF_A_BROKER: Final = ConfigDefinition(keys_of(ClusterWideConfig))
 OF_A_CONTROLLER: Final = ConfigDefinition(keys_of(ControllersClusterWideConfig))
+LEADER_BALANCE_KEYS: Final = (
+    key_of(ControllersClusterWideConfig, "auto_leader_rebalance"),
+    key_of(ControllersClusterWideConfig, "leader_imbalance_check_s"),
+)
 
 
 def given_texts(definition: ConfigDefinition, values: ConfigValues) -> dict[str, str]:

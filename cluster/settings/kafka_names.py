@@ -152,3 +152,15 @@ KAFKA_BROKER_SETTINGS: Final = frozenset(_OF_BROKERS.split())
 """The settings of a `server.properties`, which Kafka defines once for brokers and controllers."""
 KAFKA_TOPIC_SETTINGS: Final = frozenset(_OF_TOPICS.split())
 KAFKA_GROUP_SETTINGS: Final = frozenset(_OF_GROUPS.split())
+
+PROTOCOL_MAP: Final = "listener.security.protocol.map"
+SECURITY_PROTOCOLS: Final = frozenset({"PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"})
+
+_HOUR_MS: Final = 3_600_000
+_MINUTE_MS: Final = 60_000
+TIMES: Final = (
+    # The most precise name wins, as in Kafka.
+    ("log.retention.ms", (("log.retention.minutes", _MINUTE_MS), ("log.retention.hours", _HOUR_MS))),
+    ("log.roll.ms", (("log.roll.hours", _HOUR_MS),)),
+)
+"""Each setting in milliseconds, with Kafka's other names for it and the length of their units."""

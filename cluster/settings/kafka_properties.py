@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 from ...proto.errors import KafkaConfigurationError
@@ -18,45 +18,36 @@ from ...transport.node_identity import NodeRole
 from .added_listeners import LOOPBACK_HOST, AddedListeners
 from .config_errors import ConfigErrors
 from .jaas_keys import JAAS_FILE, read_jaas_file
+from .kafka_names import PROTOCOL_MAP, SECURITY_PROTOCOLS, TIMES
 from .node_listeners import MECHANISM_KEYS, copy_protection, protect_nodes
-from .node_protection_keys import ENDPOINT_IDENTIFICATION
+from .node_network_keys import KEY_STORE
+from .node_protection_keys import ENDPOINT_IDENTIFICATION, PROTOCOL, prefix_of
 from .providers import PROVIDERS, with_provided_values
 
 CONTROLLER_LISTENER: Final = "CONTROLLER"
 _OWN_LISTENERS: Final = frozenset({GRPC_LISTENER, KAFKA_LISTENER, NODES_LISTENER, CONTROLLER_LISTENER})
 _NOT_FOR_KAFKA: Final = (_OWN_LISTENERS - {KAFKA_LISTENER}) | {GRPC_EXTERNAL_LISTENER}
-PROTOCOL_MAP: Final = "listener.security.protocol.map"
 _PLAINTEXT: Final = "PLAINTEXT"
-_PROTECTED: Final = frozenset({"SSL", "SASL_PLAINTEXT", "SASL_SSL"})
+_PROTECTED: Final = SECURITY_PROTOCOLS - {_PLAINTEXT}
 _OF_LISTENERS: Final = frozenset({"listeners", "advertised.listeners", PROTOCOL_MAP})
-SECURITY_PROTOCOLS: Final = _PROTECTED | {_PLAINTEXT}
 _LOOPBACK: Final = re.compile(r"localhost|127\.[0-9.]+|\[?::1\]?", re.IGNORECASE | re.ASCII)
 _INTER_BROKER_PROTOCOL: Final = "security.inter.broker.protocol"
 _RUNS_CODE: Final = ("engine.factory.class", "principal.builder.class")
 """These may check more than Klamm does, and stay to be refused."""
 
 _RENAMED: Final = {"broker.id": "node.id", "log.dir": "log.dirs"}
-_HOUR_MS: Final = 3_600_000
-_MINUTE_MS: Final = 60_000
-_TIMES: Final = (
-    # The most precise name wins, as in Kafka.
-    ("log.retention.ms", (("log.retention.minutes", _MINUTE_MS), ("log.retention.hours", _HOUR_MS))),
-    ("log.roll.ms", (("log.roll.hours", _HOUR_MS),)),
-)
 _NUMBER: Final = re.compile(r"-?[0-9]{1,15}", re.ASCII)
 
-_DURATIONS: Final = frozenset(name for _, others in _TIMES for name, _ in others)
+_DURATIONS: Final = frozenset(name for _, others in TIMES for name, _ in others)
 TRANSLATED: Final = frozenset(
     {*_RENAMED, *_DURATIONS, PROVIDERS, "controller.listener.names", "inter.broker.listener.name", "process.roles"}
     | {_INTER_BROKER_PROTOCOL, JAAS_FILE, ENDPOINT_IDENTIFICATION.name, *MECHANISM_KEYS.values()}
 )
 """The settings that are honoured without being declared."""
-_UNLIMITED: Final = ("connections.max.idle.ms", "queued.max.request.bytes")
-"""For Kafka, -1 switches these limits off."""
-_NO_LIMIT: Final = str(2**40)
 _ZOOKEEPER: Final = "zookeeper.connect"
 _VOTERS: Final = "controller.quorum.voters"
 _SERVERS: Final = "controller.quorum.bootstrap.servers"
+_REMEMBERED: Final = TRANSLATED | {PROTOCOL_MAP, _VOTERS, "broker.session.timeout.ms"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,6 +56,8 @@ class Translation:
 
     properties: dict[str, str]
     remarks: tuple[str, ...] = ()
+    written: Mapping[str, str] = field(default_factory=dict, compare=False)
+    """Lines that a broker's settings no longer have in this form, and that DescribeConfigs needs."""
 
 
 def from_kafka(properties: Mapping[str, str], roles: frozenset[str], errors: ConfigErrors | None = None) -> Translation:
@@ -80,7 +73,7 @@ def from_kafka(properties: Mapping[str, str], roles: frozenset[str], errors: Con
     settings = with_provided_values(properties, collected)
     if settings.get("broker.id") == "-1":  # Kafka's default
         del settings["broker.id"]
-    settings.update((name, _NO_LIMIT) for name in _UNLIMITED if settings.get(name) == "-1")
+    written = {name: value for name, value in {**properties, **settings}.items() if name in _REMEMBERED}
     remarks = ["broker.id is deprecated, as in Apache Kafka 4.4: use node.id"] if "broker.id" in settings else []
     for kafkas, own in _RENAMED.items():
         if kafkas in settings:
@@ -98,13 +91,16 @@ def from_kafka(properties: Mapping[str, str], roles: frozenset[str], errors: Con
     with collected.about(_VOTERS, _SERVERS):
         _check_quorum_is_named(settings)
     _translate_quorum(settings, roles)
+    protection = "SSL" if KEY_STORE.name in settings else settings.get(prefix_of(NodeRole.BROKER) + PROTOCOL.name)
+    if protection is not None:
+        written[_INTER_BROKER_PROTOCOL] = protection  # a file can also ask for it through a listener
     if errors is None:
         collected.check()
-    return Translation(settings, tuple(remarks))
+    return Translation(settings, tuple(remarks), written)
 
 
 def _translate_times(settings: dict[str, str], errors: ConfigErrors) -> None:
-    for own, others in _TIMES:
+    for own, others in TIMES:
         for name, unit_ms in others:
             text = settings.pop(name, None)
             if text is None or own in settings:

@@ -93,6 +93,8 @@ def _is_optional_in_kafka(name: str, definition: ConfigDefinition) -> bool:
 
     Templates leave such a setting empty to say that it has no value.
     """
+    if name == "log.cleanup.policy":  # an empty list keeps all records, whereas the default deletes them
+        return False
     return name in KAFKA_BROKER_SETTINGS and name in definition.keys and definition.keys[name].default in (None, ())
 
 

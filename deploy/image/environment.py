@@ -24,7 +24,8 @@ import javaproperties
 
 from ...cluster.process.folder_owner import META_PROPERTIES
 from ...cluster.settings.config_errors import ConfigErrors
-from ...cluster.settings.kafka_properties import CONTROLLER_LISTENER, PROTOCOL_MAP, SECURITY_PROTOCOLS, metadata_folder
+from ...cluster.settings.kafka_names import PROTOCOL_MAP, SECURITY_PROTOCOLS
+from ...cluster.settings.kafka_properties import CONTROLLER_LISTENER, metadata_folder
 from ...cluster.settings.node_config import Address, parse_properties
 from ...cluster.settings.node_network_keys import SOCKET_DIR, NodeNetworkConfig
 from ...cluster.settings.setting import keys_of

@@ -17,7 +17,8 @@ from typing import Final, NamedTuple
 from ...cluster.security.jaas import modules_text, plain_module
 from ...cluster.security.scram_credential import ScramMechanism
 from ...cluster.settings.jaas_keys import JAAS_CONFIG, JAAS_FILE
-from ...cluster.settings.kafka_properties import CONTROLLER_LISTENER, PROTOCOL_MAP
+from ...cluster.settings.kafka_names import PROTOCOL_MAP
+from ...cluster.settings.kafka_properties import CONTROLLER_LISTENER
 from ...proto.errors import KafkaConfigurationError
 from .other_images import is_for_apaches_image
 

@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
@@ -100,6 +100,8 @@ class CombinedConfig:
             of_broker.setdefault(BOOTSTRAP.name, ",".join(map(str, voters)))
         broker = errors.result(lambda: BrokerConfig.from_properties(of_broker, errors))
         errors.check()
+        of_node = {"process.roles": "broker,controller", "metadata.log.dir": str(controller.metadata_log_dir)}
+        broker = replace(broker, written={**translation.written, **of_node})
         config = cls(controller, broker, tuple(dict.fromkeys((*remarks, *controller.remarks, *broker.remarks))))
         if controller.metadata_log_dir.resolve() in (log_dir.resolve() for log_dir in broker.log_dirs):
             raise KafkaConfigurationError(

@@ -36,8 +36,10 @@ class LogCleanerConfig:
     backoff_ms: int = setting(
         "log.cleaner.backoff.ms",
         15_000,
-        parse_int(minimum=1),
-        "How long the log cleaner waits before it looks again, when no log needs compaction.",
+        parse_int(minimum=0),
+        "How long the log cleaner waits before it looks again, when no log needs compaction. 0 counts as 100, so that "
+        "an idle cleaner does not keep a core busy.",
+        convert=lambda backoff_ms: backoff_ms or 100,
     )
     dedupe_buffer_size: int = setting(
         "log.cleaner.dedupe.buffer.size",

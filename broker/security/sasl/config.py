@@ -75,9 +75,10 @@ class MechanismConfig:
     lifetime_ms: int = setting(
         "connections.max.reauth.ms",
         0,
-        parse_int(minimum=0),
-        "How long a login is valid. Clients log in again on the same connection before it expires. With 0, there is "
-        "no limit.",
+        parse_int(minimum=-1),
+        "How long a login is valid. Clients log in again on the same connection before it expires. With 0 or -1, there "
+        "is no limit.",
+        convert=lambda lifetime_ms: max(lifetime_ms, 0),
     )
     jaas: str | None = setting(
         JAAS_CONFIG,

@@ -6,6 +6,8 @@ from pathlib import Path
 
 import pytest
 from klamm.broker.config import BrokerConfig
+from klamm.cluster.settings.setting import values_of
+from klamm.cluster.topic_config import TopicConfig
 from klamm.proto.errors import KafkaConfigurationError
 
 MINIMAL = "node.id=1\nlog.dirs=/data\ncontroller.quorum.bootstrap.servers=127.0.0.1:9292\n"
@@ -72,6 +74,26 @@ def test_groups_change_their_type_as_the_policy_says(tmp_path: Path, line: str, 
 def test_the_shortest_session_can_be_left_to_the_consumers(tmp_path: Path, shortest_ms: int) -> None:
     config = load(tmp_path, MINIMAL + f"group.min.session.timeout.ms={shortest_ms}\n")
     assert config.groups.min_session_timeout_ms == shortest_ms
+
+
+@pytest.mark.parametrize(
+    ("line", "in_force"),
+    [
+        ("connections.max.idle.ms=-1", 2**40),
+        ("queued.max.request.bytes=-1", 2**40),
+        ("queued.max.request.bytes=0", 2**40),
+        ("group.initial.rebalance.delay.ms=-1", 0),
+        ("log.cleaner.backoff.ms=0", 100),
+    ],
+)
+def test_kafkas_special_values_become_usable_ones(tmp_path: Path, line: str, in_force: int) -> None:
+    config = load(tmp_path, MINIMAL + f"listeners=GRPC://127.0.0.1:1,KAFKA://127.0.0.1:2\n{line}\n")
+    assert (values_of(config) | values_of(config.kafka))[line.partition("=")[0]] == in_force
+
+
+def test_an_empty_cleanup_policy_keeps_all_records(tmp_path: Path) -> None:
+    defaults = load(tmp_path, MINIMAL + "log.cleanup.policy=\n").topic_defaults
+    assert not TopicConfig.resolve({}, defaults).has_retention
 
 
 def test_process_roles_may_stand_in_the_file_if_they_are_this_programs(tmp_path: Path) -> None:

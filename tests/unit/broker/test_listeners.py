@@ -98,8 +98,8 @@ def test_a_rate_of_connections_is_for_all_listeners_together_or_for_one() -> Non
     kafka = config(TWO + f"{key}=50\nlistener.name.outside.{key}=20\n").kafka
     assert kafka is not None and kafka.connection_rate_max == 50
     assert {each.name: each.connection_rate_max for each in kafka.listeners} == {"INSIDE": 2**31 - 1, "OUTSIDE": 20}
-    with pytest.raises(KafkaConfigurationError, match=rf"listener\.name\.outside\.{key}=0: must be"):
-        config(TWO + f"listener.name.outside.{key}=0\n")
+    with pytest.raises(KafkaConfigurationError, match=rf"listener\.name\.outside\.{key}=-1: must be"):
+        config(TWO + f"listener.name.outside.{key}=-1\n")
 
 
 def test_those_who_log_in_need_a_certificate_only_if_their_listener_says_so() -> None:

@@ -150,6 +150,18 @@ def test_connections_beyond_the_rate_of_the_broker_or_the_listener_wait(tmp_path
 
 
 @pytest.mark.job("slow")
+def test_a_connection_rate_of_zero_counts_as_one(tmp_path: Path) -> None:
+    [listener] = LISTEN.listeners
+
+    async def main() -> None:
+        async with one_broker(tmp_path, replace(LISTEN, connection_rate_max=0)) as (_, served):
+            pauses_ms = [served.listener.limits.pause_for_new(listener.name) for _ in range(100)]
+            assert pauses_ms[0] == 0 < pauses_ms[-1]
+
+    run_as_a_broker_does(main())
+
+
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("name", [api.name for api in APIS.values()])
 def test_the_throttle_time_is_put_into_every_response_that_has_one(name: str) -> None:
     api = next(each for each in APIS.values() if each.name == name)

@@ -274,6 +274,14 @@ def test_segments_roll_by_size_time_and_index(disk: FakeFileSystem) -> None:
     assert offsets(content(full_index))[-1][1] == 12
 
 
+def test_an_index_without_room_for_an_entry_gives_each_batch_a_segment(disk: FakeFileSystem) -> None:
+    log = new_log(disk, LogConfig(index_interval_bytes=0, segment_index_bytes=4))
+    for _ in range(3):
+        append(log, b"v")
+    assert log.segment_count == 3
+    assert offsets(content(log))[-1][1] == 3
+
+
 def test_a_segment_rolls_before_its_offsets_overflow(log: PartitionLog) -> None:
     log.truncate_fully_and_start_at(Offset(0))
     far = record_batch(base_offset=1)

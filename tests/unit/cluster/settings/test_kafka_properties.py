@@ -69,7 +69,6 @@ def test_broker_id_is_deprecated() -> None:
         ("log.retention.hours=2\nlog.retention.ms=4", "log.retention.ms=4"),
         ("log.roll.hours=1", "log.roll.ms=3600000"),
         ("controller.quorum.voters=1@a:1,2@b:2", "controller.quorum.bootstrap.servers=a:1,b:2"),
-        ("connections.max.idle.ms=-1", f"connections.max.idle.ms={2**40}"),
         ("broker.id=-1\nnode.id=3", "node.id=3"),
     ],
 )
