@@ -56,6 +56,7 @@ _NARROWER: Final = {
     "log.cleaner.dedupe.buffer.size": "not 0 or -1, which leave no room for keys",
     "log.cleaner.io.max.bytes.per.second": "not 0 or -1, with which compaction would never end",
     "log.flush.interval.ms": "not -1, which Kafka does not allow for a topic's `flush.ms` either",
+    "log.flush.scheduler.interval.ms": "not -1, like `log.flush.interval.ms`, whose default it sets",
     "log.roll.ms": "not 0 or -1, which Kafka does not allow for a topic's `segment.ms` either",
     "num.partitions": _TOO_MANY_PARTITIONS,
     "offset.metadata.max.bytes": "not -1, with which every commit would fail",

@@ -68,8 +68,11 @@ def derived_configs(declared: Mapping[str, str | None], written: Mapping[str, st
     yield described("log.dir", declared["log.dirs"], "list", "Another name for log.dirs.")
     for precise_name, others in TIMES:
         for name, unit_ms in others:
-            value = _in_units(declared[precise_name], unit_ms)
-            yield described(name, value, "int", f"{precise_name} in a larger unit, rounded down.")
+            if unit_ms == 1:
+                yield described(name, declared[precise_name], "long", f"Another name for {precise_name}.")
+            else:
+                value = _in_units(declared[precise_name], unit_ms)
+                yield described(name, value, "int", f"{precise_name} in a larger unit, rounded down.")
 
 
 def controller_configs(

@@ -162,5 +162,6 @@ TIMES: Final = (
     # The most precise name wins, as in Kafka.
     ("log.retention.ms", (("log.retention.minutes", _MINUTE_MS), ("log.retention.hours", _HOUR_MS))),
     ("log.roll.ms", (("log.roll.hours", _HOUR_MS),)),
+    ("log.flush.interval.ms", (("log.flush.scheduler.interval.ms", 1),)),
 )
 """Each setting in milliseconds, with Kafka's other names for it and the length of their units."""

@@ -36,7 +36,7 @@ _RUNS_CODE: Final = ("engine.factory.class", "principal.builder.class")
 """These may check more than Klamm does, and stay to be refused."""
 
 _RENAMED: Final = {"broker.id": "node.id", "log.dir": "log.dirs"}
-_NUMBER: Final = re.compile(r"-?[0-9]{1,15}", re.ASCII)
+_NUMBER: Final = re.compile(r"-?[0-9]{1,19}", re.ASCII)
 
 _DURATIONS: Final = frozenset(name for _, others in TIMES for name, _ in others)
 TRANSLATED: Final = frozenset(

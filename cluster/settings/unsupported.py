@@ -52,7 +52,7 @@ _IGNORED: Final = {
         group.consumer.regex.refresh.interval.ms group.coordinator.append.linger.ms
         group.coordinator.background.threads group.coordinator.cached.buffer.max.bytes group.coordinator.threads
         initial.broker.registration.timeout.ms log.cleaner.io.buffer. log.dir.failure.timeout.ms
-        log.flush.offset.checkpoint.interval.ms log.flush.scheduler.interval.ms
+        log.flush.offset.checkpoint.interval.ms
         log.flush.start.offset.checkpoint.interval.ms log.initial.task.delay.ms max.request.partition.size.limit
         num.io.threads num.network.threads num.recovery.threads.per.data.dir num.replica.alter.log.dirs.threads
         offsets.topic.compression.codec producer.purgatory.purge.interval.requests queued.max.requests

@@ -44,6 +44,7 @@ def test_the_lines_of_a_file_of_kafka_are_described_as_written() -> None:
     lines = """
 log.retention.hours=48
 log.roll.hours=2
+log.flush.scheduler.interval.ms=2000
 connections.max.idle.ms=-1
 queued.max.request.bytes=-1
 auto.leader.rebalance.enable=false
@@ -64,6 +65,7 @@ log.cleanup.policy=
         ("log.dir", "/data"),
         ("metadata.log.dir", "/data/metadata"),
         ("log.retention.hours", "168"),
+        ("log.flush.scheduler.interval.ms", str(2**63 - 1)),
         ("broker.session.timeout.ms", "2500"),
         ("auto.leader.rebalance.enable", "true"),
         ("group.share.assignment.interval.ms", "0"),
