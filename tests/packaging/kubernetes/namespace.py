@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import shlex
 import subprocess
 import time
@@ -76,7 +77,8 @@ class Namespace:
         self.run(f"kubectl rollout status statefulset/{name}")
         eventually(lambda: self.ready_pods() == {f"{name}-{node}" for node in range(nodes)})
         status = self.run_in(f"{name}-0", f"klamm status --wait --timeout {WAIT_S}")
-        assert status.count("running") == nodes + 3, status
+        rows = [line for line in status.splitlines() if re.match(r"(broker|controller)-\d+ ", line)]
+        assert sum("running" in row for row in rows) == nodes + 3, status
         for pod in self.pods().values():
             for container in pod["status"]["containerStatuses"]:
                 assert container["restartCount"] == 0, container
