@@ -143,7 +143,7 @@ def test_a_test_does_not_take_the_tasks_of_a_real_cluster(queue, monkeypatch):
     assert [(each.return_value, each.attempts) for each in run_due_tasks()] == [(3, 1)]
 
 
-def test_mistakes_are_refused(settings):
+def test_mistakes_are_refused(klamm, settings):
     call_command("makemigrations", "--check", "--dry-run")
     with pytest.raises(InvalidTask, match="priority"):
         add.using(priority=1)

@@ -518,7 +518,7 @@ def test_the_last_error_names_the_exception(error, line):
     assert summary(task_error(error)) == line
 
 
-def test_the_admin_finds_ids_and_queues_without_reading_every_row(admin_client):
+def test_the_admin_finds_ids_and_queues_without_reading_every_row(klamm, admin_client):
     with outage():
         ordinary = add.enqueue(1, 2)
         urgent = say.using(queue_name="urgent").enqueue("now")
