@@ -88,7 +88,8 @@ _IGNORED: Final = {
     """,
     "Klamm stores no descriptions of topologies": "group.streams.topology.description.plugin.class",
     "Klamm's tiered storage needs no plug-in and no tuning; see remote.log.storage.url": """
-        follower.fetch.last.tiered.offset.enable remote.fetch. remote.list. remote.log. rlmm. rsm.
+        follower.fetch.last.tiered.offset.enable remote.fetch. remote.list. remote.log.index. remote.log.manager.
+        remote.log.metadata. remote.log.reader. remote.log.storage.manager. rlmm. rsm.
     """,
     "Klamm issues no delegation tokens": "delegation.token.",
     "Klamm has no Kerberos, and refuses logins by GSSAPI": "sasl.kerberos.",

@@ -88,6 +88,11 @@ def test_a_strict_file_has_no_unknown_key() -> None:
     assert "did you mean 'broker.rack'" in refusal("config.strict.enable=true\nbroker.rak=a")
 
 
+@pytest.mark.parametrize("meant", ["remote.log.backup.retention.ms", "remote.log.storage.url"])
+def test_a_misspelt_setting_of_the_bucket_is_not_taken_for_one_of_kafkas(meant: str) -> None:
+    assert f"did you mean {meant!r}" in refusal(f"config.strict.enable=true\n{meant[:-1]}=1")
+
+
 @pytest.mark.parametrize(
     ("role", "line"),
     [
