@@ -72,6 +72,7 @@ class Job:
         seed = [f"SEED={SEED}"] if group == "search" else []
         pytest_arguments = ["--", *session.posargs] if session.posargs else []
         self.command = shlex.join([*seed, ".ci/run", self.name, *pytest_arguments])
+        self.arguments = shlex.join(session.posargs)  # what follows `--`, for a job that does not run pytest
         self._session = session
         self._path = os.environ["PATH"]
         LOGS.mkdir(parents=True, exist_ok=True)

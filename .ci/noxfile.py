@@ -266,6 +266,14 @@ def java(job: Job) -> None:
 
 
 @job_in("builds")
+def kafka_tests(job: Job) -> None:
+    """Apache Kafka's own tests, against real Klamm nodes."""
+    for program in JAVA:
+        job.require(program)
+    job.python(f"-m contract.kafka_tests {job.arguments}")
+
+
+@job_in("builds")
 def processors(job: Job) -> None:
     """Spark, quixstreams and Kafka Streams after restores and a failover."""
     for program in JAVA:

@@ -8,6 +8,8 @@ Kafka 4.4 are those of its message schemas: what the kio package has, and the ne
 from __future__ import annotations
 
 import re
+import tomllib
+from collections import Counter
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
@@ -19,6 +21,7 @@ from klamm.broker.kafka.table import APIS
 from klamm.controller.config import CONTROLLER_DEFINITION
 
 PAGE: Final = Path(__file__).parent / "reference" / "compatibility.md"
+_KAFKA_TESTS: Final = Path(__file__).parents[1] / "tests" / "contract" / "kafka_tests" / "expectations.toml"
 _PART: Final = re.compile(r"(<!-- generated: (\w+) -->\n).*?(<!-- end -->)", re.DOTALL)
 
 _REMARKS: Final = {
@@ -80,6 +83,11 @@ _DEFAULTS: Final = {
     ),
     "broker.heartbeat.interval.ms": ("2000", "", "heartbeats must be more frequent than the session timeout"),
     "group.initial.rebalance.delay.ms": ("3000", "", "the first consumer of a group starts immediately"),
+    "group.consumer.assignment.interval.ms": (
+        "1000",
+        "0 up to 50 members, then 1000",
+        "a small group with the protocol of KIP-848 is assigned again as soon as a member joins or leaves",
+    ),
     "group.share.assignment.interval.ms": (
         "1000",
         "0 up to 50 members, then 1000",
@@ -164,9 +172,27 @@ def defaults() -> str:
     return "\n".join(rows) + "\n"
 
 
+def kafka_tests() -> str:
+    """Returns the results of Kafka's own tests. The job `kafka-tests` checks the list that they are counted from."""
+    expectations = tomllib.loads(_KAFKA_TESTS.read_text(encoding="utf-8"))
+    classes = expectations["passing"]
+    failures: Counter[str] = Counter()
+    for group in expectations["failing"]:
+        failures[group["kind"]] += sum(len(tests) for tests in group["tests"].values())
+    rows = [
+        f"| result in {len(classes)} classes | tests |",
+        "| --- | --- |",
+        f"| pass | {sum(classes.values()):,} |",
+        f"| fail because of a documented difference | {failures['difference']} |",
+        f"| fail because of a message's wording, or an order | {failures['wording'] + failures['order']} |",
+        f"| do not apply, because they need the insides of Kafka's servers | {failures['insides']} |",
+    ]
+    return "\n".join(rows) + "\n"
+
+
 def page(text: str) -> str:
     """Returns the page with its tables generated again."""
-    makers = {"apis": apis, "missing": missing, "defaults": defaults}
+    makers = {"apis": apis, "missing": missing, "defaults": defaults, "kafka_tests": kafka_tests}
     return _PART.sub(lambda part: part[1] + makers[part[2]]() + part[3], text)
 
 

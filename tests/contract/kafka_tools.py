@@ -147,20 +147,36 @@ def compiled(source: Path, class_path: str) -> str:
 
     :raises NoKafkaToolsError: there is no Java compiler
     """
+    return f"{class_path}:{_classes(source.stem, [source], class_path)}"
+
+
+def _classes(name: str, sources: list[Path], class_path: str) -> Path:
     compiler = shutil.which("javac")
     if compiler is None:
         raise NoKafkaToolsError("there is no Java compiler")
-    content = hashlib.sha256(source.read_bytes() + f"{os.path.realpath(compiler)} {class_path}".encode()).hexdigest()
-    classes = CACHE / f"{source.stem}-{content[:16]}"
+    text = b"".join(source.read_bytes() for source in sources)
+    content = hashlib.sha256(text + f"{os.path.realpath(compiler)} {class_path}".encode()).hexdigest()
+    classes = CACHE / f"{name}-{content[:16]}"
     if not classes.exists():
         CACHE.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(dir=CACHE) as folder:
             # A compiler that lives for seconds: optimizations for long runs would only slow its start.
             options = ("-J-XX:TieredStopAtLevel=1", "-J-XX:+UseSerialGC", "-proc:none", "-cp", class_path)
-            subprocess.run([compiler, *options, "-d", f"{folder}/classes", source], timeout=WAIT_S, check=True)
+            subprocess.run([compiler, *options, "-d", f"{folder}/classes", *sources], timeout=WAIT_S, check=True)
             with contextlib.suppress(OSError):  # another process was faster
                 Path(folder, "classes").rename(classes)
-    return f"{class_path}:{classes}"
+    return classes
+
+
+def kafka_tests_class_path() -> str:
+    """Kafka's own tests, after the classes that point them at Klamm.
+
+    :raises NoKafkaToolsError: they are not available
+    """
+    pom = POM.parent / "kafka_tests" / "pom.xml"
+    jars = _cached(CACHE / f"kafka-tests-{zlib.crc32(pom.read_bytes()):08x}", pom)
+    harness = _classes("kafka-tests", sorted(pom.parent.glob("*.java")), f"{jars}/*")
+    return f"{harness}:{jars}/*"
 
 
 def streams_jars() -> Path:
