@@ -78,6 +78,10 @@ nav:
   - How-to guides:
       - Use a cluster:
           - use/service.md
+          - use/service-failures.md
+          - use/service-batches.md
+          - use/service-concurrency.md
+          - use/service-production.md
           - use/consumers.md
           - use/command-line.md
           - use/profiles.md
@@ -118,6 +122,7 @@ nav:
           - operations/index.md
           - operations/maintenance.md
           - operations/disaster-recovery.md
+          - operations/lost-controllers.md
           - operations/backups.md
           - operations/object-storage.md
           - operations/bucket-backups.md
@@ -127,6 +132,7 @@ nav:
           - operations/upgrades.md
           - operations/troubleshooting.md
           - operations/network-faults.md
+          - operations/slow-networks.md
           - operations/proxies.md
           - operations/containers.md
           - operations/kubernetes.md
@@ -138,6 +144,7 @@ nav:
           - operations/disks.md
           - operations/scaling.md
           - operations/migration.md
+          - operations/migration-troubleshooting.md
       - Secure a cluster:
           - security/index.md
           - security/client-logins.md
@@ -154,6 +161,7 @@ nav:
           - reference/sdk.md
           - reference/sdk-differences.md
           - reference/event-types.md
+          - reference/service-limits.md
           - reference/queue-limits.md
           - reference/tables.md
           - reference/columns.md
@@ -172,6 +180,10 @@ nav:
           - reference/image.md
           - reference/chart.md
           - reference/access-by-request.md
+      - Operations:
+          - reference/problems.md
+          - reference/after-a-restore.md
+          - reference/large-clusters.md
       - Compatibility:
           - reference/compatibility.md
           - reference/known-problems.md

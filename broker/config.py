@@ -179,7 +179,7 @@ class BrokerConfig:
         1024 * 1024,
         parse_int(minimum=-1),
         "About how much a follower can receive from each leader per round trip. Raise it to fill a "
-        "[long link](../operations/troubleshooting.md#slow-networks). Values below the default have no effect, and "
+        "[long link](../operations/slow-networks.md). Values below the default have no effect, and "
         "all leaders share a [limit](../security/memory.md#all-limits) of 128 MiB.",
     )
     receive_buffer_bytes: int = setting(
@@ -187,7 +187,7 @@ class BrokerConfig:
         1024 * 1024,
         parse_int(minimum=-1),
         "About how much a producer can send to the gRPC port per round trip. Raise it to fill a "
-        "[long link](../operations/troubleshooting.md#slow-networks). Values below the default have no effect, and "
+        "[long link](../operations/slow-networks.md). Values below the default have no effect, and "
         "those above 16 MiB count as 16 MiB. A [memory limit](../security/memory.md#all-limits) reduces the result. "
         "For Kafka clients, the kernel chooses the size.",
     )

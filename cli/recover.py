@@ -39,8 +39,8 @@ def recover(
     """Bring back a cluster whose controllers are lost or behind.
 
     It reads what is left in the folders of controllers and brokers, shows its plan, and asks. Stop all controllers
-    first; brokers may keep running. Without --config, it recovers the cluster of `klamm up`. See "Lost controllers" in
-    docs/operations/troubleshooting.md.
+    first; brokers may keep running. Without --config, it recovers the cluster of `klamm up`. The steps are in
+    docs/operations/lost-controllers.md.
     """
     check_operating_system()
     from ..deploy.node.recover import RecoverOptions, run_recovery  # here, because it imports the servers

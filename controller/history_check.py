@@ -29,7 +29,7 @@ logger = logging.getLogger(__name__)
 BEHIND: Final = (
     "The controllers lack metadata that this broker has seen: they were started from an old copy of their folders, or "
     "have lost data. They decide nothing now, and the brokers keep their records. Stop the controllers, and run "
-    '`klamm recover` (see "Lost controllers" in docs/operations/troubleshooting.md).'
+    "`klamm recover` (see docs/operations/lost-controllers.md)."
 )
 SETTINGS_LOST: Final = (
     "The settings of this topic may have been lost with the controllers, so it deletes and compacts nothing. Set "

@@ -92,7 +92,7 @@ groups:
         annotations:
           summary: "{{ $labels.group }} has stood still in {{ $labels.topic }} for {{ $value | humanizeDuration }}"
           description: "Its consumers or workers have stopped, or a handler hangs. klamm status says more."
-          page: docs/operations/troubleshooting.md#a-group-or-a-queue-stands-still
+          page: docs/reference/problems.md#a-group-or-a-queue-stands-still
 
       # A trend needs a history, which only Prometheus has. So the status does not show the next two.
       - alert: KafkaLagGrows

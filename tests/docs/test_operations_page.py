@@ -15,12 +15,17 @@ from klamm.proto.identifiers import BrokerId
 
 PAGES = {
     name: (ROOT / "docs" / "operations" / f"{name}.md").read_text(encoding="utf-8")
-    for name in ("index", "backups", "upgrades", "troubleshooting", "disks", "monitoring", "scaling")
+    for name in ("index", "troubleshooting", "lost-controllers", "slow-networks", "disks", "monitoring", "scaling")
+} | {
+    name: (ROOT / "docs" / "reference" / f"{name}.md").read_text(encoding="utf-8")
+    for name in ("problems", "large-clusters")
 }
 SOURCES = "\n".join(
     path.read_text(encoding="utf-8") for folder in PACKAGES for path in sorted((ROOT / folder).rglob("*.py"))
 )
-WITH_EVENTS = PAGES["index"] + PAGES["troubleshooting"] + PAGES["disks"] + PAGES["monitoring"].split("## Logs")[1]
+WITH_EVENTS = PAGES["monitoring"].split("## Logs")[1] + "".join(
+    text for name, text in PAGES.items() if name not in ("monitoring", "scaling")
+)
 EVENTS = sorted(set(re.findall(r"`([a-z]+(?:_[a-z]+)+)`", WITH_EVENTS)))
 
 

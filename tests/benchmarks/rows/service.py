@@ -1,4 +1,4 @@
-"""Services that handle many records at once. docs/use/service.md and the performance page refer to these rows."""
+"""Services that handle many records at once. The guides to services and the performance page refer to these rows."""
 
 from __future__ import annotations
 

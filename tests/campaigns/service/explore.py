@@ -1,4 +1,4 @@
-"""Lets the explorer try its whole plan on a service of docs/use/service.md. Arguments go to pytest.
+"""Lets the explorer try its whole plan on a service of docs/use/service*.md. Arguments go to pytest.
 
 `--asyncio` takes the service with concurrency in place of the blocking one, and `--batches` the one for lists.
 """

@@ -1,4 +1,4 @@
-"""`run` with real processes, and the samples of docs/use/service.md.
+"""`run` with real processes, and the samples of docs/use/service*.md.
 
 tests/simulator/tests/test_services.py tests the rules that both consumers share.
 """
