@@ -343,6 +343,21 @@ def test_a_group_with_many_offsets_is_deleted_in_pieces_or_stays() -> None:
     run(scenario, topics={"t": 4_000})
 
 
+def test_a_group_is_deleted_although_its_tombstones_exceed_a_mebibyte() -> None:
+    group_id = "g" * 2_000  # each tombstone repeats it, so few offsets are enough
+
+    async def scenario(under_test: CoordinatorUnderTest) -> None:
+        coordinator = under_test.coordinator
+        for first in range(0, 600, 100):
+            offsets = {("t", number): 1 for number in range(first, first + 100)}
+            assert set((await coordinator.commit_offsets(commit_request(group_id, offsets))).errors) == {NONE}
+        assert await coordinator.delete_groups([group_id]) == [NONE]
+        await under_test.failover()
+        assert await coordinator.list_groups((), ()) == (NONE, [])
+
+    run(scenario, topics={"t": 600})
+
+
 def test_offsets_of_a_simple_group_expire_each_after_its_own_commit() -> None:
     async def scenario(under_test: CoordinatorUnderTest) -> None:
         coordinator = under_test.coordinator

@@ -20,9 +20,10 @@ from klamm.broker.shares.stored_state import RecordState, Snapshot, StateRange
 from klamm.cluster.group_settings import Author
 from klamm.cluster.security.acls import Operation
 from klamm.proto.errors import ErrorCode
-from klamm.proto.identifiers import Offset, TopicPartition
+from klamm.proto.identifiers import LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicPartition
 from klamm.proto.problems_pb2 import ProblemKind
 from klamm.proto.records.codec import build_batch, new_builder
+from klamm.proto.records.transaction_marker import TransactionMarker
 from klamm.proto.records_pb2 import ReadRequest, Record
 
 LIMITS = FetchLimits(1_000, False, 1 << 20, 1, 5_000)
@@ -150,6 +151,32 @@ async def test_dead_letters_wait_for_a_compacted_topic_even_if_they_have_keys(le
     await leader.replay()
     await until(leader, lambda it: not it.lag and not it.problem)
     assert [dead_letter.value for dead_letter in await dead_letters(leader)] == [b"first", b"second"]
+
+
+@pytest.mark.rules("S7")
+@with_share_leader()
+async def test_a_transaction_marker_gets_no_dead_letter(leader: ShareLeader) -> None:
+    await prepare(leader, **FIT)
+    await leader.fill(1, transactional=True, producer_id=1, base_sequence=0)
+    partition_leader = leader.broker.replica_manager.partitions.by_name["t", 0].leader
+    assert partition_leader is not None
+    marker = TransactionMarker(ProducerId(1), ProducerEpoch(1), LeaderEpoch(0), True)
+    partition_leader.append_marker(marker, 2, leader.monotonic_ms(), leader.wall_ms())
+    await leader.fill(1)
+    await reject_all(leader)
+    await until(leader, lambda it: not it.lag)
+    assert [facts(dead_letter)["offset"] for dead_letter in await dead_letters(leader)] == ["0", "2"]
+
+
+@pytest.mark.rules("S7")
+@with_share_leader()
+async def test_a_small_record_is_copied_although_its_batch_is_too_large_for_the_topic(leader: ShareLeader) -> None:
+    await prepare(leader, max_message_bytes="1000", **FIT)
+    await leader.fill(30, size=100)
+    await reject_all(leader)
+    await until(leader, lambda it: not it.lag)
+    values = [dead_letter.value for dead_letter in await dead_letters(leader)]
+    assert values == [b"%0100d" % number for number in range(30)]
 
 
 @pytest.mark.rules("S7")
