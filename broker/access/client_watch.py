@@ -1,7 +1,8 @@
 """Looks for the mistakes of one client that a broker can see at no cost to produces and fetches.
 
-It is called for errors, for the creation of topics and producers, for commits, and for a sample of the requests without
-acks=all. Mistakes that show only in a sequence of requests to several brokers are left to the test kit.
+It is called for errors, for the creation of topics and producers, for commits, for heartbeats of streams groups, and
+for a sample of the requests without acks=all. Mistakes that show only in a sequence of requests to several brokers are
+left to the test kit.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from .client_warnings import NAME_LENGTH_MAX, ClientWarnings
 
 if TYPE_CHECKING:
     from ..groups.group_request import OffsetCommitRequest
+    from ..groups.streams.request import UnevenMerge
     from ..replication.partition_request import ProduceOutcome
 
 PRODUCERS_PER_MINUTE_MAX: Final = 100
@@ -100,6 +102,17 @@ class ClientWatch:
     def let_locks_expire(self, group: str, topic: str, lock_ms: int) -> None:
         """Notes that locks of a share group's member have expired while the member was connected."""
         self._warn(WarningKind.EXPIRED_LOCKS, group=group[:NAME_LENGTH_MAX], topic=topic, lock_ms=lock_ms)
+
+    def merged_unevenly(self, group: str, merge: UnevenMerge) -> None:
+        """Notes a heartbeat in a streams group that has tasks for which one input has no partition."""
+        self._warn(
+            WarningKind.UNEVEN_MERGE,
+            group=group[:NAME_LENGTH_MAX],
+            topic=merge.wide_topic,
+            other_topic=merge.narrow_topic,
+            read=merge.narrow_count,
+            partitions=merge.wide_count,
+        )
 
     # --- topics ----------------------------------------------------------------------------------------------
 

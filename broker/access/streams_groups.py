@@ -45,6 +45,8 @@ class ClientStreamsGroups:
         # Only a join names the topics, and any client with READ on the group can send the heartbeats of a member.
         if (result.statuses or result.endpoints) and not self._sees_all(result.topic_names):
             return StreamsHeartbeatResult(_TOPIC, _TOPIC.message)
+        if result.uneven_merge is not None:
+            self._view.watch.merged_unevenly(request.group_id, result.uneven_merge)
         failures = await self._create(result.topics_to_create) if result.topics_to_create else None
         return _with_failures(result, failures) if failures else result
 

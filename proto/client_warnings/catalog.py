@@ -37,6 +37,7 @@ class WarningKind(StrEnum):
     UNUSED_COMMITS = "unused_commits"
     NO_LEAVE_GROUP = "no_leave_group"
     EXPIRED_LOCKS = "expired_locks"
+    UNEVEN_MERGE = "uneven_merge"
     MISTYPED_TOPIC = "mistyped_topic"
     SINGLE_REPLICA = "single_replica"
     OLD_CLIENT = "old_client"
@@ -49,6 +50,7 @@ IN_BROKERS: Final = (
     WarningKind.ABORTED_RECORDS_READ,
     WarningKind.COMMIT_PER_RECORD,
     WarningKind.EXPIRED_LOCKS,
+    WarningKind.UNEVEN_MERGE,
     WarningKind.MISTYPED_TOPIC,
     WarningKind.SINGLE_REPLICA,
     WarningKind.OLD_CLIENT,
@@ -167,6 +169,11 @@ _WORDINGS: Final = {
         "delivered again, so their work is repeated, and each time costs them an attempt.",
         "Take fewer records at once: lower max.poll.records, and give the group share.acquire.mode=record_limit. For "
         "long jobs, renew their locks, or raise the group's share.record.lock.duration.ms.",
+    ),
+    WarningKind.UNEVEN_MERGE: _Wording(
+        "reads {topic!r} together with {other_topic!r}, which has fewer partitions, in streams group {group!r}. "
+        "By default, Kafka Streams 4.4 then processes only {read} of the {partitions} partitions of {topic!r}.",
+        "Set group.protocol=classic, or give these topics the same number of partitions.",
     ),
     WarningKind.MISTYPED_TOPIC: _Wording(
         "asked for the missing topic {topic!r}, which created it. It may have meant {other_topic!r}.",

@@ -14,6 +14,7 @@ from .history import Circumstances, History
 _AS_BROKERS_SAY: Final = (
     WarningKind.ABORTED_RECORDS_READ,
     WarningKind.EXPIRED_LOCKS,
+    WarningKind.UNEVEN_MERGE,
     WarningKind.SINGLE_REPLICA,
     WarningKind.OLD_CLIENT,
 )

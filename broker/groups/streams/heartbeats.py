@@ -147,6 +147,7 @@ class Heartbeats:
             topic_names=after.topology.topic_names,
             topics_to_create=layout.missing,
             configured_interval_ms=settings.streams_heartbeat_interval_ms,
+            uneven_merge=layout.uneven_merge,
         )
 
     def _endpoints_of(self, state: StreamsGroupState) -> EndpointMap:

@@ -13,12 +13,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
+from functools import cached_property
 from hashlib import blake2b
 from typing import Final
 
 from ....proto.identifiers import TopicPartition
 from ..modern.topics_view import TopicsView
-from .request import Status, StatusCode
+from .request import Status, StatusCode, UnevenMerge
 from .topology import TASKS_MAX, CopartitionGroup, InternalTopic, Subtopology, TaskId, Topology
 
 _NAMES_SHOWN: Final = 10
@@ -53,6 +54,24 @@ class Layout:
             if partition < self.partition_counts.get(name, 0)
         }
         return tuple(sorted(partitions))
+
+    @cached_property
+    def uneven_merge(self) -> UnevenMerge | None:
+        """The first subtopology whose inputs differ in their partition counts, or None while there are no tasks.
+
+        In a streams group, Kafka Streams 4.4 gives each task its partition of every input, even if that partition does
+        not exist. The task then waits for that partition and processes nothing, unless `max.task.idle.ms` is -1, which
+        a broker cannot see. With the classic protocol, Kafka Streams leaves those partitions out.
+        """
+        if self.problem is not None:
+            return None
+        counts = self.partition_counts
+        for part in self.topology.subtopologies:
+            wide = max(part.input_topics, key=counts.__getitem__)
+            narrow = min(part.input_topics, key=counts.__getitem__)
+            if counts[narrow] < counts[wide]:
+                return UnevenMerge(wide, counts[wide], narrow, counts[narrow])
+        return None
 
 
 class _WrongCountsError(Exception):

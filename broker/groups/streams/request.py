@@ -36,6 +36,15 @@ class Status(NamedTuple):
     detail: str
 
 
+class UnevenMerge(NamedTuple):
+    """The inputs of one subtopology that have the most and the fewest partitions, if these numbers differ."""
+
+    wide_topic: str
+    wide_count: int
+    narrow_topic: str
+    narrow_count: int
+
+
 class EndpointPartitions(NamedTuple):
     """The input partitions of the tasks that run at an endpoint. Interactive queries find their host with it."""
 
@@ -95,6 +104,7 @@ class StreamsHeartbeatResult:
     topic_names: frozenset[str] = frozenset()  # those that `statuses` and `endpoints` may name
     topics_to_create: tuple[InternalTopic, ...] = ()
     configured_interval_ms: int = 0  # the heartbeat interval if they cannot be created
+    uneven_merge: UnevenMerge | None = None  # for a warning about the client
 
 
 @dataclass(frozen=True, slots=True)

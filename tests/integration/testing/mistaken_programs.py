@@ -9,6 +9,7 @@ import struct
 import subprocess
 import sys
 from collections.abc import Iterator
+from datetime import timedelta
 from typing import Any
 
 import confluent_kafka
@@ -16,6 +17,8 @@ import kafka
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
 from aiokafka import TopicPartition as AioPartition
 from confluent_kafka.admin import AdminClient, NewTopic  # type: ignore[attr-defined]
+from harness.kafka_client import KafkaClient
+from harness.kafka_handlers import request_of
 from harness.librdkafka import FREQUENT_METADATA
 from harness.waiting import WAIT_S
 from klamm.client import Producer
@@ -251,6 +254,29 @@ def expired_locks(klamm: Kit) -> None:
         consumer.subscribe(["orders"])
         klamm.wait_until(lambda: list(consumer.poll(0.1)))
         klamm.wait_until(klamm.warnings)  # the work that takes too long
+
+
+def uneven_merge(klamm: Kit) -> None:
+    """Joins and leaves as a thread of Kafka Streams does, because no client for Python has streams groups."""
+    klamm.topic("orders", partitions=3)
+    klamm.topic("returns", partitions=1)
+    coordinator = klamm.group("billing").coordinator()
+    [port] = [spec.kafka_port for spec in klamm.cluster.layout.brokers if spec.node_id == coordinator]
+    join = {
+        "rebalance_timeout": timedelta(minutes=5),
+        "topology": {"subtopologies": [{"subtopology_id": "0", "source_topics": ["orders", "returns"]}]},
+        **dict.fromkeys(("active_tasks", "standby_tasks", "warmup_tasks"), ()),
+    }
+    leave = {"member_epoch": -1, "topology": None}
+
+    async def join_and_leave() -> bool:
+        api = "streams_group_heartbeat"
+        async with KafkaClient.connect("127.0.0.1", port, "shop") as client:
+            joined = await client.call(api, 0, request_of(api, 0, group_id="billing", member_id="m", **join))
+            await client.call(api, 0, request_of(api, 0, group_id="billing", member_id="m", **(join | leave)))
+        return bool(joined.active_tasks)
+
+    klamm.wait_until(lambda: asyncio.run(join_and_leave()))
 
 
 def mistyped_topic(klamm: Kit) -> None:

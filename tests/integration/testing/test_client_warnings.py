@@ -25,7 +25,7 @@ pytestmark = [
 IS_THOROUGH = bool(os.environ.get("ALL_CLIENT_WARNINGS"))
 _WITH_EVIDENCE_OF_BROKERS = (
     "duplicate_records key_in_two_partitions records_skipped commit_before_delivery no_leave_group mistyped_topic "
-    "incomplete_transaction reset_after_refused_offset_fetch expired_locks output_outside_transaction"
+    "incomplete_transaction reset_after_refused_offset_fetch expired_locks output_outside_transaction uneven_merge"
 )
 
 

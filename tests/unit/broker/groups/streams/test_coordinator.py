@@ -57,6 +57,7 @@ class Handlers:
         self._version = version
         self.commands: list[Command] = []
         self.creation_error = NONE
+        self.warnings = ClientWarnings(FakeClock())
 
         def image() -> Any:
             return test.image
@@ -66,7 +67,7 @@ class Handlers:
             image=image,
             admin=SimpleNamespace(image=image, submit=self._submit),
             authorizer=open_authorizer(),
-            client_warnings=ClientWarnings(FakeClock()),
+            client_warnings=self.warnings,
         )
 
     async def _submit(self, command: Command, timeout_ms: int) -> CommandResponse:
@@ -124,6 +125,19 @@ def test_missing_internal_topics_are_created_for_the_client_and_it_hears_why_tha
         assert response.heartbeat_interval == timedelta(seconds=5)
 
     run(scenario, {"in": 2})
+
+
+@pytest.mark.parametrize(("partitions", "expected"), [(1, []), (3, [("uneven_merge", "client", "g", "b")])])
+def test_a_merge_gets_a_warning_if_its_topics_differ_in_their_partitions(partitions: int, expected: object) -> None:
+    async def scenario(test: CoordinatorUnderTest) -> None:
+        handlers = Handlers(test, 1)
+        merge = {"topology": {"subtopologies": [{"subtopology_id": "0", "source_topics": ["a", "b"]}]}}
+        joined = await handlers.call("streams_group_heartbeat", **(JOIN | merge))
+        assert len(joined.active_tasks[0].partitions) == partitions
+        warnings = [finding.warning for finding in handlers.warnings.current()]
+        assert [(each.kind, each.client, each.group, each.topic) for each in warnings] == expected
+
+    run(scenario, {"a": 1, "b": partitions})
 
 
 @pytest.mark.rules("K6")

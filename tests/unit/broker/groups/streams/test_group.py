@@ -11,7 +11,7 @@ from klamm.broker.groups.group_request import GroupState
 from klamm.broker.groups.modern.succession import RECONNECT_MS
 from klamm.broker.groups.streams.request import StatusCode, StreamsHeartbeatResult
 from klamm.broker.groups.streams.sticky_assignor import AssignorMember, assign
-from klamm.broker.groups.streams.topology import NO_TASKS, TaskId
+from klamm.broker.groups.streams.topology import NO_TASKS, Subtopology, TaskId, Topology
 from klamm.proto.errors import ErrorCode
 
 ALL = tasks("0_0 0_1 1_0 1_1")
@@ -219,3 +219,15 @@ def test_static_members_that_have_all_stopped_make_way_for_a_new_topology() -> N
     assert test.join("c", group_instance_id="a", topology=newer).tasks == ALL
     assert test.join("d", group_instance_id="b", topology=newer).error is ErrorCode.NONE
     assert test.loaded(test.log).described_streams_group() == test.group.described_streams_group()
+
+
+def test_an_uneven_merge_is_reported_for_as_long_as_the_partition_counts_differ() -> None:
+    test = StreamsGroupUnderTest({"a": 1, "b": 1})
+    result = test.join("m", topology=Topology(0, (Subtopology("0", ("a", "b")),)))
+    assert result.uneven_merge is None
+    test.set_topics({"a": 1, "b": 3})
+    result = test.beat("m", result.member_epoch)
+    assert result.uneven_merge == ("b", 3, "a", 1)
+    test.set_topics({"a": 3, "b": 3})
+    result = test.beat("m", result.member_epoch)
+    assert (result.error, result.uneven_merge) == (ErrorCode.NONE, None)

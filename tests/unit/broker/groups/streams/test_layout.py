@@ -10,7 +10,7 @@ from harness.consumer_groups import FakeTopics
 from harness.streams_groups import all_topics, heartbeat_request, join_request, tasks, word_count
 from klamm.broker.groups.streams.heartbeat_check import check_request
 from klamm.broker.groups.streams.layout import lay_out
-from klamm.broker.groups.streams.request import StatusCode, StreamsHeartbeatRequest
+from klamm.broker.groups.streams.request import StatusCode, StreamsHeartbeatRequest, UnevenMerge
 from klamm.broker.groups.streams.topology import CopartitionGroup, InternalTopic, Subtopology, Topology
 from klamm.proto.errors import ErrorCode
 
@@ -131,3 +131,23 @@ def test_no_task_has_to_restore_a_partition_that_does_not_exist() -> None:
     problem = lay_out(with_table("b"), topics).problem
     assert problem is not None and problem.code is StatusCode.INCORRECTLY_PARTITIONED_TOPICS
     assert "c is a changelog" in problem.detail
+
+
+@pytest.mark.parametrize(
+    ("topology", "counts", "expected"),
+    [
+        (joined(), {"a": 1, "b": 3, "c": 2, "r": 2, "log": 2, "s": 3}, UnevenMerge("b", 3, "a", 1)),
+        # The subtopologies differ from each other, but the inputs of each one agree.
+        (joined(), {"a": 3, "b": 3, "c": 2, "r": 2, "log": 2, "s": 3}, None),
+        # The repartition topic is merged with `c` and not joined, so it does not take the count of `c`.
+        (joined(with_source=False), {"a": 3, "b": 3, "c": 2, "r": 3, "log": 3, "s": 3}, UnevenMerge("r", 3, "c", 2)),
+        # Nobody has tasks while a topic is missing.
+        (joined(), {"a": 1, "b": 3}, None),
+    ],
+)
+def test_a_merge_is_uneven_if_the_inputs_of_one_subtopology_differ(
+    topology: Topology, counts: dict[str, int], expected: UnevenMerge | None
+) -> None:
+    layout = lay_out(topology, FakeTopics(counts))
+    assert (layout.problem is None) == ("c" in counts)
+    assert layout.uneven_merge == expected
