@@ -65,7 +65,7 @@ def _member(member: DescribedConsumer, context: RequestContext) -> Member:
         client_id=member.client_id,
         client_host=member.client_host,
         subscribed_topic_names=member.subscribed_topic_names,
-        subscribed_topic_regex=member.subscribed_topic_regex,
+        subscribed_topic_regex=member.subscribed_topic_regex or "",  # Kafka never sends null
         assignment=_assignment(member.assignment, context),
         target_assignment=_assignment(member.target_assignment, context),
         member_type=_CLASSIC_MEMBER if member.is_classic else _CONSUMER_MEMBER,

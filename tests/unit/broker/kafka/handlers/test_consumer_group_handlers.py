@@ -173,5 +173,6 @@ def test_groups_are_described_one_by_one(version: int, operations: bool) -> None
     assert [(one.topic_name, one.partitions) for one in described.assignment.topic_partitions] == [("t", (0,))]
     assert [(one.topic_name, one.partitions) for one in described.target_assignment.topic_partitions] == [("t", (0, 1))]
     assert version == 0 or described.member_type == 0
+    assert described.subscribed_topic_regex == ""
     assert (missing.error_code, missing.error_message) == (ErrorCode.GROUP_ID_NOT_FOUND, "Group x not found.")
     assert missing.members == ()
