@@ -53,7 +53,6 @@ public final class KlammClusterInstance implements ClusterInstance {
     private KafkaConfig nodeConfig(int id) {
         var settings = new HashMap<String, String>();
         settings.put("offsets.topic.num.partitions", "5"); // Kafka's 50 would take most of a short test's time
-        settings.put("unstable.api.versions.enable", "true");
         for (String kind : List.of("consumer", "share", "streams")) {
             // This is what Klamm does for small groups. Tests read the setting to know which epochs to expect.
             settings.put("group." + kind + ".assignment.interval.ms", "0");

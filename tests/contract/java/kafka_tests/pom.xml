@@ -108,6 +108,11 @@
       <artifactId>mockito-core</artifactId>
       <version>5.20.0</version>
     </dependency>
+    <dependency>
+      <groupId>junit</groupId>
+      <artifactId>junit</artifactId>
+      <version>4.13.2</version>
+    </dependency>
   </dependencies>
   <properties>
     <kafka.version>4.4.0</kafka.version>
