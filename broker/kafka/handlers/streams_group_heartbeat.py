@@ -46,6 +46,8 @@ from .shared.fields import error_message, milliseconds
 _UNCHANGED_MS: Final = -1
 _KNOWS_CLIENT_TAGS: Final = 1
 _INT32_MAX: Final = 2**31 - 1
+_NO_LAG: Final = -1
+"""The acceptable recovery lag in a response with an error, from version 1 on."""
 _DETAIL_LENGTH_MAX: Final = 8_000
 """A status may quote an id that is as long as the longest string that Java reads."""
 
@@ -130,6 +132,7 @@ def _response(result: StreamsHeartbeatResult, context: RequestContext) -> Stream
     is_old = context.api_version < _KNOWS_CLIENT_TAGS
     statuses = [status for status in result.statuses if not (is_old and status.code is StatusCode.MISSING_CLIENT_TAGS)]
     endpoints = None if result.endpoints is None else tuple(_endpoint(endpoint) for endpoint in result.endpoints)
+    recovery_lag = min(result.acceptable_recovery_lag, _INT32_MAX)
     return StreamsGroupHeartbeatResponse(
         throttle_time=NO_THROTTLE,
         error_code=result.error,
@@ -137,7 +140,7 @@ def _response(result: StreamsHeartbeatResult, context: RequestContext) -> Stream
         member_id=result.member_id,
         member_epoch=result.member_epoch,
         heartbeat_interval=timedelta(milliseconds=result.heartbeat_interval_ms),
-        acceptable_recovery_lag=min(result.acceptable_recovery_lag, _INT32_MAX),
+        acceptable_recovery_lag=_NO_LAG if result.error and not is_old else recovery_lag,
         task_offset_interval=timedelta(milliseconds=result.task_offset_interval_ms),
         status=tuple(
             Status(status_code=int(status.code), status_detail=status.detail[:_DETAIL_LENGTH_MAX])
