@@ -82,6 +82,7 @@ nav:
           - use/service-batches.md
           - use/service-concurrency.md
           - use/service-production.md
+          - use/tracing.md
           - use/consumers.md
           - use/command-line.md
           - use/profiles.md
@@ -91,6 +92,7 @@ nav:
           - use/write-dataframes.md
           - use/iceberg.md
           - use/change-data.md
+          - use/change-data-risks.md
           - use/console.md
           - use/shared-console.md
           - use/transactions.md
@@ -151,6 +153,7 @@ nav:
           - security/login-methods.md
           - security/access.md
           - security/quotas.md
+          - security/passwords.md
           - security/credentials.md
           - security/audit-log.md
           - security/memory.md

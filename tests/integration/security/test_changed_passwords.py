@@ -1,4 +1,4 @@
-"""Passwords are rotated and revoked on a running cluster, with the commands of docs/security/credentials.md."""
+"""Passwords are rotated and revoked on a running cluster, with the commands of docs/security/passwords.md."""
 
 from __future__ import annotations
 
