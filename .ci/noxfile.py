@@ -252,6 +252,12 @@ def versions(job: Job) -> None:
 
 
 @job_in("builds")
+def upgrade(job: Job) -> None:
+    """A rolling upgrade from the previous release and the way back, while every client works."""
+    job.python("-m pytest --capture=no tests/contract/rolling_upgrade.py")
+
+
+@job_in("builds")
 def macos(job: Job) -> None:
     """Clusters under an imitation of macOS."""
     job.require("cc")

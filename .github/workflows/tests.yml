@@ -56,7 +56,7 @@ jobs:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
-          fetch-depth: 0 # for the version
+          fetch-depth: 0 # for the version, and for the earlier build of the job `upgrade`
       # The test of other versions uses each Python that it finds. The last one runs everything else.
       - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
         with:

@@ -3,9 +3,10 @@
 At the end it becomes one of this build permanently, and metadata.version is raised. Once, brokers and controllers share
 their processes, and once they do not.
 
-    BEFORE=<commit> .venv/bin/pytest tests/contract/rolling_upgrade.py
+    .ci/run upgrade
 
-Without BEFORE, the earlier build is the latest release tag, or the current commit while there is none.
+The earlier build is the previous release, or the commit of the first archive while there is none (earlier_build.py).
+The variable BEFORE names another commit.
 
 No acked record is lost, duplicated or reordered, committed offsets stay, and no client drops a record. A transaction is
 open during each exchange, and ends as its producer wants. pytest does not find this file by itself, because it installs
@@ -15,7 +16,6 @@ the earlier build first.
 from __future__ import annotations
 
 import os
-import subprocess
 import sys
 from collections.abc import Sequence
 from contextlib import closing
@@ -24,6 +24,7 @@ from pathlib import Path
 import pytest
 from benchmarks.builds import PURE, python_of
 from contract.client_load import Load
+from contract.earlier_build import earlier_build
 from contract.kafka_clients import NEVER_FENCED_ALIVE
 from contract.open_transactions import OpenTransactions
 from contract.share_consumers import accept, send, worker
@@ -62,15 +63,11 @@ class Versions:
         return [str(self.before) if part == sys.executable else part for part in command]
 
 
-def latest_release() -> str:
-    """Returns the newest release tag that this commit contains, or HEAD if there is none."""
-    command = ["git", "-C", str(ROOT), "describe", "--tags", "--abbrev=0", "--match", "v[0-9]*"]
-    return subprocess.run(command, capture_output=True, text=True, check=False).stdout.strip() or "HEAD"
-
-
 @pytest.fixture(scope="module")
 def before() -> Path:
-    return python_of(os.environ.get("BEFORE") or latest_release(), PURE, ROOT)
+    commit = os.environ.get("BEFORE") or earlier_build(ROOT)
+    print(f"The earlier build is {commit}", flush=True)
+    return python_of(commit, PURE, ROOT)
 
 
 def exchange(cluster: LocalCluster, node: int | str) -> None:

@@ -8,8 +8,8 @@ tests/unit/controller/decisions/test_old_journals.py applies them again.
     file      zlib of: journal*
     journal   (length u32, command, digest)* 0 u32        integers are big-endian
 
-The file may only be rewritten until the first release has been tagged. After that, new decisions need new
-commands, or new fields in the old ones, and `--add` adds journals to the file.
+The file is never rewritten, because compatibility begins with 0.1.0. New decisions need new commands, or new fields
+in the old ones, and `--add` adds journals to the file.
 """
 
 from __future__ import annotations

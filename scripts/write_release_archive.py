@@ -1,0 +1,278 @@
+"""Writes the archive of a release: the data of a small cluster, which every later version must be able to read.
+
+    PYTHONPATH=tests .venv/bin/python scripts/write_release_archive.py 1.2.3
+
+The archive has the folders of three secure nodes, one of which was killed, and the cluster's bucket and a backup.
+It goes into tests/releases, with the baseline of the gRPC contracts and the checksums of both.
+
+tests/integration/recovery/test_releases.py states what an archive contains, so change both files together. The archives
+of earlier releases stay as they are, and the test must go on expecting from each what it was written with.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import gzip
+import hashlib
+import io
+import json
+import logging
+import os
+import re
+import ssl
+import subprocess
+import sys
+import tarfile
+import tempfile
+from base64 import b64encode
+from contextlib import closing
+from datetime import timedelta
+from pathlib import Path
+from typing import Any, Final
+from urllib.request import Request, urlopen
+
+import confluent_kafka
+from contract import grpc_contracts
+from harness.kafka_client import KafkaClient
+from harness.kafka_handlers import request_of
+from harness.repository import RELEASES, ROOT
+from harness.waiting import WAIT_MS, WAIT_S
+from klamm.client import Admin, ClientQuota, Consumer, NewTopic, Producer, ShareConsumer, TopicPartition
+from klamm.deploy.local import LocalCluster
+from klamm.deploy.machine.client_settings import settings_path
+from klamm.deploy.machine.security_files import create_secrets, user_folder, write_private
+
+CHECKSUMS: Final = RELEASES / "SHA256SUMS"
+KEPT: Final = ("quorum-id", "quorum-formed", "node-*/data", "node-*/metadata", "bucket", "backup")
+"""The other files of a cluster have its keys, paths and ports, and the test writes them again."""
+
+DUE_S: Final = 60
+"""When the delayed record is due and the open transaction times out. The cluster must have stopped by then."""
+CENTURY_MS: Final = 100 * 365 * 86_400_000
+FIRST_ON_DISK: Final = -4
+"""The timestamp with which ListOffsets asks for the first offset that is not only in the bucket."""
+GZIP_MAGIC: Final = b"\x1f\x8b\x08"
+SETTINGS: Final = {
+    "log.retention.ms": -1,
+    "offsets.retention.minutes": CENTURY_MS // 60_000,
+    "remote.log.backup.retention.ms": CENTURY_MS,
+    "offsets.topic.num.partitions": 2,
+    "transaction.state.log.num.partitions": 2,
+    "transaction.disconnect.grace.ms": 1000 * DUE_S,
+    "log.cleaner.backoff.ms": 500,
+    "log.retention.check.interval.ms": 500,
+    "metadata.snapshot.entries.max": 20,  # so that the controllers have both a snapshot and a journal
+}
+FOREVER: Final = {"retention.ms": "-1"}
+TIERED: Final = {**FOREVER, "remote.storage.enable": "true", "local.retention.ms": "1000"}
+COMPACTED: Final = {"cleanup.policy": "compact", "max.compaction.lag.ms": "1", "delete.retention.ms": str(CENTURY_MS)}
+
+Login = dict[str, Any]
+
+
+def create_topics_and_users(cluster: LocalCluster, admin: Admin) -> None:
+    admin.create_topics(
+        [
+            NewTopic("orders", 2, 3, topic_configs={**FOREVER, "max.message.bytes": "65536"}),
+            NewTopic("prices", 1, 3, topic_configs=COMPACTED),
+            NewTopic("payments", 1, 3, topic_configs=FOREVER),
+            NewTopic("jobs", 1, 3, topic_configs=FOREVER),
+            NewTopic("history", 1, 3, topic_configs=TIERED),
+        ]
+    )
+    admin.ensure_queue("workers", topics=["jobs"], attempts=7)
+    admin.alter_client_quotas([ClientQuota({"user": "shop"}, {"producer_byte_rate": 1_000_000})])
+    cluster.add_user("shop", "password-of-shop")
+    cluster.allow("shop", "read", topic="orders")
+
+
+def write_records(cluster: LocalCluster, admin: Admin, login: Login) -> None:
+    with Producer(**login, compression_type="gzip") as producer:
+        producer.send("orders", b"tea", b"ada", [("shop", b"north")], 0, 1_700_000_000_000).get(WAIT_S)
+        producer.send("orders", b"milk", b"bob", None, 0, 1_700_000_001_000).get(WAIT_S)
+        producer.send("orders", b"rice " * 100, None, None, 1, 1_700_000_002_000).get(WAIT_S)
+        for key, price in ((b"tea", b"1"), (b"milk", b"2"), (b"tea", b"3"), (b"milk", None)):
+            producer.send("prices", price, key).get(WAIT_S)
+        for job in (b"done", b"given back", b"also done", b"waiting"):
+            producer.send("jobs", job).get(WAIT_S)
+        producer.send("history", b"tiered").get(WAIT_S)
+        producer.send("prices", b"4", b"rice").get(WAIT_S)  # the newest segment is never compacted
+
+    def is_only_in_the_bucket() -> bool:
+        (first_on_disk,) = admin.list_offsets({TopicPartition("history", 0): FIRST_ON_DISK}).values()
+        return first_on_disk.offset == 1
+
+    cluster.wait_until(is_only_in_the_bucket, timeout_s=WAIT_S, what="the upload of the tiered record")
+    cluster.wait_until(lambda: first_offset(login, "prices") == 2, timeout_s=WAIT_S, what="the compaction")
+
+
+def first_offset(login: Login, topic: str) -> int:
+    with Consumer(**login, auto_offset_reset="earliest", consumer_timeout_ms=WAIT_MS) as consumer:
+        consumer.assign([TopicPartition(topic, 0)])
+        return next(consumer).offset
+
+
+def consume(cluster: LocalCluster, login: Login) -> None:
+    """Leaves a classic group, a consumer group (KIP-848), and a queue with a gap in its finished jobs."""
+    options = {"auto_offset_reset": "earliest", "enable_auto_commit": False, "consumer_timeout_ms": WAIT_MS}
+    with Consumer("orders", group_id="billing", **options, **login) as consumer:
+        next(consumer)
+        consumer.commit({TopicPartition("orders", 0): 2, TopicPartition("orders", 1): 1})
+
+    settings = {"group.id": "audit", "group.protocol": "consumer", "auto.offset.reset": "earliest"}
+    with closing(confluent_kafka.Consumer(settings | cluster.client_settings("confluent-kafka", "admin"))) as auditor:
+        auditor.subscribe(["history"])
+        auditor.commit(auditor.poll(WAIT_S), asynchronous=False)
+
+    with ShareConsumer("jobs", group_id="workers", concurrency=3, **login) as worker:
+        done, given_back, also_done = next(worker), next(worker), next(worker)
+        done.accept().get(WAIT_S)
+        also_done.accept().get(WAIT_S)
+        given_back.give_back().get(WAIT_S)
+
+
+async def join_a_streams_group(cluster: LocalCluster, login: Login) -> None:
+    """Leaves a streams group with a member. No client for Python speaks its protocol."""
+    heartbeat = request_of(
+        "streams_group_heartbeat",
+        0,
+        group_id="count",
+        member_id="counter",
+        rebalance_timeout=timedelta(minutes=5),
+        topology={"subtopologies": [{"subtopology_id": "0", "source_topics": ["orders"]}]},
+        active_tasks=[],
+        standby_tasks=[],
+        warmup_tasks=[],
+    )
+    context = ssl.create_default_context(cafile=login["ssl_cafile"])
+    for broker in cluster.layout.brokers:  # one of them is the coordinator
+        async with KafkaClient.connect("127.0.0.1", broker.kafka_port, tls=context) as client:
+            await client.call("sasl_handshake", 1, mechanism="PLAIN")
+            await client.call("sasl_authenticate", 1, auth_bytes=b"\0admin\0password-of-admin")
+            response = await client.call("streams_group_heartbeat", 0, heartbeat)
+        if not response.error_code:
+            return
+    raise SystemExit("No broker has accepted the member of the streams group.")
+
+
+def register_schemas(cluster: LocalCluster, login: Login) -> None:
+    context = ssl.create_default_context(cafile=login["ssl_cafile"])
+    headers = {
+        "Content-Type": "application/json",
+        "Authorization": "Basic " + b64encode(b"admin:password-of-admin").decode(),
+    }
+    url = f"{cluster.add_registry()}/subjects/orders-value/versions"
+    for schema in ('"int"', '"long"'):
+        urlopen(Request(url, json.dumps({"schema": schema}).encode(), headers), context=context).close()
+
+
+def leave_a_transaction_open(producer: Producer) -> None:
+    producer.init_transactions()
+    producer.begin_transaction()
+    producer.send("payments", b"committed")
+    producer.send_offsets_to_transaction({TopicPartition("orders", 0): 1}, "shipping")
+    producer.commit_transaction()
+
+    producer.begin_transaction()
+    producer.send("payments", b"aborted").get(WAIT_S)
+    producer.abort_transaction()
+
+    producer.begin_transaction()
+    producer.send("payments", b"open").get(WAIT_S)
+    producer.send_offsets_to_transaction({TopicPartition("orders", 0): 2}, "shipping")
+
+
+def back_up(cluster: LocalCluster) -> None:
+    folder = cluster.data_folder
+    command = [sys.executable, "-P", "-m", "klamm.cli", "backup", str(folder / "backup"), "--with-credentials"]
+    command += ["--bootstrap-servers", cluster.bootstrap_servers]
+    login_file = settings_path(folder, "klamm", "admin")
+    subprocess.run(command, env={**os.environ, "KLAMM_CLIENT_CONFIG": str(login_file)}, check=True)
+
+
+def write_cluster(folder: Path) -> None:
+    create_secrets(folder, "127.0.0.1")
+    write_private(user_folder(folder, "admin") / "password", "password-of-admin")
+    cluster = LocalCluster(3, 3, data_folder=folder, combined=True, secure=True, bucket=True, settings=SETTINGS)
+    with cluster:
+        login = cluster.client_settings("klamm", "admin")
+        with Admin(**login) as admin, Producer(**login) as producer:
+            create_topics_and_users(cluster, admin)
+            write_records(cluster, admin, login)
+            consume(cluster, login)
+            register_schemas(cluster, login)
+            asyncio.run(join_a_streams_group(cluster, login))
+
+            till = Producer(**login, transactional_id="till", transaction_timeout_ms=1000 * DUE_S)
+            leave_a_transaction_open(till)
+            producer.send("jobs", b"delayed", delay=DUE_S).get(WAIT_S)
+            back_up(cluster)
+
+            cluster.kill(3)
+            producer.send("orders", b"after the kill", None, None, 1, 1_700_000_003_000).get(WAIT_S)
+            if admin.describe_transactions(["till"])["till"].state != "Ongoing":
+                raise SystemExit("The transaction has timed out. Try again when the machine is less busy.")
+        cluster.stop()
+        logging.getLogger("klamm").setLevel(logging.ERROR)  # the producer warns that it cannot abort its transaction
+        till.close(0)
+
+
+def pack(folder: Path) -> bytes:
+    """Returns the archive. Its files have no owners or times, and contain no private key and no path."""
+    tops = [top for pattern in KEPT for top in folder.glob(pattern)]
+    packed = io.BytesIO()
+    with tarfile.open(fileobj=packed, mode="w:xz") as archive:
+        for path in sorted(path for top in tops for path in (top, *top.rglob("*"))):
+            member = tarfile.TarInfo(path.relative_to(folder).as_posix())
+            if path.is_dir():
+                member.type = tarfile.DIRTYPE
+                member.mode = 0o700
+                archive.addfile(member)
+                continue
+            check_that_nothing_is_private(path, folder)
+            content = path.read_bytes()
+            member.size = len(content)
+            member.mode = 0o600
+            archive.addfile(member, io.BytesIO(content))
+    return packed.getvalue()
+
+
+def check_that_nothing_is_private(file: Path, folder: Path) -> None:
+    content = file.read_bytes()
+    if content.startswith(GZIP_MAGIC):  # the metadata in the bucket
+        content = gzip.decompress(content)
+    for text in (b"PRIVATE KEY", os.fsencode(folder.name), os.fsencode(ROOT)):
+        if text in content:
+            raise SystemExit(f"{file.relative_to(folder)} contains {text!r}, which must not be published.")
+
+
+def add_checksum(file: Path) -> None:
+    """Keeps all earlier lines, so that a test notices a file that was deleted and written again."""
+    with CHECKSUMS.open("a", encoding="ascii") as lines:
+        print(f"{hashlib.sha256(file.read_bytes()).hexdigest()}  {file.name}", file=lines)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description="Write the archive and the gRPC baseline of a release.")
+    parser.add_argument("version", help="such as 1.2.3")
+    arguments = parser.parse_args()
+    if not re.fullmatch(r"\d+\.\d+\.\d+", arguments.version):
+        parser.error(f"the version must look like 1.2.3, not {arguments.version}")
+    archive = RELEASES / f"{arguments.version}.tar.xz"
+    if archive.exists():
+        raise SystemExit(f"{archive.name} exists, and the archive of a release is never rewritten.")
+
+    with tempfile.TemporaryDirectory(prefix="klamm-") as folder:
+        write_cluster(Path(folder))
+        packed = pack(Path(folder))
+    baseline = RELEASES / f"{arguments.version}.binpb"
+    grpc_contracts.record(grpc_contracts.CONTRACTS, baseline)
+    archive.write_bytes(packed)
+    for file in (archive, baseline):
+        add_checksum(file)
+        print(f"Wrote {file.relative_to(ROOT)} ({file.stat().st_size:,} bytes) and its line in {CHECKSUMS.name}.")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,219 @@
+"""Today's code reads the folders, the bucket and the backup that each release has written.
+
+scripts/write_release_archive.py writes the archives. What they contain is spelled out here and not imported, so that
+it cannot change with the code. If a test fails, see "Compatibility" in CONTRIBUTING.md, and leave the archive alone.
+
+The date does not matter. Records and offsets never expire here, and the certificates are new. The timeout of the open
+transaction and the delay of a record cannot be turned off, so both ended a minute after the archive was written.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import ssl
+import subprocess
+import sys
+import tarfile
+from base64 import b64encode
+from pathlib import Path
+from typing import Any
+from urllib.request import Request, urlopen
+
+import pytest
+from harness.klamm_command import run_klamm
+from harness.repository import RELEASES, ROOT
+from harness.waiting import WAIT_MS, WAIT_S, wait_for
+from klamm.client import Admin, ConfigResource, Consumer, ConsumerRecord, Producer, ShareConsumer, TopicPartition
+from klamm.deploy.local import LocalCluster
+from klamm.deploy.machine.client_settings import settings_path
+from klamm.deploy.machine.security_files import create_secrets, user_folder, write_private
+from klamm.proto.errors import TopicAuthorizationFailedError
+
+ARCHIVES = sorted(RELEASES.glob("*.tar.xz"))
+CENTURY_MS = 100 * 365 * 86_400_000
+SETTINGS = {
+    "log.retention.ms": -1,
+    "offsets.retention.minutes": CENTURY_MS // 60_000,
+    "remote.log.backup.retention.ms": CENTURY_MS,
+    "offsets.topic.num.partitions": 2,
+    "transaction.state.log.num.partitions": 2,
+    "log.cleaner.backoff.ms": 500,
+}
+
+ORDERS = [
+    # partition, offset, timestamp, key, value, headers
+    (0, 0, 1_700_000_000_000, b"ada", b"tea", [("shop", b"north")]),
+    (0, 1, 1_700_000_001_000, b"bob", b"milk", []),
+    (1, 0, 1_700_000_002_000, None, b"rice " * 100, []),
+]
+LAST_ORDER = (1, 1, 1_700_000_003_000, None, b"after the kill", [])
+"""It was written after the backup, and node 3 does not have it."""
+GROUPS = {"billing": "classic", "audit": "consumer", "workers": "share", "count": "streams"}
+
+Login = dict[str, Any]
+
+pytestmark = pytest.mark.parametrize("archive", ARCHIVES, ids=lambda path: path.name.removesuffix(".tar.xz"))
+
+
+def test_a_cluster_starts_from_the_folders_of_a_release(archive: Path, tmp_path: Path) -> None:
+    with new_cluster(archive, tmp_path, "node-", "quorum-", "bucket") as cluster:
+        check_content(cluster, [*ORDERS, LAST_ORDER])
+        login = admin_login(cluster)
+        assert b"open" in [record.value for record in read(login, "payments", "read_uncommitted")]
+        with Admin(**login) as admin:
+            kinds = {group.group_id: group.type for group in admin.list_consumer_groups(complete=True)}
+        assert kinds.items() >= GROUPS.items()
+
+
+def test_the_bucket_of_a_release_is_restored(archive: Path, tmp_path: Path) -> None:
+    cluster = new_cluster(archive, tmp_path, "bucket")
+    cluster.restore_from_bucket(timeout_s=WAIT_S)
+    with cluster:
+        check_content(cluster, [*ORDERS, LAST_ORDER])
+
+
+def test_the_backup_of_a_release_is_restored(archive: Path, tmp_path: Path) -> None:
+    with new_cluster(archive, tmp_path, "backup") as cluster:
+        klamm(cluster, "restore", str(tmp_path / "backup"))
+        check_content(cluster, ORDERS)
+
+
+def test_the_script_does_not_overwrite_the_archive_of_a_release(archive: Path) -> None:
+    content = archive.read_bytes()
+    command = [sys.executable, ROOT / "scripts/write_release_archive.py", archive.name.removesuffix(".tar.xz")]
+    environment = {**os.environ, "PYTHONPATH": str(ROOT / "tests")}
+    done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
+    assert done.returncode == 1
+    assert "is never rewritten" in done.stderr
+    assert archive.read_bytes() == content
+
+
+def new_cluster(archive: Path, folder: Path, *prefixes: str) -> LocalCluster:
+    """Unpacks the files whose names have these prefixes, and returns a cluster with new ports and certificates."""
+    create_secrets(folder, "127.0.0.1")
+    write_private(user_folder(folder, "admin") / "password", "password-of-admin")
+    with tarfile.open(archive) as files:
+        files.extraction_filter = getattr(tarfile, "data_filter", None)  # Python has it since 3.11.4
+        files.extractall(folder, [member for member in files if member.name.startswith(prefixes)])
+    for node_folder in folder.glob("node-*"):
+        (node_folder / "node.properties").touch()  # or the cluster takes the folder for somebody else's
+    return LocalCluster(3, 3, data_folder=folder, combined=True, secure=True, bucket=True, settings=SETTINGS)
+
+
+def admin_login(cluster: LocalCluster) -> Login:
+    return cluster.client_settings("klamm", "admin")
+
+
+def klamm(cluster: LocalCluster, *arguments: str) -> None:
+    environment = {"KLAMM_CLIENT_CONFIG": str(settings_path(cluster.data_folder, "klamm", "admin"))}
+    done = run_klamm(*arguments, "--bootstrap-servers", cluster.bootstrap_servers, environment=environment)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+def read(login: Login, topic: str, isolation_level: str = "read_committed") -> list[ConsumerRecord]:
+    """Returns the records that the topic has now, by partition and offset."""
+    with Consumer(**login, isolation_level=isolation_level, auto_offset_reset="earliest") as consumer:
+        partitions = [TopicPartition(topic, number) for number in consumer.partitions_for_topic(topic)]
+        consumer.assign(partitions)
+        ends = consumer.end_offsets(partitions)
+        records = []
+
+        def read_on() -> bool:
+            for batch in consumer.poll(100).values():
+                records.extend(batch)
+            return all(consumer.position(partition) >= end for partition, end in ends.items())
+
+        wait_for(read_on)
+    return sorted(records, key=lambda record: (record.partition, record.offset))
+
+
+def check_content(cluster: LocalCluster, orders: list[Any]) -> None:
+    login = admin_login(cluster)
+    cluster.wait_until(lambda: cluster.describe().healthy, timeout_s=WAIT_S)
+    with Admin(**login) as admin:
+        check_records(cluster, login, orders)
+        check_transactions(cluster, admin, login)
+        check_groups(admin)
+        check_queue(cluster, admin, login)
+        check_settings_and_users(admin, login)
+    check_schemas(cluster, login)
+    klamm(cluster, "verify")  # the replicas agree, so the killed node has caught up
+
+
+def check_records(cluster: LocalCluster, login: Login, orders: list[Any]) -> None:
+    assert orders == [
+        (record.partition, record.offset, record.timestamp, record.key, record.value, list(record.headers))
+        for record in read(login, "orders")
+    ]
+    assert [(record.offset, record.value) for record in read(login, "history")] == [(0, b"tiered")]
+
+    def check_prices() -> None:
+        prices = [(record.offset, record.key, record.value) for record in read(login, "prices")]
+        assert prices == [(2, b"tea", b"3"), (3, b"milk", None), (4, b"rice", b"4")]
+
+    cluster.eventually(check_prices, timeout_s=WAIT_S)  # a copy may be older than the compaction
+
+
+def check_transactions(cluster: LocalCluster, admin: Admin, login: Login) -> None:
+    """The open transaction is aborted without a producer's help, and its id can be used again."""
+    cluster.wait_until(lambda: not admin.list_open_transactions(), timeout_s=WAIT_S)
+    with Producer(**login, transactional_id="till") as producer:
+        producer.init_transactions()
+        producer.begin_transaction()
+        producer.send("payments", b"new")
+        producer.commit_transaction()
+
+    def check_payments() -> None:
+        assert [record.value for record in read(login, "payments")] == [b"committed", b"new"]
+
+    cluster.eventually(check_payments, timeout_s=WAIT_S)
+
+
+def check_groups(admin: Admin) -> None:
+    def offsets(group: str) -> dict[Any, int]:
+        return {partition: saved.offset for partition, saved in admin.list_consumer_group_offsets(group).items()}
+
+    assert offsets("billing") == {("orders", 0): 2, ("orders", 1): 1}
+    assert offsets("audit") == {("history", 0): 1}
+    assert offsets("shipping") == {("orders", 0): 1}  # the open transaction had sent 2
+
+
+def check_queue(cluster: LocalCluster, admin: Admin, login: Login) -> None:
+    assert setting(admin, "group", "workers", "share.delivery.count.limit") == "7"
+    cluster.wait_until(lambda: read(login, "jobs")[-1].value == b"delayed", timeout_s=WAIT_S)
+    jobs = {}
+    with ShareConsumer("jobs", group_id="workers", **login) as worker:
+        while len(jobs) < 3:
+            job = worker.poll(WAIT_MS)
+            assert job is not None
+            with job:
+                jobs[job.record.offset] = job.value
+    assert jobs == {1: b"given back", 3: b"waiting", 4: b"delayed"}
+
+
+def setting(admin: Admin, kind: str, name: str, key: str) -> str | None:
+    (entries,) = admin.describe_configs([ConfigResource(kind, name, {key: None})]).values()
+    return entries[0].value
+
+
+def check_settings_and_users(admin: Admin, login: Login) -> None:
+    assert setting(admin, "topic", "orders", "max.message.bytes") == "65536"
+    assert admin.describe_client_quotas() == [({"user": "shop"}, {"producer_byte_rate": 1_000_000})]
+
+    shop = {**login, "sasl_plain_username": "shop", "sasl_plain_password": "password-of-shop"}
+    assert read(shop, "orders")
+    with pytest.raises(TopicAuthorizationFailedError):
+        read(shop, "payments")
+
+
+def check_schemas(cluster: LocalCluster, login: Login) -> None:
+    url = cluster.add_registry(timeout_s=WAIT_S)
+    context = ssl.create_default_context(cafile=login["ssl_cafile"])
+    headers = {"Authorization": "Basic " + b64encode(b"admin:password-of-admin").decode()}
+    schemas = []
+    for version in (1, 2):
+        request = Request(f"{url}/subjects/orders-value/versions/{version}", headers=headers)
+        with urlopen(request, context=context) as response:
+            schemas.append(json.load(response))
+    assert [(schema["id"], schema["schema"]) for schema in schemas] == [(1, '"int"'), (2, '"long"')]
