@@ -103,7 +103,7 @@ def _translate_times(settings: dict[str, str], errors: ConfigErrors) -> None:
     for own, others in TIMES:
         for name, unit_ms in others:
             text = settings.pop(name, None)
-            if text is None or own in settings:
+            if text is None or settings.get(own):  # an empty line sets nothing, and must not hide this one
                 continue
             with errors.about():
                 if not _NUMBER.fullmatch(text):

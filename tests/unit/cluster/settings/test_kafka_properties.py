@@ -67,6 +67,7 @@ def test_broker_id_is_deprecated() -> None:
         ("log.retention.hours=-1", "log.retention.ms=-1"),
         ("log.retention.hours=2\nlog.retention.minutes=3", "log.retention.ms=180000"),
         ("log.retention.hours=2\nlog.retention.ms=4", "log.retention.ms=4"),
+        ("log.retention.hours=2\nlog.retention.ms=", "log.retention.ms=7200000"),
         ("log.roll.hours=1", "log.roll.ms=3600000"),
         ("log.flush.scheduler.interval.ms=2000", "log.flush.interval.ms=2000"),
         ("log.flush.scheduler.interval.ms=2000\nlog.flush.interval.ms=5", "log.flush.interval.ms=5"),
