@@ -68,8 +68,8 @@ _OF_SERVICES: Final = re.compile(r"KAFKA_(.*_)?(SERVICE_HOST|SERVICE_PORT(_.*)?|
 _SERVICE_ADDRESS: Final = ("tcp://", "udp://")
 """The variables that Kubernetes sets in each container for a Service whose name begins with "kafka"."""
 _CONTINUATION: Final = re.compile(r"(\\\\)|\\\r?\n[ \t]*")
-_MEANT_EMPTY: Final = "_SSL_ENDPOINT_IDENTIFICATION_ALGORITHM"
-"""An empty value turns off the check of host names."""
+_MEANT_EMPTY: Final = ("_SSL_ENDPOINT_IDENTIFICATION_ALGORITHM", "_LOG_CLEANUP_POLICY")
+"""An empty value turns off the check of host names, or the deletion of old records."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -185,7 +185,7 @@ def _complete(
 def named_settings(environment: Mapping[str, str], remarks: list[str]) -> dict[str, str]:
     """Returns the settings among the variables, by their names in a configuration file.
 
-    An empty variable sets nothing.
+    An empty variable sets nothing, unless it is one of `_MEANT_EMPTY`.
     """
     given = {name: value for name, value in environment.items() if value.strip() or name.endswith(_MEANT_EMPTY)}
     given = {name: value for name, value in given.items() if name.startswith(_PREFIX)}

@@ -60,6 +60,12 @@ def test_names_of_settings_are_translated_as_in_both_images() -> None:
     assert "empty" not in text
 
 
+@pytest.mark.parametrize("variable", ["KAFKA_LOG_CLEANUP_POLICY", "KAFKA_CFG_LOG_CLEANUP_POLICY"])
+def test_an_empty_cleanup_policy_does_not_become_the_default_that_deletes(variable: str) -> None:
+    config = combined(node_settings({variable: ""}))
+    assert config.broker.topic_defaults == {"log.cleanup.policy": ""}
+
+
 def test_nodes_of_a_cluster_find_one_another_at_the_inner_address() -> None:
     listeners = {"KAFKA_LISTENERS": "PLAINTEXT_HOST://:9092,CONTROLLER://:9093,PLAINTEXT://:19092"}
     roles = {"KAFKA_NODE_ID": "1", "KAFKA_PROCESS_ROLES": "broker,controller"}
