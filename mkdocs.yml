@@ -122,7 +122,10 @@ nav:
           - testing/troubleshooting.md
       - Run in production:
           - operations/index.md
-          - operations/maintenance.md
+          - operations/restart.md
+          - operations/replace-nodes.md
+          - operations/brokers.md
+          - operations/controllers.md
           - operations/disaster-recovery.md
           - operations/lost-controllers.md
           - operations/backups.md

@@ -69,7 +69,7 @@ URGENCIES: Final = {
     ProblemKind.SECURITY_DIFFERS: Urgency(WARNING, "reference/problems.md#the-nodes-disagree-about-access"),
     ProblemKind.CERTIFICATE_EXPIRES: Urgency(WARNING, "reference/problems.md#a-certificate-expires"),
     ProblemKind.CERTIFICATE_NOT_RENEWED: Urgency(WARNING, "reference/problems.md#a-certificate-expires"),
-    ProblemKind.SINGLE_CONTROLLER: Urgency(INFO, "operations/maintenance.md#change-the-controllers"),
+    ProblemKind.SINGLE_CONTROLLER: Urgency(INFO, "operations/controllers.md#add-or-remove-a-controller"),
     ProblemKind.GROUP_STALLED: Urgency(WARNING, "reference/problems.md#a-group-or-a-queue-stands-still"),
     ProblemKind.TRANSACTION_HANGS: Urgency(WARNING, "reference/problems.md#a-transaction-hangs"),
     ProblemKind.CLIENT_LIMIT_NEAR: Urgency(WARNING, "reference/problems.md#a-broker-is-near-a-limit"),
