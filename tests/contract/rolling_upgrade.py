@@ -16,7 +16,6 @@ the earlier build first.
 from __future__ import annotations
 
 import os
-import sys
 from collections.abc import Sequence
 from contextlib import closing
 from pathlib import Path
@@ -60,7 +59,7 @@ class Versions:
         command = node_command(spec, new_quorum=new_quorum)
         if (spec.node_id if spec.is_combined else spec.name) not in self.old:
             return command
-        return [str(self.before) if part == sys.executable else part for part in command]
+        return [str(self.before), *command[1:]]
 
 
 @pytest.fixture(scope="module")

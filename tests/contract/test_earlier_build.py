@@ -41,6 +41,18 @@ def test_it_is_the_archive_until_there_is_a_previous_release(tmp_path: Path) -> 
     assert earlier_build(tmp_path) == "v0.1.0"
 
 
+def test_a_squashed_history_says_that_it_has_no_other_build(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    git(tmp_path, "init")
+    squashed = commit(tmp_path, "tests/releases/0.1.0.tar.xz")
+    commit(tmp_path, "docs/index.md")
+    assert earlier_build(tmp_path) == squashed
+    assert "NOT TESTED: " in capsys.readouterr().out
+
+    commit(tmp_path, "fix.py")
+    assert earlier_build(tmp_path) == squashed
+    assert not capsys.readouterr().out
+
+
 def test_a_shallow_clone_uses_its_oldest_commit_and_says_so(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     git(tmp_path, "init")
     commit(tmp_path, "tests/releases/0.1.0.tar.xz")
