@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import ssl
 import subprocess
 import sys
@@ -50,6 +51,8 @@ ORDERS = [
 LAST_ORDER = (1, 1, 1_700_000_003_000, None, b"after the kill", [])
 """It was written after the backup, and node 3 does not have it."""
 GROUPS = {"billing": "classic", "audit": "consumer", "workers": "share", "count": "streams"}
+UNREADABLE = re.compile(r".* (?:log_damaged|log_failed|log_set_aside|controller_file_repaired) .*")
+"""A node that cannot read a file gets the data from the others, so only its log shows that a format was broken."""
 
 Login = dict[str, Any]
 
@@ -64,6 +67,8 @@ def test_a_cluster_starts_from_the_folders_of_a_release(archive: Path, tmp_path:
         with Admin(**login) as admin:
             kinds = {group.group_id: group.type for group in admin.list_consumer_groups(complete=True)}
         assert kinds.items() >= GROUPS.items()
+        for node in cluster.layout.brokers:
+            assert not UNREADABLE.findall(node.log_path.read_text(encoding="utf-8"))
 
 
 def test_the_bucket_of_a_release_is_restored(archive: Path, tmp_path: Path) -> None:
