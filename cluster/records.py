@@ -5,6 +5,7 @@ Brokers and partitions make their own records (`to_record`); the smaller ones ar
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Final
 
 from ..proto import metadata_pb2, security_pb2
@@ -46,6 +47,11 @@ def cluster_record(
             metadata_version=metadata_version,
         )
     )
+
+
+def metadata_version_in(records: Iterable[MetadataRecord]) -> int:
+    """Returns the metadata.version of an image's records, or 0. It works even if they cannot be replayed."""
+    return next((record.cluster.metadata_version for record in records if record.HasField("cluster")), 0)
 
 
 def controller_change_record(controller_id: NodeId | None, controller_epoch: ControllerEpoch) -> MetadataRecord:

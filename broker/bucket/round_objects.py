@@ -21,9 +21,9 @@ from typing import Final, NamedTuple, TypeVar
 
 from crc32c import crc32c
 
-from ...cluster.features import FIRST_METADATA_VERSION
+from ...cluster.features import FIRST_METADATA_VERSION, METADATA_VERSION
 from ...cluster.image import MetadataImage
-from ...cluster.records import CONFIG_RESOURCE_BROKER
+from ...cluster.records import CONFIG_RESOURCE_BROKER, metadata_version_in
 from ...cluster.secret_settings import is_secret
 from ...proto.metadata_pb2 import MetadataRecord
 from ...proto.records.batch import Buffer
@@ -105,23 +105,19 @@ def decode(kind: type[Stored], key: str, data: Buffer) -> Stored:
     """Decodes a stored object.
 
     :raises DamagedObjectError: it is cut short, or fails its checksum.
-    :raises BucketError: its metadata.version is too low. That is no damage, so callers must not skip the object.
+    :raises BucketError: its metadata.version is unknown. That is no damage, so callers must not skip the object.
     """
     try:
         message = kind.FromString(zlib.decompress(data, wbits=_GZIP_FORMAT))
     except zlib.error:
         raise DamagedObjectError(f"{key} is damaged") from None
-    if _metadata_version(message) < FIRST_METADATA_VERSION:
+    state = message.round if isinstance(message, RestorePlan) else message
+    if not FIRST_METADATA_VERSION <= metadata_version_in(state.records) <= METADATA_VERSION:
         raise BucketError(
             f"{key} was written by another version of Klamm, in a format that this one cannot read. Restore it with "
             "that version, and copy the records into a new cluster with `klamm migrate`"
         )
     return message
-
-
-def _metadata_version(message: Round | RestorePlan) -> int:
-    state = message.round if isinstance(message, RestorePlan) else message
-    return next((record.cluster.metadata_version for record in state.records if record.HasField("cluster")), 0)
 
 
 def decode_tail(entry: RoundTail, data: Buffer) -> Tail:

@@ -15,7 +15,7 @@ from typing import Final
 
 from ...cluster.features import METADATA_VERSION
 from ...cluster.image import BrokerRegistration, MetadataImage, PartitionImage
-from ...cluster.records import CONFIG_RESOURCE_TOPIC, config_record, scram_credential_record
+from ...cluster.records import CONFIG_RESOURCE_TOPIC, config_record, metadata_version_in, scram_credential_record
 from ...cluster.recovery import DENY_EVERYTHING, KEEP_EVERYTHING, Recovery
 from ...cluster.security.access_rules import AccessRules
 from ...cluster.security.scram_credential import ScramCredential
@@ -75,10 +75,12 @@ def plan_recovery(
     `users` are added, or get these passwords; `users_if_lost` only if the metadata have none. `secret` is random, and
     is taken if logins need one that is lost.
 
-    :raises RecoveryError: there is no folder of a broker, or the folders do not belong together
+    :raises RecoveryError: there is no folder of a broker, the folders do not belong together, or a newer version
+        has written them
     """
     brokers = sorted(survey.brokers, key=lambda broker: broker.broker_id)
     cluster_id = _cluster_id(brokers)
+    _refuse_newer_copies(brokers)
     _refuse_forks(brokers)
     base = choose_base(cluster_id, brokers, survey.controllers)
     topics = recover_topics(base, brokers)
@@ -151,6 +153,17 @@ def _cluster_id(brokers: Sequence[BrokerSurvey]) -> str:
                 f"to {other.cluster_id}; leave out the one that is wrong"
             )
     return brokers[0].cluster_id
+
+
+def _refuse_newer_copies(brokers: Sequence[BrokerSurvey]) -> None:
+    """Keeps a recovery from lowering metadata.version, which would drop whatever this version does not know."""
+    for broker in brokers:
+        level = metadata_version_in(broker.copy.records)
+        if level > METADATA_VERSION:
+            raise RecoveryError(
+                f"the folder of broker {broker.broker_id} was written by a newer version of Klamm. Nothing was "
+                f"changed. Recover with a version that supports metadata.version {level}"
+            )
 
 
 def _refuse_forks(brokers: Sequence[BrokerSurvey]) -> None:

@@ -10,7 +10,7 @@ import pytest
 from harness.folder_contents import contents_of
 from harness.klamm_command import run_klamm
 from klamm.broker.bucket.round_objects import RESTORED_FROM, RestorePointName, encode
-from klamm.cluster.features import FIRST_METADATA_VERSION
+from klamm.cluster.features import FIRST_METADATA_VERSION, METADATA_VERSION
 from klamm.cluster.records import cluster_record
 from klamm.proto.rounds_pb2 import RestorePlan, Round
 
@@ -45,10 +45,11 @@ def test_a_mistyped_folder_is_named_and_not_created(tmp_path: Path) -> None:
     assert not mistyped.exists()
 
 
+@pytest.mark.parametrize("level", [FIRST_METADATA_VERSION - 1, METADATA_VERSION + 1], ids=["earlier", "later"])
 @pytest.mark.parametrize("option", ["--take-over", "--check", "--rehearse", "--take-over-for=second"])
-def test_a_bucket_below_the_first_level_is_refused_and_left_as_it_is(option: str, tmp_path: Path) -> None:
+def test_a_bucket_of_an_unknown_level_is_refused_and_left_as_it_is(option: str, level: int, tmp_path: Path) -> None:
     bucket = tmp_path / "bucket"
-    record = cluster_record("second", secret=b"s" * 32, metadata_version=FIRST_METADATA_VERSION - 1)
+    record = cluster_record("second", secret=b"s" * 32, metadata_version=level)
     state = Round(number=1, time_ms=1, records=[record])
     restore_point_path = bucket / RestorePointName("second", state.number, state.time_ms, is_full=True).key
     restore_point_path.parent.mkdir(parents=True)

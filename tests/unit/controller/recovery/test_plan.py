@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from uuid import UUID
 
 import pytest
 from harness.metadata_cluster import MetadataCluster, check_round_trips, cluster_of
+from klamm.cluster.features import METADATA_VERSION
 from klamm.cluster.history import position_of
 from klamm.cluster.image import MetadataImage
 from klamm.cluster.recovery import KEEP_EVERYTHING
@@ -248,3 +250,10 @@ def test_folders_that_do_not_belong_together_are_refused() -> None:
     for brokers, message in (([], "no data folder"), ([first, first], "named twice"), ([first, second], "another")):
         with pytest.raises(RecoveryError, match=message):
             plan_recovery(Survey(brokers=brokers))
+
+
+def test_metadata_of_a_later_release_are_refused() -> None:
+    state = _cluster().state
+    later = replace(state, image=replace(state.image, metadata_version=METADATA_VERSION + 1))
+    with pytest.raises(RecoveryError, match=r"broker 2 .* newer version of Klamm"):
+        plan_recovery(Survey(brokers=[_broker(state, 1), _broker(later, 2)]))
