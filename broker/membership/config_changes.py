@@ -142,9 +142,12 @@ class ConfigChanges:
                 {endpoint_name.lower() for broker in image.brokers.values() for endpoint_name in broker.endpoints}
             )
             return f"{name}: there is no such listener; the brokers have {', '.join(known)}"
-        fate = None if general in self.describer.definition.keys else unsupported(general)
-        if fate is not None and fate.refuses(config.value):
-            return f"{name}: {fate.advice}"
+        if general not in self.describer.definition.keys:
+            fate = unsupported(general)
+            if fate is None:  # it protects the calls between nodes, which are set up before any metadata is known
+                return f"{name} is read only from a broker's file: set it there, and restart the broker"
+            if fate.refuses(config.value):
+                return f"{name}: {fate.advice}"
         return scope_error(name, of_cluster=not resource.resource_name)
 
     async def _values_error(self, resource: AlterConfigsResource, given: set[str], image: MetadataImage) -> str | None:

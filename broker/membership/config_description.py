@@ -194,7 +194,7 @@ class ConfigDescriber:
         if name:
             values = {config.name: config.value for config in configs}
             derived = derived_configs(values, self.written)
-            # Two of them can also be set dynamically. Then they are described as such, so that they can be deleted.
+            # An earlier version may have stored two of them. Then they are described as such, to be deleted.
             configs += (_without_secret(config) for config in derived if config.name not in values)
             configs += controller_configs(image, self.session_timeout_ms(), self.written)
         return configs
