@@ -161,10 +161,12 @@ class ConfigDescriber:
                 )
             else:
                 synonyms = [ConfigSynonym(key.name, default, ConfigSource.DEFAULT)]
-            if key.name in overrides:
+            read_only = key.name in ADMINISTRATOR_SETTINGS  # so that MirrorMaker does not give them to another topic
+            # AlterConfigs never removes these, so an empty one that a tool has written back would show as drift.
+            is_unset = read_only and not overrides.get(key.name)
+            if key.name in overrides and not is_unset:
                 synonyms.insert(0, ConfigSynonym(key.name, key.normalized(overrides[key.name]), ConfigSource.TOPIC))
             is_ignored = key.name in WITHOUT_EFFECT
-            read_only = key.name in ADMINISTRATOR_SETTINGS  # so that MirrorMaker does not give them to another topic
             yield described_by(
                 key.name, synonyms, key.type, key.documentation, read_only=read_only, is_ignored=is_ignored
             )

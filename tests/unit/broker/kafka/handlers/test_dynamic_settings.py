@@ -59,6 +59,18 @@ def listed(handlers: Handlers, kind: int) -> list[str]:
     ]
 
 
+# --- topics ---
+
+
+def test_a_topic_can_return_to_its_defaults_after_all_its_settings_were_written_back() -> None:
+    handlers = broker()
+    handlers.cluster.create_topic("orders")
+    before = describe(handlers, TOPIC, "orders")
+    assert alter(handlers, TOPIC, "orders", {name: config.value for name, config in before.items()}) == ""
+    handlers.ask("alter_configs", resources=[change(TOPIC, "orders", {})])
+    assert describe(handlers, TOPIC, "orders") == before
+
+
 # --- groups ---
 
 
