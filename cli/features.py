@@ -62,7 +62,11 @@ def upgrade(
             consequence = "This cannot be undone, and nodes with the old version of Klamm can no longer join."
             confirm(f"Raise metadata.version to {wanted}", bootstrap_servers, yes=yes, details=[consequence])
         admin.update_features(wanted, validate_only=dry_run)
-    say(f"metadata.version can be raised to {wanted}." if dry_run else f"metadata.version is {wanted} now.")
+    if wanted == cluster.metadata_version:
+        say(f"Nothing was changed, because metadata.version is already {wanted}.")
+        say("If you expected a higher one, check with `klamm status` that all nodes run the new version of Klamm.")
+    else:
+        say(f"metadata.version can be raised to {wanted}." if dry_run else f"metadata.version is {wanted} now.")
 
 
 @commands.command("downgrade")

@@ -44,3 +44,11 @@ def test_downgrade(unsafe: bool, kind: UpgradeType, monkeypatch: pytest.MonkeyPa
     done = klamm("features", "downgrade", "--metadata-version", "24", "--dry-run", *["--unsafe"] * unsafe)
     admin.update_features.assert_called_once_with(24, validate_only=True, upgrade_type=kind)
     assert done.stdout == "metadata.version can be lowered to 24.\n"
+
+
+def test_an_upgrade_that_changes_nothing_says_so(monkeypatch: pytest.MonkeyPatch) -> None:
+    """In a mixed cluster, a broker with the old version knows no higher level."""
+    admin = MagicMock()
+    admin.describe_cluster.return_value.configure_mock(metadata_version=40, metadata_version_max=40)
+    connect_commands_to(admin, monkeypatch)
+    assert klamm("features", "upgrade").stdout.startswith("Nothing was changed")
