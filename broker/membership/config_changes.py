@@ -128,6 +128,8 @@ class ConfigChanges:
         return _Outcome(ErrorCode.INVALID_CONFIG, message)
 
     def _group_error(self, resource: AlterConfigsResource, image: MetadataImage) -> _Outcome | None:
+        if not resource.resource_name:
+            return None  # the controllers refuse it, whatever its values are
         altered = _altered(resource, image)
         defaults = self.describer.group_defaults(image)
         changed = {config.name for config in resource.configs}
