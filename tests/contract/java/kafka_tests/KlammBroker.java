@@ -1,5 +1,6 @@
 package klamm;
 
+import java.io.File;
 import java.io.IOException;
 import java.io.UncheckedIOException;
 import java.net.InetAddress;
@@ -39,7 +40,8 @@ public final class KlammBroker {
         this.cluster = cluster;
         this.config = config;
         settings = KlammCluster.settings(config);
-        settings.put("log.dirs", String.join(",", config.logDirs()));
+        // Some tests give relative paths, and the node has another working directory than they have.
+        config.logDirs().forEach(folder -> addToList("log.dirs", new File(folder).getAbsolutePath()));
         addListener(HARNESS_LISTENER, null);
         for (Endpoint listener : CollectionConverters.asJava(config.listeners())) {
             if (listener.securityProtocol() != SecurityProtocol.PLAINTEXT) {

@@ -53,8 +53,9 @@ public final class KlammClusterInstance implements ClusterInstance {
     private KafkaConfig nodeConfig(int id) {
         var settings = new HashMap<String, String>();
         settings.put("offsets.topic.num.partitions", "5"); // Kafka's 50 would take most of a short test's time
-        for (String kind : List.of("consumer", "share", "streams")) {
+        for (String kind : List.of("consumer", "streams")) {
             // This is what Klamm does for small groups. Tests read the setting to know which epochs to expect.
+            // Share groups keep Kafka's default, with which a new topic raises a member's epoch once, as in Klamm.
             settings.put("group." + kind + ".assignment.interval.ms", "0");
         }
         settings.putAll(config.serverProperties());

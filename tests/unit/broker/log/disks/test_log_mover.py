@@ -12,7 +12,7 @@ from types import FunctionType, MethodType, ModuleType
 
 import pytest
 from harness.fake_file_system import FakeFileSystem, Killed
-from harness.log_builder import append, content, end, write
+from harness.log_builder import SMALL, append, content, end, write
 from harness.several_disks import KEY, NAME, filled, opened, places, registered, stop
 from harness.virtual_loop import run_virtual
 from klamm.broker.log.disks.log_dirs import LogDirs
@@ -21,7 +21,7 @@ from klamm.broker.log.log_retention import delete_expired_segments
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.segments.descriptor_pool import DescriptorPool
 from klamm.proto.errors import ErrorCode
-from klamm.proto.identifiers import LeaderEpoch, Offset
+from klamm.proto.identifiers import LeaderEpoch, Offset, TopicPartition
 
 
 async def attempt(dirs: LogDirs, meanwhile: Callable[[int], object] = lambda _: None) -> None:
@@ -85,6 +85,21 @@ def test_a_log_moves_with_all_its_files_while_it_grows_and_loses_expired_segment
         await stop(dirs)
         dirs = opened(disk)
         assert (content(dirs.logs[KEY]), dirs.previous_broker_epoch, list(dirs.rebuilt.take())) == (records, 1, [])
+
+    run_virtual(main)
+
+
+def test_a_topic_with_the_longest_name_can_be_moved() -> None:
+    async def main(_: object) -> None:
+        disk = FakeFileSystem()
+        dirs = registered(disk)
+        topic = "x" * 249
+        append(dirs.create(topic, KEY.topic_id, 0, SMALL), b"value")
+        folders: set[str] = set()
+        assert dirs.move(TopicPartition(topic, 0), "/b") is ErrorCode.NONE
+        await attempt(dirs, lambda _: folders.update(disk.folders))
+        assert places(dirs) == [f"/b/{topic}-0"]
+        assert max(len(folder.rpartition("/")[2]) for folder in folders) == 255  # the limit of file systems
 
     run_virtual(main)
 
