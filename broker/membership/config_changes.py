@@ -106,6 +106,8 @@ class ConfigChanges:
         kind = resource.resource_type
         if kind == CONFIG_RESOURCE_BROKER_LOGGER:
             return self._change_log_levels(command, resource)
+        if kind in (CONFIG_RESOURCE_TOPIC, CONFIG_RESOURCE_GROUP) and not resource.resource_name:
+            return _Outcome(ErrorCode.INVALID_REQUEST, "Name a topic or group. Their defaults are settings of brokers.")
         if refusal := self._cleanup_policy_error(resource, image):
             return refusal
         if kind == CONFIG_RESOURCE_BROKER:
@@ -128,8 +130,6 @@ class ConfigChanges:
         return _Outcome(ErrorCode.INVALID_CONFIG, message)
 
     def _group_error(self, resource: AlterConfigsResource, image: MetadataImage) -> _Outcome | None:
-        if not resource.resource_name:
-            return None  # the controllers refuse it, whatever its values are
         altered = _altered(resource, image)
         defaults = self.describer.group_defaults(image)
         changed = {config.name for config in resource.configs}

@@ -230,8 +230,6 @@ def _resource_error(image: MetadataImage, resource: command_pb2.AlterConfigsReso
     if resource.resource_type == CONFIG_RESOURCE_TOPIC:
         if name in image.topics:
             return None
-        if not name:
-            return ItemError(ErrorCode.INVALID_REQUEST, "Name a topic. Defaults for all topics are broker settings.")
         problem = topic_name_error(name)
         if problem is not None:
             return ItemError(ErrorCode.INVALID_TOPIC_EXCEPTION, problem)

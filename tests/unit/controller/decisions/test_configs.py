@@ -45,7 +45,6 @@ def test_keys_are_set_changed_and_deleted() -> None:
     [
         ({"resource_type": TOPIC, "resource_name": "b"}, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "does not exist"),
         ({"resource_type": TOPIC, "resource_name": "a b"}, ErrorCode.INVALID_TOPIC_EXCEPTION, "only ASCII"),
-        ({"resource_type": TOPIC, "resource_name": ""}, ErrorCode.INVALID_REQUEST, "Name a topic"),
         ({"resource_type": BROKER, "resource_name": "2"}, ErrorCode.BROKER_ID_NOT_REGISTERED, "No broker with id 2"),
         ({"resource_type": BROKER, "resource_name": "01"}, ErrorCode.INVALID_REQUEST, "must be an integer"),
         ({"resource_type": BROKER, "resource_name": "9" * 5000}, ErrorCode.INVALID_REQUEST, "must be an integer"),

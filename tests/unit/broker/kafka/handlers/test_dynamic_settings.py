@@ -196,8 +196,9 @@ def test_names_of_groups_and_their_number_are_limited(monkeypatch: pytest.Monkey
     assert alter(handlers, GROUP, "a", {SESSION: "60000"}) == ""
 
 
-def test_a_missing_name_of_a_group_is_reported_before_a_bad_value() -> None:
-    assert alter(broker(), GROUP, "", {SESSION: "200000"}).startswith("invalid_request: The name of a group")
+@pytest.mark.parametrize(("kind", "key"), [(TOPIC, "flush.messages"), (GROUP, SESSION)])
+def test_a_missing_name_is_an_invalid_request_whatever_the_value(kind: int, key: str) -> None:
+    assert alter(broker(), kind, "", {key: "200000"}).startswith("invalid_request: Name a topic or group")
 
 
 # --- brokers ---
