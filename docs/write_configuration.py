@@ -73,6 +73,14 @@ _NARROWER: Final = {
 }
 """Why Klamm refuses values that Kafka allows. tests/contract/test_kafka_setting_names.py checks the list."""
 
+_ONLY_IN_THE_FILE: Final = "only in the file; a change of a running broker is refused"
+_REMARKS: Final = _NARROWER | {
+    "log.cleaner.backoff.ms": "0 counts as 100, so that an idle cleaner does not keep a core busy",
+    "max.connection.creation.rate": "0 counts as 1",
+    "sasl.mechanism.inter.broker.protocol": _ONLY_IN_THE_FILE,
+    "ssl.endpoint.identification.algorithm": _ONLY_IN_THE_FILE,
+}
+
 
 def _default(name: str, value: Any) -> str:
     if value is REQUIRED:
@@ -212,7 +220,7 @@ def _known(fate: Fate) -> Fate:
 
 
 def _honoured(name: str) -> str:
-    return f"| `{name}` | honoured | {_NARROWER[name]} |" if name in _NARROWER else f"| `{name}` | honoured | |"
+    return f"| `{name}` | honoured | {_REMARKS[name]} |" if name in _REMARKS else f"| `{name}` | honoured | |"
 
 
 def _fates(fates: Mapping[str, Fate]) -> str:
