@@ -41,10 +41,9 @@ def simulator(job: Job) -> None:
 
 @job_in("default")
 def main_paths(job: Job) -> None:
-    """The main path of each feature and client, with real processes, without a memory limit and with a small one."""
+    """The main path of each feature and client, with real processes."""
     job.install("kcat")
     job.tests()
-    job.tests(options=SMALL_MEMORY)
 
 
 # An area has the other tests of one part of Klamm. Most of them start real processes.
@@ -104,6 +103,13 @@ def security(job: Job) -> None:
     """TLS, logins, permissions and hostile input."""
     job.install("ip", "kcat")
     job.tests()
+
+
+@job_in("areas")
+def small_memory(job: Job) -> None:
+    """The main paths again, on nodes with a small memory limit."""
+    job.install("kcat")
+    job.tests(job="main-paths", options=SMALL_MEMORY)
 
 
 @job_in("areas")

@@ -20,6 +20,8 @@ from klamm.proto.broker_pb2 import FetchRequest, PartitionFetchRequest
 from klamm.proto.errors import RequestTimedOutError
 from klamm.transport.channels import WINDOW_BYTES, client_channel
 
+pytestmark = pytest.mark.job("network")  # each test waits for seconds of real time
+
 BYTES_PER_SECOND = 200_000
 TIMEOUT_MS = 2_500
 LARGE = os.urandom(900_000)
