@@ -167,8 +167,12 @@ def test_a_reassignment_is_executed_throttled_and_verified(
         assert "is completed" in tools.run("kafka-reassign-partitions", *at, "--verify")
         wait_until_known_everywhere(plain_cluster)
         resources = (ConfigResource(ConfigResourceType.TOPIC, name), ConfigResource(ConfigResourceType.BROKER, "1"))
-        for entries in admin.describe_configs(resources).values():
-            assert {entry.source for entry in entries if ".throttled." in entry.name} == {"DEFAULT"}
+        described = admin.describe_configs(resources)
+        of_topic, of_broker = (
+            {entry.source for entry in described[resource] if ".throttled." in entry.name} for resource in resources
+        )
+        assert of_topic == {"DEFAULT"}
+        assert not of_broker  # as in Kafka, a rate is described only while it is set
 
 
 def _replicas(cluster: LocalCluster, topic: str) -> list[int]:
