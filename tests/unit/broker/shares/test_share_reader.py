@@ -17,6 +17,8 @@ from klamm.proto.errors import ErrorCode
 from klamm.proto.records.batch import HEADER_SIZE, parse_header, signed_batch
 from klamm.proto.records.codec import build_batch, new_builder
 
+pytestmark = pytest.mark.interpreted  # compiled code does not take a mock for the log
+
 GZIP = 1
 
 
