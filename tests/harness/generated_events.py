@@ -143,12 +143,15 @@ def growing_shapes(draw: st.DrawFn, form: str, library: str) -> tuple[Shape, Sha
 
     def grown(shape: Shape, *, may_be_union: bool) -> Shape:
         """Changes one place, which may be at any depth."""
+        if form == "protobuf" and shape in (Wrapped("optional", INTEGER), Wrapped("optional", BOOLEAN)):
+            return Either(shape.inner, STRING)
         if isinstance(shape, Wrapped):
             return shape._replace(inner=grown(shape.inner, may_be_union=form != "protobuf"))
         if isinstance(shape, Either):
             return shape._replace(first=grown(shape.first, may_be_union=False))
         if isinstance(shape, Scalar):
-            is_simple = shape in (INTEGER, BOOLEAN) and may_be_union
+            # Protobuf does not write the zero of a plain field, so as part of a `oneof` that field would be unset.
+            is_simple = shape in (INTEGER, BOOLEAN) and may_be_union and form != "protobuf"
             return Either(shape, STRING) if is_simple else shape
         changes = ["field", "inner", "inner"]
         if may_be_union and library != "dataclass":  # msgspec allows only one dataclass in a union

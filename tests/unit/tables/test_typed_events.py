@@ -90,6 +90,21 @@ def test_strings_and_json_text_do_not_share_a_column() -> None:
     check_topics(st.just((paid, Either(paid, refund))), "json", "pydantic", has_registry=True, examples=4)
 
 
+@pytest.mark.parametrize("library", ["pydantic", "msgspec"])
+def test_lists_of_anything_keep_their_values(library: str) -> None:
+    anything = Wrapped("list", ANYTHING)
+    paid = Record("Paid", {"notes": anything, "notes_by_day": Wrapped("map", anything)})
+    check_topics(st.just((paid, paid)), "json", library, has_registry=True, examples=2)
+
+
+@pytest.mark.parametrize("has_registry", [True, False])
+def test_an_optional_protobuf_field_joins_a_oneof(has_registry: bool) -> None:
+    amount = INTEGER._replace(values=st.sampled_from([0, 1]))
+    old = Record("Paid", {"amount": Wrapped("optional", amount)})
+    new = Record("Paid", {"amount": Either(amount, STRING)})
+    check_topics(st.just((old, new)), "protobuf", "protobuf", has_registry=has_registry, examples=4)
+
+
 @pytest.mark.parametrize(("form", "has_registry"), [("json", True), ("json", False), ("protobuf", True)])
 def test_two_kinds_of_events_give_one_field_related_types(form: str, has_registry: bool) -> None:
     large = INTEGER._replace(values=st.sampled_from([2**53 + 1, 1]))
@@ -268,6 +283,8 @@ class Comparison:
         self._text_paths = {
             path for path in kinds if has_json_schema and (len(kinds[path]) > 1 or kinds[path] & untyped)
         }
+        if has_json_schema and library != "pydantic":  # msgspec describes list[Any] as an array without `items`
+            self._text_paths |= {path for path in kinds if kinds.get(f"{path}[]") == {ANYTHING.name}}
         for path in sorted(kinds, key=len, reverse=True):  # a map of JSON text is JSON text as a whole
             if "map" in kinds[path] and f"{path}[]" in self._text_paths:
                 self._text_paths.add(path)
