@@ -52,6 +52,11 @@ def run(test: Test, values: list[bytes]) -> None:
     asyncio.run(main())
 
 
+def assert_no_warnings(caplog: pytest.LogCaptureFixture) -> None:
+    """Call it while the fake broker runs. Afterwards, gRPC may log that asyncio has cancelled one of its calls."""
+    assert [record.message for record in caplog.records if record.levelno >= logging.WARNING] == []
+
+
 def test_a_consumer_gets_a_large_batch_and_blames_nobody(caplog: pytest.LogCaptureFixture) -> None:
     async def test(_: FakeCluster, __: Relay, arguments: dict[str, Any]) -> None:
         async with AsyncConsumer("t", auto_offset_reset="earliest", **arguments) as consumer:
@@ -60,9 +65,9 @@ def test_a_consumer_gets_a_large_batch_and_blames_nobody(caplog: pytest.LogCaptu
                 was_receiving |= is_receiving(consumer)
             assert [record.value for record in polled[TopicPartition("t", 0)]] == [LARGE]
             assert was_receiving
+        assert_no_warnings(caplog)
 
     run(test, [LARGE])
-    assert [record.message for record in caplog.records if record.levelno >= logging.WARNING] == []
 
 
 def test_the_first_records_of_a_backlog_do_not_wait_for_the_rest() -> None:
@@ -80,9 +85,9 @@ def test_a_producer_writes_a_large_batch_at_the_first_attempt(caplog: pytest.Log
         async with AsyncProducer(retries=0, **arguments) as producer:
             await producer.send_and_wait("t", LARGE)
         assert cluster.topics["t"][1][0].values() == [LARGE]
+        assert_no_warnings(caplog)
 
     run(test, [])
-    assert [record.message for record in caplog.records if record.levelno >= logging.WARNING] == []
 
 
 def test_small_requests_do_not_time_out_while_earlier_ones_are_answered() -> None:
