@@ -1,7 +1,8 @@
 """Checks that a stopping broker hands over its partitions first: rule 26.
 
-When a broker closes its logs, the controllers have removed it from every ISR that has other members. The exception is a
-broker that could not reach the controllers for as long as it may wait.
+When a broker closes its logs, the controllers have removed it from every ISR that has other members. There are two
+exceptions: a broker that could not reach the controllers for as long as it may wait, and a leader whose followers in
+the ISR are all stopping too, because none of them may take over.
 """
 
 from __future__ import annotations
@@ -52,7 +53,10 @@ class DepartureOracle:
         if registered is None or registered.broker_epoch != broker_epoch:
             return
         for topic, partition in image.partitions():
-            if broker_id in partition.isr and len(partition.isr) > 1:
+            others = [member for member in partition.isr if member != broker_id]
+            are_others_stopping = all(image.brokers[member].in_controlled_shutdown for member in others)
+            is_last_leader = partition.leader == broker_id and are_others_stopping
+            if broker_id in partition.isr and others and not is_last_leader:
                 self._report(
                     26,
                     f"broker {broker_id} stops in good order and is in the ISR {list(partition.isr)} of "
