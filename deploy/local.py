@@ -374,6 +374,14 @@ class LocalCluster:
     def kill(self, node: int | str) -> None:
         """Kills a node with SIGKILL and waits until its process has ended.
 
+        Example:
+
+            from klamm.testing import LocalCluster
+
+            with LocalCluster(brokers=2, controllers=1) as cluster:
+                cluster.kill(2)
+                assert not cluster.is_running(2)
+
         :param node: the node's name, or a broker's id, as `LocalCluster` describes
         :raises KeyError: there is no such node
         :raises NodeStateError: the node is down

@@ -45,7 +45,18 @@ SECTIONS: Final = {
         ),
     ],
     "consumers": [
-        ApiPage("sdk/consumer", "Consumer", "Reads records.", "Consumer -transactional_reads, ConsumerArguments"),
+        ApiPage(
+            "sdk/consumer",
+            "Consumer",
+            "Reads records.",
+            "Consumer -run -run_batches -transactional_reads, ConsumerArguments",
+        ),
+        ApiPage(
+            "sdk/consumer-run",
+            "Consumer: services",
+            "Methods of a consumer that call a handler for each record or batch.",
+            "Consumer.run, Consumer.run_batches",
+        ),
         ApiPage(
             "sdk/async-consumer", "AsyncConsumer", "The consumer for asyncio.", "AsyncConsumer -transactional_reads"
         ),
@@ -291,7 +302,14 @@ SECTIONS: Final = {
             "test-kit/local-cluster",
             "LocalCluster",
             "A cluster of local processes, or in a container.",
-            "LocalCluster -before_disruption -control -layout -observer, container.KlammContainer",
+            """LocalCluster -before_disruption -control -layout -observer -kill -pause -resume -cut_off -reconnect,
+            container.KlammContainer""",
+        ),
+        ApiPage(
+            "test-kit/local-cluster-faults",
+            "LocalCluster: faults",
+            "Methods of a local cluster that kill, pause or cut off a node.",
+            "LocalCluster.kill, LocalCluster.pause, LocalCluster.resume, LocalCluster.cut_off, LocalCluster.reconnect",
         ),
         ApiPage(
             "test-kit/errors",

@@ -50,6 +50,7 @@ def test_the_sdk_needs_no_import_from_an_inner_module() -> None:
     assert {path.rpartition(".")[0] for path in paths} == {
         "klamm.client",
         "klamm.client.Admin",
+        "klamm.client.Consumer",
         "klamm.client.tracing",
         "klamm.schemas",
     }
