@@ -16,7 +16,7 @@ from simulator.oracles.sight import problems_of
 from simulator.run import run_script
 from simulator.worlds.cluster import ClusterWorld, Node
 
-pytestmark = pytest.mark.rules("44")
+pytestmark = [pytest.mark.rules("44"), pytest.mark.job("network")]
 
 Links = set[tuple[str, str]]
 

@@ -12,6 +12,8 @@ from simulator.run import run_plan
 from simulator.schedule import SLOW_LINK_SETTINGS, draw, with_slow_links
 from simulator.worlds.cluster import ClusterWorld, simulate
 
+pytestmark = pytest.mark.job("network")
+
 
 @pytest.mark.parametrize("round_trip_ms", SLOW_LINK_SETTINGS)
 def test_everything_is_committed_although_the_links_of_clients_are_slow_too(round_trip_ms: int) -> None:

@@ -24,6 +24,8 @@ from klamm.proto.errors import ErrorCode
 from klamm.proto.records.batch import set_offset_and_epoch
 from klamm.proto.records.codec import build_batch, new_builder
 
+pytestmark = pytest.mark.job("operations")
+
 
 @pytest.fixture
 def cluster() -> Iterator[FakeCluster]:

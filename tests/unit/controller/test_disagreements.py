@@ -24,6 +24,8 @@ from klamm.proto import command_pb2 as pb
 from klamm.proto.identifiers import BrokerId
 from klamm.proto.problems_pb2 import ProblemKind
 
+pytestmark = pytest.mark.job("operations")
+
 RETENTION = ProblemKind.RETENTION_DIFFERS
 DIFFERS = ProblemKind.SECURITY_DIFFERS
 WEAKENED = ProblemKind.SECURITY_WEAKENED

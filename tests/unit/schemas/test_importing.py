@@ -11,6 +11,8 @@ from klamm.schemas.export import export_registry
 from klamm.schemas.importing import copy_registry, import_registry
 from klamm.schemas.registry_client import RegistryClient, RegistryError, RegistrySettings
 
+pytestmark = pytest.mark.job("schemas")
+
 V1, V2 = record(id="int"), record(id="int", note=("string", ""))
 TO_ADDRESS = [{"name": "Address", "subject": "address", "version": 1}]
 
@@ -67,7 +69,6 @@ def test_a_copy_has_everything_and_keeps_the_global_mode(source: Client, target:
     assert target.api.register("new", record()) == (3, 1)
 
 
-@pytest.mark.job("schemas")
 def test_a_copy_can_be_repeated_after_a_crash_at_any_write(source: Client) -> None:
     expected = export_registry(source)
     for writes_max in itertools.count():

@@ -57,6 +57,8 @@ from klamm.tables import scan
 from klamm.tables.connection import Connection
 from klamm.tables.sources import source_of
 
+pytestmark = pytest.mark.job("tables")
+
 LIBRARIES = ("pydantic", "msgspec", "dataclass")
 COMBINATIONS = [
     *(("json", library, has_registry) for library in LIBRARIES for has_registry in (True, False)),

@@ -36,6 +36,8 @@ from klamm.cluster.security.acls import (
 from klamm.cluster.security.authorization import Authorization
 from klamm.proto import broker_pb2
 
+pytestmark = pytest.mark.job("security")
+
 EXISTS, MISSING = "topic-that-exists", "topic-that-is-not"
 assert len(EXISTS) == len(MISSING)
 ROUNDS = 25
@@ -127,7 +129,6 @@ def authorizations(is_super_user: bool) -> Authorization:
 
 
 @pytest.mark.hole("8-hidden-topic-kafka")
-@pytest.mark.job("slow")
 @pytest.mark.parametrize("name", KAFKA_APIS)
 def test_no_kafka_api_tells_whether_a_hidden_topic_exists(name: str, tmp_path: Path) -> None:
     async def responses(client: KafkaClient, version: int, seed: int, topic: str) -> list[bytes]:
@@ -168,7 +169,6 @@ def test_no_kafka_api_tells_whether_a_hidden_topic_exists(name: str, tmp_path: P
 
 
 @pytest.mark.hole("8-hidden-topic-grpc")
-@pytest.mark.job("slow")
 @pytest.mark.parametrize("name", GRPC_CALLS)
 def test_no_grpc_call_tells_whether_a_hidden_topic_exists(name: str, tmp_path: Path) -> None:
     method = broker_pb2.DESCRIPTOR.services_by_name["Broker"].methods_by_name[name]

@@ -13,6 +13,8 @@ from klamm.proto.problems_pb2 import ProblemKind
 from klamm.proto.records.transaction_marker import TransactionMarker
 from simulator.worlds.replicas import ReplicaWorld
 
+pytestmark = pytest.mark.job("recovery")
+
 
 async def restart_without_the_last_two_of_five(cluster: ReplicaWorld, number: int) -> None:
     for _ in range(5):
@@ -66,7 +68,6 @@ def test_a_follower_misses_records_until_it_has_copied_them() -> None:
 
 
 @pytest.mark.rules("40")
-@pytest.mark.job("slow")
 @pytest.mark.parametrize("restarts", [0, 1])
 @pytest.mark.parametrize("tail", [3, 1, 0], ids=["by a tail that was never committed", "in part", "by new records"])
 def test_lost_records_are_reported_although_their_offsets_are_taken(tail: int, restarts: int) -> None:
@@ -132,7 +133,6 @@ def reports_a_loss(cluster: ReplicaWorld) -> bool:
 
 
 @pytest.mark.rules("40")
-@pytest.mark.job("slow")
 @pytest.mark.parametrize("hit", [(1, 2, 3), (1, 2)])
 def test_segments_alone_keep_their_records(hit: tuple[int, ...]) -> None:
     async def test(cluster: ReplicaWorld) -> None:
@@ -146,7 +146,6 @@ def test_segments_alone_keep_their_records(hit: tuple[int, ...]) -> None:
 
 
 @pytest.mark.rules("40")
-@pytest.mark.job("slow")
 @pytest.mark.parametrize(("hit", "is_lost"), [((1, 2, 3), True), ((1, 2), False)])
 def test_logs_that_are_all_set_aside_do_not_pass_for_empty(hit: tuple[int, ...], is_lost: bool) -> None:
     async def test(cluster: ReplicaWorld) -> None:
@@ -174,7 +173,6 @@ def test_the_last_replica_in_sync_keeps_its_segments_or_reports_a_loss(are_zeroe
 
 
 @pytest.mark.rules("40")
-@pytest.mark.job("slow")
 @pytest.mark.parametrize(("hit", "is_lost"), [((1, 2, 3), True), ((1, 2), False)])
 def test_segments_alone_that_are_all_cut_report_a_loss(hit: tuple[int, ...], is_lost: bool) -> None:
     async def test(cluster: ReplicaWorld) -> None:
@@ -192,7 +190,6 @@ def test_segments_alone_that_are_all_cut_report_a_loss(hit: tuple[int, ...], is_
 
 
 @pytest.mark.rules("40")
-@pytest.mark.job("slow")
 @pytest.mark.parametrize("order", [(1, 2), (2, 1)])
 def test_segments_alone_are_compared_in_any_order_of_starts(order: tuple[int, ...]) -> None:
     async def test(cluster: ReplicaWorld) -> None:
@@ -229,7 +226,6 @@ def keep_only_segments(cluster: ReplicaWorld, number: int, within: str = "/") ->
 
 
 @pytest.mark.rules("40")
-@pytest.mark.job("slow")
 @pytest.mark.parametrize("within", ["/", "/t-0/"])  # the checkpoints of the data folder are lost too, or not
 @pytest.mark.parametrize("count", [1, 2, 3])
 @pytest.mark.parametrize("starts", [(1,), (1, 2), (2, 1), (1, 1, 2)])

@@ -10,7 +10,7 @@ from harness.compaction_story import SETTINGS, Story, told
 from harness.three_replicas import led, partition, replica, topic
 from klamm.broker.log.state_file import Doubt
 
-pytestmark = pytest.mark.job("slow")
+pytestmark = pytest.mark.job("recovery")
 
 
 async def put_back(story: Story, number: int, copy: str, keys: int = 4, *, stops_last: bool = False) -> None:

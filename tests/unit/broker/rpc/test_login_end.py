@@ -55,6 +55,8 @@ from klamm.proto.errors import ErrorCode, SaslAuthenticationFailedError
 from klamm.proto.identifiers import TopicPartition
 from klamm.transport.channels import client_channel
 
+pytestmark = pytest.mark.job("security")
+
 
 def test_a_login_that_ends_while_a_response_is_sent_does_not_break_the_sending() -> None:
     """gRPC tells the client nothing if its own work is cancelled: the client would wait for the rest of the stream."""
@@ -181,7 +183,6 @@ def test_an_idle_stream_ends_at_once_with_its_login() -> None:
     run_virtual(main)
 
 
-@pytest.mark.job("slow")
 def test_a_stream_ends_with_its_login_and_producers_do_not_notice(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -207,7 +208,6 @@ def test_a_stream_ends_with_its_login_and_producers_do_not_notice(
     run(tmp_path, SASL, test)
 
 
-@pytest.mark.job("slow")
 @pytest.mark.parametrize(("acks", "is_rare"), [(0, False), (1, False), (0, True)])
 def test_a_producer_that_never_retries_loses_nothing_when_its_login_ends(
     acks: int, is_rare: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -240,7 +240,6 @@ def test_a_producer_that_never_retries_loses_nothing_when_its_login_ends(
     run(tmp_path, SASL, test)
 
 
-@pytest.mark.job("slow")
 @pytest.mark.parametrize("calls_late_callbacks", [False, True], ids=["gRPC", "test cluster"])
 def test_no_call_inherits_the_later_login_of_a_stream_that_had_ended(
     calls_late_callbacks: bool, tmp_path: Path
@@ -295,7 +294,6 @@ def test_a_stream_is_not_replaced_while_a_request_on_it_has_no_response(tmp_path
     run(tmp_path, SASL, test)
 
 
-@pytest.mark.job("slow")
 @pytest.mark.parametrize("acks", [0, 1])
 @pytest.mark.parametrize("has_stream", [False, True])
 def test_a_producer_loses_nothing_when_its_password_is_set_again(acks: int, has_stream: bool, tmp_path: Path) -> None:
@@ -319,7 +317,6 @@ def test_a_producer_loses_nothing_when_its_password_is_set_again(acks: int, has_
     run(tmp_path, SASL, test)
 
 
-@pytest.mark.job("slow")
 @pytest.mark.parametrize("moment", ["during the next login", "before the next stream", "provider fails"])
 def test_a_producer_loses_nothing_when_its_next_login_is_disturbed(
     moment: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -349,7 +346,6 @@ def test_a_producer_loses_nothing_when_its_next_login_is_disturbed(
     run(tmp_path, SASL, test)
 
 
-@pytest.mark.job("slow")
 def test_a_producer_loses_nothing_when_a_quota_holds_it_back_beyond_its_login(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -369,7 +365,6 @@ def test_a_producer_loses_nothing_when_a_quota_holds_it_back_beyond_its_login(
     run(tmp_path, SASL, test)
 
 
-@pytest.mark.job("slow")
 @pytest.mark.parametrize("held_by", ["a request that never comes", "a stream that is silent"])
 def test_the_connection_of_a_call_that_outlives_its_password_is_closed(held_by: str, tmp_path: Path) -> None:
     """Otherwise whoever once had the password could keep all calls of the user busy."""
@@ -420,7 +415,6 @@ def test_a_call_is_overdue_after_its_login_unless_the_broker_is_at_work_on_it(is
     run_virtual(main)
 
 
-@pytest.mark.job("slow")
 def test_a_stream_ends_when_its_user_is_removed(tmp_path: Path) -> None:
     """Otherwise it could go on writing for an hour."""
 
@@ -441,7 +435,6 @@ def test_a_stream_ends_when_its_user_is_removed(tmp_path: Path) -> None:
     run(tmp_path, SASL, test)
 
 
-@pytest.mark.job("slow")
 @pytest.mark.parametrize("why", ["the user is removed", "its time is over"])
 def test_the_session_of_a_producer_ends_with_its_login_and_aborts_nothing(
     why: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -493,7 +486,6 @@ async def heartbeat_of_a_new_producer(served: Served, stub: Any) -> ProducerHear
     )
 
 
-@pytest.mark.job("slow")
 def test_the_login_of_an_open_stream_ends_when_the_secret_is_replaced(tmp_path: Path) -> None:
     async def test(served: Served) -> None:
         cluster = served.broker.cluster
@@ -510,7 +502,6 @@ def test_the_login_of_an_open_stream_ends_when_the_secret_is_replaced(tmp_path: 
     run(tmp_path, SASL, test)
 
 
-@pytest.mark.job("slow")
 @pytest.mark.parametrize("skew_minutes", [-60, -30, 120])
 def test_a_client_works_with_brokers_whose_clocks_disagree(tmp_path: Path, skew_minutes: int) -> None:
     async def use_both(first: Served, second: Served) -> None:
@@ -541,7 +532,6 @@ def test_a_client_works_with_brokers_whose_clocks_disagree(tmp_path: Path, skew_
     run(tmp_path, SASL, test)
 
 
-@pytest.mark.job("slow")
 def test_the_session_of_a_producer_logs_in_at_a_coordinator_that_refuses_its_token(tmp_path: Path) -> None:
     async def test(served: Served) -> None:
         async with client_channel(served.address) as channel:
@@ -558,7 +548,6 @@ def test_the_session_of_a_producer_logs_in_at_a_coordinator_that_refuses_its_tok
     run(tmp_path, SASL, test)
 
 
-@pytest.mark.job("slow")
 @pytest.mark.parametrize("is_paused", [False, True])
 def test_a_consumer_replaces_its_stream_before_its_login_ends(
     is_paused: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

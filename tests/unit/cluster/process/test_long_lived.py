@@ -13,7 +13,7 @@ import pytest
 from harness.virtual_loop import VirtualLoop, run_virtual
 from klamm.cluster.process.long_lived import FEWEST, QUIET_S, WAIT_S_MAX, LongLivedReplicas
 
-pytestmark = pytest.mark.job("slow")
+pytestmark = pytest.mark.job("cluster")
 
 
 class Replica:

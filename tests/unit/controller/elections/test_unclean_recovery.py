@@ -16,6 +16,8 @@ from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import BrokerId
 from klamm.proto.problems_pb2 import ProblemKind
 
+pytestmark = pytest.mark.job("cluster")
+
 
 class Scene(ComparedLogs):
     """Three brokers, and the topic "a" with one partition on all of them."""

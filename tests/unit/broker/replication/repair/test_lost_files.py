@@ -16,6 +16,8 @@ from klamm.broker.replication.problems import ProblemKind
 from klamm.proto.errors import ErrorCode, KafkaStorageError
 from klamm.proto.identifiers import BrokerId, Offset
 
+pytestmark = pytest.mark.job("cluster")
+
 FOLDER = "/broker-2/t-0"
 FIRST = f"{FOLDER}/{0:020d}.log"
 

@@ -14,6 +14,8 @@ from klamm.proto.records.batch import batches
 from klamm.proto.replication_pb2 import ReplicaFetchRequest, ReplicaPartitionData
 from klamm.transport.channels import WINDOW_BYTES
 
+pytestmark = pytest.mark.job("network")
+
 FOLLOWER = BrokerId(2)
 STEP_MS = 5
 BATCH_BYTES = 20_000
