@@ -126,7 +126,9 @@ def consume(cluster: LocalCluster, login: Login) -> None:
         auditor.commit(auditor.poll(WAIT_S), asynchronous=False)
 
     with ShareConsumer("jobs", group_id="workers", concurrency=3, **login) as worker:
-        done, given_back, also_done = next(worker), next(worker), next(worker)
+        done = next(worker)
+        given_back = next(worker)
+        also_done = next(worker)
         done.accept().get(WAIT_S)
         also_done.accept().get(WAIT_S)
         given_back.give_back().get(WAIT_S)

@@ -135,7 +135,7 @@ def test_a_merge_gets_a_warning_if_its_topics_differ_in_their_partitions(partiti
         joined = await handlers.call("streams_group_heartbeat", **(JOIN | merge))
         assert len(joined.active_tasks[0].partitions) == partitions
         warnings = [finding.warning for finding in handlers.warnings.current()]
-        assert [(each.kind, each.client, each.group, each.topic) for each in warnings] == expected
+        assert [(warning.kind, warning.client, warning.group, warning.topic) for warning in warnings] == expected
 
     run(scenario, {"a": 1, "b": partitions})
 
