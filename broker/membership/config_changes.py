@@ -38,10 +38,8 @@ from ...cluster.settings.kafka_names import KAFKA_BROKER_SETTINGS
 from ...cluster.settings.unsupported import unsupported
 from ...cluster.topic_config import CLUSTER_CONFIG_KEYS, DEAD_LETTER_ENABLE
 from ...proto.command_pb2 import (
-    ALTER_CONFIG_APPEND,
     ALTER_CONFIG_DELETE,
     ALTER_CONFIG_SET,
-    ALTER_CONFIG_SUBTRACT,
     AlterableConfig,
     AlterConfigsOutcome,
     AlterConfigsResource,
@@ -53,11 +51,6 @@ from ...proto.identifiers import ENTRIES_PER_COMMAND_MAX
 from .config_description import ConfigDescriber
 
 _PLACEHOLDER: Final = re.compile(r"\$\{[^${}:]*:")
-_LIST_OPERATIONS: Final = (ALTER_CONFIG_APPEND, ALTER_CONFIG_SUBTRACT)
-_CLEANUP_POLICY_KEYS: Final[Mapping[int, str]] = {
-    CONFIG_RESOURCE_TOPIC: "cleanup.policy",
-    CONFIG_RESOURCE_BROKER: "log.cleanup.policy",
-}
 
 
 class _Outcome(NamedTuple):
@@ -108,26 +101,9 @@ class ConfigChanges:
             return self._change_log_levels(command, resource)
         if kind in (CONFIG_RESOURCE_TOPIC, CONFIG_RESOURCE_GROUP) and not resource.resource_name:
             return _Outcome(ErrorCode.INVALID_REQUEST, "Name a topic or group. Their defaults are settings of brokers.")
-        if refusal := self._cleanup_policy_error(resource, image):
-            return refusal
         if kind == CONFIG_RESOURCE_BROKER:
             return await self._broker_error(resource, image)
         return self._group_error(resource, image) if kind == CONFIG_RESOURCE_GROUP else None
-
-    def _cleanup_policy_error(self, resource: AlterConfigsResource, image: MetadataImage) -> _Outcome | None:
-        """Refuses to append to a cleanup policy, or subtract from it, if it would delete records by surprise."""
-        key = _CLEANUP_POLICY_KEYS.get(resource.resource_type)
-        edits = (config for config in resource.configs if config.operation in _LIST_OPERATIONS)
-        edit = next((config for config in edits if config.name == key), None)
-        if edit is None:
-            return None
-        own = image.configs.get(_identity(resource), {}).get(edit.name)
-        defaults = self.describer.of_topic(image, {}, replication_factor=1)
-        inherited = next(config.value or "" for config in defaults if config.name == "cleanup.policy")
-        if not _deletes_by_surprise(edit, own, inherited):
-            return None
-        message = f"{key} would have 'delete' after this change, and old records would be deleted: set the whole value"
-        return _Outcome(ErrorCode.INVALID_CONFIG, message)
 
     def _group_error(self, resource: AlterConfigsResource, image: MetadataImage) -> _Outcome | None:
         altered = _altered(resource, image)
@@ -258,20 +234,6 @@ def _with_dead_letter_settings(command: Command, image: MetadataImage) -> Metada
             config_record(kind, name, key, text) for key, text in _altered(resource, image).items() if key in keys
         ]
     return image.replay(records, image.end_offset) if records else image
-
-
-def _deletes_by_surprise(edit: AlterableConfig, own: str | None, inherited: str) -> bool:
-    """Returns True if the edited policy would have `delete`, although the user expects it not to.
-
-    Without a policy of its own, the controllers start from `delete`, and not from the inherited one. They also
-    compare words with their spaces, and subtract a repeated word only once.
-    """
-    start = "delete" if own is None else own
-    names_delete = "delete" in edit.value
-    if names_delete and edit.operation == ALTER_CONFIG_SUBTRACT:
-        left = Counter(start.split(",")) - Counter(edit.value.split(","))
-        return any("delete" in word for word in left)
-    return own is None and not names_delete and "delete" not in inherited
 
 
 def _level_error(config: AlterableConfig, known: Mapping[str, str]) -> _Outcome | None:

@@ -63,6 +63,7 @@ NEAREST_KEYS_MAX: Final = 10
 
 _OPERATIONS: Final = frozenset(command_pb2.AlterConfigOperation.values())
 _NAME_LENGTH_MAX: Final = 1_000
+_DEFAULT_POLICY: Final = "log.cleanup.policy"
 _NO_CLIENT_METRICS: Final = ItemError(
     ErrorCode.INVALID_REQUEST,
     "Klamm does not collect metrics from clients (KIP-714), so it has no subscriptions to client metrics.",
@@ -159,7 +160,7 @@ def _changes(
         if names_author(resource, config):
             value: str | ItemError | None = config.value
         else:
-            value = _new_value(resource, config, stored, key_check)
+            value = _new_value(image, resource, config, stored, key_check)
         if isinstance(value, ItemError):
             return value
         wanted[config.name] = value
@@ -246,6 +247,7 @@ def _resource_error(image: MetadataImage, resource: command_pb2.AlterConfigsReso
 
 
 def _new_value(
+    image: MetadataImage,
     resource: command_pb2.AlterConfigsResource,
     config: command_pb2.AlterableConfig,
     stored: Mapping[str, str],
@@ -278,25 +280,42 @@ def _new_value(
             return ItemError(
                 ErrorCode.INVALID_CONFIG, f"Can't {verb} configuration {name}: it is not a list, its type is {key.type}"
             )
-        value = _combined(stored.get(name, key.default or ""), value, operation)
+        current = stored[name] if name in stored else _inherited(image, resource, key)
+        value = _combined(current, value, operation)
     problem = key_check.problem(name, value, kind)
     return value if problem is None else ItemError(ErrorCode.INVALID_CONFIG, problem)
 
 
+def _inherited(image: MetadataImage, resource: command_pb2.AlterConfigsResource, key: ConfigKey) -> str:
+    """Returns the value from which the edit of a list starts if the resource has none of its own.
+
+    Kafka always starts from the built-in default, so appending `compact` to an inherited `compact` turns `delete` on.
+    Here a cleanup policy starts from the inherited one. That is empty while the brokers' files are unknown.
+    """
+    name = resource.resource_name
+    if key.broker_synonym == _DEFAULT_POLICY:
+        defaults = {_DEFAULT_POLICY: "", **image.deleting_settings()}
+        return TopicConfig.resolve(image.topic_overrides(name), defaults).cleanup_policy
+    if key.name != _DEFAULT_POLICY:
+        return key.default or ""
+    if name == CLUSTER_RESOURCE_NAME:
+        return image.file_settings().get(_DEFAULT_POLICY, "")
+    node_id = image.node_of(BrokerId(int(name)))
+    return image.deleting_values(_DEFAULT_POLICY).get(node_id, "")
+
+
 def _combined(current: str, value: str, operation: int) -> str:
     """Adds words to a list or removes them. The user may name a hundred thousand."""
-    words = [word for word in current.split(",") if word]
-    named = Counter(value.split(","))
+    words = _words(current)
+    named = _words(value)
     if operation == command_pb2.ALTER_CONFIG_APPEND:
-        known = set(words)
-        return ",".join([*words, *(word for word in named if word not in known)])
-    left = []
-    for word in words:
-        if named[word]:
-            named[word] -= 1
-        else:
-            left.append(word)
-    return ",".join(left)
+        return ",".join(words | named)
+    return ",".join(word for word in words if word not in named)
+
+
+def _words(text: str) -> dict[str, None]:
+    """Returns the words of a list as an ordered set, without the spaces around them."""
+    return dict.fromkeys(word.strip() for word in text.split(",") if word.strip())
 
 
 def _raised_epochs(image: MetadataImage, records: list[MetadataRecord]) -> Iterator[MetadataRecord]:

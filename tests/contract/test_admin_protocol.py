@@ -103,6 +103,17 @@ def test_settings_of_topics_and_brokers(admin: AdminClient, cluster: LocalCluste
     assert int(of_broker["offsets.topic.num.partitions"].value) >= 1
 
 
+def test_appending_to_a_cleanup_policy_starts_from_the_brokers_file() -> None:
+    with LocalCluster(1, 1, combined=True, settings={"log.cleanup.policy": "compact"}, spare=False) as cluster:
+        admin = AdminClient({"bootstrap.servers": cluster.kafka_bootstrap_servers, "log_level": 0})
+        done(admin.create_topics([NewTopic("orders", 1)]))
+        append = ConfigEntry("cleanup.policy", "delete", incremental_operation=AlterConfigOpType.APPEND)
+        topic = ConfigResource(ConfigResource.Type.TOPIC, "orders", incremental_configs=[append])
+        done(admin.incremental_alter_configs([topic]))
+        [settings] = done(admin.describe_configs([topic]))
+        assert settings["cleanup.policy"].value == "compact,delete"
+
+
 def test_offsets_and_deleted_records(admin: AdminClient, servers: str, name: str) -> None:
     done(admin.create_topics([NewTopic(name, 1)]))
     produce(servers, name, 20)

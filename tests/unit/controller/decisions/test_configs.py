@@ -131,23 +131,6 @@ def test_a_list_of_very_many_words_is_refused_at_once() -> None:
     assert "longer than 1000 characters" in outcome.error_message
 
 
-def test_words_are_appended_to_lists_and_subtracted_from_them() -> None:
-    cluster = cluster_of(1)
-    cluster.create_topic("a", 1, 1)
-    topic = {"resource_type": TOPIC, "resource_name": "a"}
-    for operation, value, policy in (
-        (2, "compact", "delete,compact"),
-        (2, "compact", "delete,compact"),
-        (3, "delete", "compact"),
-        (3, "compact", ""),
-        (2, "compact", "compact"),
-    ):
-        assert not altered(
-            cluster, topic, {"name": "cleanup.policy", "value": value, "operation": operation}
-        ).error_code
-        assert cluster.image.topic_overrides("a") == {"cleanup.policy": policy}
-
-
 @pytest.mark.parametrize("scope", ["replicas", "rate"])
 def test_throttles_are_set_and_removed(scope: str) -> None:
     """`kafka-reassign-partitions --verify` removes them when all partitions have moved, even if there were none."""

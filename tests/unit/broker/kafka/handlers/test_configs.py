@@ -157,6 +157,7 @@ def test_a_group_goes_by_the_settings_of_its_broker(version: int) -> None:
 def test_some_keys_are_altered(version: int) -> None:
     handlers = handlers_with_topic()
     handlers.cluster.create_topic("b", 1, 1)
+    handlers.cluster.configure(None, log_cleanup_policy="delete")
     wanted = [
         altered(("retention.ms", DELETE, None), ("segment.ms", SET, "9"), ("cleanup.policy", APPEND, "compact")),
         altered(("segment.ms", SET, None), name="b"),

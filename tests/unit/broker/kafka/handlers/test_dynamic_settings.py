@@ -14,7 +14,7 @@ from klamm.cluster.security import audit_trail
 from klamm.controller.decisions import configs
 
 TOPIC, BROKER, LOGGER, METRICS, GROUP = 2, 4, 8, 16, 32
-SET, DELETE, APPEND, SUBTRACT = range(4)
+SET, DELETE, APPEND = range(3)
 SESSION = "consumer.session.timeout.ms"
 TLS = {
     "listeners": "GRPC://127.0.0.1:0,KAFKA://127.0.0.1:0",
@@ -69,42 +69,6 @@ def test_a_topic_can_return_to_its_defaults_after_all_its_settings_were_written_
     assert alter(handlers, TOPIC, "orders", {name: config.value for name, config in before.items()}) == ""
     handlers.ask("alter_configs", resources=[change(TOPIC, "orders", {})])
     assert describe(handlers, TOPIC, "orders") == before
-
-
-@pytest.mark.parametrize("operation", [APPEND, SUBTRACT])
-@pytest.mark.parametrize(
-    ("kind", "name", "key"),
-    [(TOPIC, "orders", "cleanup.policy"), (BROKER, "", "log.cleanup.policy"), (BROKER, "1", "log.cleanup.policy")],
-)
-def test_editing_an_inherited_cleanup_policy_does_not_turn_deletion_on(
-    kind: int, name: str, key: str, operation: int
-) -> None:
-    handlers = broker({"log.cleanup.policy": "compact"})
-    handlers.cluster.create_topic("orders")
-    error = alter(handlers, kind, name, {key: "compact"}, operation)
-    assert describe(handlers, TOPIC, "orders")["cleanup.policy"].value == "compact"
-    assert "set the whole value" in error
-    assert alter(handlers, kind, name, {key: "compact"}) == ""
-    assert alter(handlers, kind, name, {key: "compact"}, operation) == ""
-
-
-@pytest.mark.parametrize(("inherited", "appended"), [("delete", "compact"), ("compact", "compact, delete")])
-def test_appending_to_a_cleanup_policy_works_if_deletion_is_no_surprise(inherited: str, appended: str) -> None:
-    handlers = broker({"log.cleanup.policy": inherited})
-    handlers.cluster.create_topic("orders")
-    assert alter(handlers, TOPIC, "orders", {"cleanup.policy": appended}, APPEND) == ""
-    assert describe(handlers, TOPIC, "orders")["cleanup.policy"].value == "delete,compact"
-
-
-@pytest.mark.parametrize(("stored", "subtracted"), [("compact, delete", "delete"), ("compact,delete", " delete")])
-def test_subtracting_delete_does_not_succeed_while_deletion_goes_on(stored: str, subtracted: str) -> None:
-    handlers = broker()
-    handlers.cluster.create_topic("orders")
-    assert alter(handlers, TOPIC, "orders", {"cleanup.policy": stored}) == ""
-    assert "set the whole value" in alter(handlers, TOPIC, "orders", {"cleanup.policy": subtracted}, SUBTRACT)
-    assert alter(handlers, TOPIC, "orders", {"cleanup.policy": "compact,delete"}) == ""
-    assert alter(handlers, TOPIC, "orders", {"cleanup.policy": "delete"}, SUBTRACT) == ""
-    assert describe(handlers, TOPIC, "orders")["cleanup.policy"].value == "compact"
 
 
 # --- groups ---
