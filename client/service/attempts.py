@@ -132,7 +132,7 @@ class Attempts:
             raise error
 
     def blame(
-        self, record: ConsumerRecord, error: Exception, *, is_oldest: bool = True, is_isolated: bool = False
+        self, record: ConsumerRecord, error: Exception, *, has_turn: bool = True, is_isolated: bool = False
     ) -> Suspect:
         """Counts a failure as the record's fault. Raises the error if it is that of the record's dead letter.
 
@@ -140,7 +140,7 @@ class Attempts:
         """
         suspect = self.suspects.add(record)
         if suspect.final_error is None:
-            self._use_attempt(record, suspect, error, is_oldest=is_oldest, is_isolated=is_isolated)
+            self._use_attempt(record, suspect, error, has_turn=has_turn, is_isolated=is_isolated)
         elif isinstance(error, TOO_LARGE) and not suspect.is_too_large_to_copy:
             suspect.is_too_large_to_copy = True
         else:
@@ -222,18 +222,18 @@ class Attempts:
         suspect.slow_reason = reason
 
     def _use_attempt(
-        self, record: ConsumerRecord, suspect: Suspect, error: Exception, *, is_oldest: bool, is_isolated: bool
+        self, record: ConsumerRecord, suspect: Suspect, error: Exception, *, has_turn: bool, is_isolated: bool
     ) -> None:
         attempts_max = self._options.attempts
         cause = ungrouped(error)
         suspect.is_bad = isinstance(cause, BadRecordError)
         suspect.attempts += 1
-        suspect.attempts_as_oldest += is_oldest
-        counted = suspect.attempts if is_isolated else suspect.attempts_as_oldest
+        suspect.attempts_in_turn += has_turn
+        counted = suspect.attempts if is_isolated else suspect.attempts_in_turn
         is_last = suspect.is_bad or counted >= attempts_max
-        suspect.waits_for_turn = suspect.attempts >= attempts_max and not is_oldest and not is_last
+        suspect.waits_for_turn = suspect.attempts >= attempts_max and not has_turn and not is_last
         logger.log(
-            logging.WARNING if is_oldest or is_last else logging.INFO,  # an outage must not flood the log
+            logging.WARNING if has_turn or is_last else logging.INFO,  # an outage must not flood the log
             "record_failed record=%r attempt=%d error=%s%s",
             _address(record),
             suspect.attempts,
@@ -244,8 +244,8 @@ class Attempts:
             suspect.final_error = error
             return
         # A record that has had to wait for its turn gets the same pauses then as it would have had alone.
-        is_late_turn = is_oldest and suspect.attempts >= attempts_max
-        failure_count = suspect.attempts_as_oldest if is_late_turn else suspect.attempts
+        is_late_turn = has_turn and suspect.attempts >= attempts_max
+        failure_count = suspect.attempts_in_turn if is_late_turn else suspect.attempts
         suspect.retry_at_ms = self._clock.monotonic_ms() + self._pauses.pause_after_ms(failure_count)
 
     def _give_up(self, record: ConsumerRecord, suspect: Suspect) -> Generator[InUserCode, Any, int]:

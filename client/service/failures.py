@@ -110,7 +110,7 @@ class Suspect:
     """
 
     attempts: int = 0  # those that have failed through the record's own fault
-    attempts_as_oldest: int = 0  # those of them that count even during an outage (see `outage_guard.py`)
+    attempts_in_turn: int = 0  # those of them that count even during an outage (see `outage_guard.py`)
     waits_for_turn: bool = False  # it would have used up its attempts, but its last failure did not count
     outages: int = 0  # the calls that have failed without its fault, in a concurrent service
     retry_at_ms: float = 0

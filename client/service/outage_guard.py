@@ -3,9 +3,11 @@
 An outage would use up the attempts of all records in the window at once. Two rules keep it from costing more than it
 does without concurrency:
 
-1. Only the failures of the oldest record count, so records become dead letters at the pace of a serial service. The
-   exception is a record that fails in isolation: the one before it has not failed, and since its first failure,
-   successes have far outnumbered the records that are held up by failures.
+1. Failing records take turns, so they become dead letters at the pace of a serial service: only the failures of the
+   oldest one count, from the time at which a serial service would have reached it after the previous dead letter.
+   The exception is a record that fails in isolation: the one before it has not failed, and since its first failure,
+   successes have far outnumbered the records that are held up by failures. Without it, a trickle of hopeless records
+   would slow the service down to a serial one.
 2. Dead letters are "in a row" if they follow each other in their partition. They are also in a row if no call has
    succeeded between them, and as many of the latest records have all failed. Without that last condition, a few
    hopeless records would end the service merely because the good ones around them have finished sooner.
@@ -33,6 +35,13 @@ class _FirstFailure:
     successes_before: int  # includes the calls that were running, because they may have begun before an outage
 
 
+@dataclass(frozen=True, slots=True)
+class _LastTurn:
+    ended_ms: float = -math.inf
+    number: int = -1  # of the record that has become a dead letter
+    call_ms: float = 0  # the average of the successful calls until then
+
+
 class OutageGuard:
     """Watches the calls of one window. Tell it of a call's end before you tell the window."""
 
@@ -40,6 +49,8 @@ class OutageGuard:
         self._window = window
         self._limit = max_consecutive_failures
         self._successes = 0
+        self._successes_ms = 0.0  # how long these calls have taken together
+        self._last_turn = _LastTurn()
         self._latest_success = (-1.0, -1)  # when the latest successful call began, and the number of its record
         self._failing: dict[Entry, _FirstFailure] = {}
         self._excused: set[Entry] = set()  # their last error was an outage, so nobody waits for their turn
@@ -52,6 +63,7 @@ class OutageGuard:
     def succeeded(self, entry: Entry) -> None:
         """Notes that the handler has returned for a running record."""
         self._successes += 1
+        self._successes_ms += entry.duration_ms
         self._latest_success = max(self._latest_success, (self._window.running[entry], entry.number))
         self._given_up.clear()
         self._failing.pop(entry, None)
@@ -69,12 +81,14 @@ class OutageGuard:
         """Notes a failure that is known to be an outage."""
         self._excused.add(entry)
 
-    def gave_up(self, entry: Entry, *, is_bad: bool) -> None:
+    def gave_up(self, entry: Entry, now_ms: float, *, is_bad: bool) -> None:
         """Notes that a record becomes a dead letter. A bad one counts neither as a success nor as a failure."""
         first_failure = self._failing.pop(entry, None)
         self._excused.discard(entry)
         if not is_bad and first_failure is not None and entry not in self._dead_letters:
             self._given_up.append((first_failure.began_ms, entry.number))
+            call_ms = self._successes_ms / max(1, self._successes)
+            self._last_turn = _LastTurn(now_ms, entry.number, call_ms)
         self._dead_letters[entry] = not is_bad
         others_have_worked = first_failure is not None and self._successes > first_failure.successes_before
         is_key_at_fault = others_have_worked or entry in self._of_failing_keys
@@ -108,8 +122,18 @@ class OutageGuard:
         rivals = (other for group in (self._failing, self._window.running) for other in group)
         return all(other.number >= entry.number or other in self._excused for other in rivals)
 
+    def turn_begins_ms(self, entry: Entry) -> float:
+        """Returns when a serial service would have handled the good records since the last dead letter."""
+        last = self._last_turn
+        good_records = max(0, entry.number - last.number - 1)
+        return last.ended_ms + min(good_records, _SUCCESSES_PER_FAILURE) * last.call_ms
+
+    def has_turn(self, entry: Entry, now_ms: float) -> bool:
+        """Returns True if a failure of a call that begins now counts even during an outage."""
+        return self.is_oldest(entry) and now_ms >= self.turn_begins_ms(entry)
+
     def oldest_failing(self) -> Entry | None:
-        """Returns the record whose turn it is to use up its attempts."""
+        """Returns the record that is the next one to use up its attempts."""
         candidates = (entry for entry in self._failing if entry not in self._excused)
         return min(candidates, key=lambda entry: entry.number, default=None)
 

@@ -65,13 +65,14 @@ class WindowCalls:
     def start(self, now_ms: int) -> None:
         """Starts as many records as the window allows."""
         self._start_ready(now_ms)
-        if (entry := self._whose_turn_has_come()) is not None:
-            self._window.pause(entry, 0)
+        entry = self._next_in_turn()
+        if entry is not None and entry.retry_at_ms != (turn_begins_ms := self.guard.turn_begins_ms(entry)):
+            self._window.pause(entry, turn_begins_ms)
             self._start_ready(now_ms)
 
     def _start_ready(self, now_ms: int) -> None:
         while (entry := self._window.start(now_ms)) is not None:
-            task = asyncio.create_task(self._call(entry, now_ms, is_oldest=self.guard.is_oldest(entry)))
+            task = asyncio.create_task(self._call(entry, now_ms, has_turn=self.guard.has_turn(entry, now_ms)))
             task.add_done_callback(self._on_task_done)
             self._tasks[task] = entry
 
@@ -86,8 +87,9 @@ class WindowCalls:
 
         The next attempt writes the same results. Calling the handler again would break the order of the record's key.
         """
+        now_ms = self._clock.monotonic_ms()
         try:
-            self._blame(entry, error, self._clock.monotonic_ms(), is_oldest=self.guard.is_oldest(entry))
+            self._blame(entry, error, now_ms, has_turn=self.guard.has_turn(entry, now_ms))
         except Exception as final_error:  # noqa: BLE001  # the service ends with it
             self._halt(entry, final_error)
 
@@ -102,17 +104,17 @@ class WindowCalls:
         self._window.halt(entry)
         self.error = self.error or error
 
-    async def _call(self, entry: Entry, began_ms: int, *, is_oldest: bool) -> None:
+    async def _call(self, entry: Entry, began_ms: int, *, has_turn: bool) -> None:
         """Handles a record or sends its dead letter, and tells the window the outcome. An error ends the service.
 
-        :param is_oldest: as of the start of the call. When calls fail together, each is the oldest by its own end.
+        :param has_turn: as of the start of the call. When calls fail together, each is the oldest by its own end.
         """
         suspect = self._attempts.suspects.get(entry.record)
         if suspect is not None:
             in_a_row = 0 if suspect.final_error is None else self.guard.dead_letters_in_a_row(entry)
             self._attempts.check_may_continue(entry.record, suspect, in_a_row)
             if suspect.final_error is not None:
-                self.guard.gave_up(entry, is_bad=suspect.is_bad)
+                self.guard.gave_up(entry, began_ms, is_bad=suspect.is_bad)
             elif entry.results:  # see `refused`
                 self._window.finish(entry, entry.results, entry.result_bytes)
                 return
@@ -121,7 +123,7 @@ class WindowCalls:
         if error is None:
             self._finish(entry, results)
         elif fault_of(error) is Fault.RECORD:
-            self._blame(entry, error, began_ms, is_oldest=is_oldest)
+            self._blame(entry, error, began_ms, has_turn=has_turn)
         elif fault_of(error) is Fault.OUTAGE:
             self._wait_out(entry, error)
         else:
@@ -155,7 +157,7 @@ class WindowCalls:
             self.guard.succeeded(entry)
         elif suspect.is_bad:
             self._attempts.check_may_continue(entry.record, suspect, 0)  # it may just have proved unreadable
-            self.guard.gave_up(entry, is_bad=True)
+            self.guard.gave_up(entry, self._clock.monotonic_ms(), is_bad=True)
         held = () if results is None else tuple(results.held)
         self._window.finish(entry, held, sum(result.size_bytes for result in held))
 
@@ -170,14 +172,14 @@ class WindowCalls:
         self.guard.excused(entry)
         self._window.pause(entry, now_ms + pause_ms, keeps_slot_until_ms=now_ms + min(pause_ms, _KEPT_SLOT_MS))
 
-    def _blame(self, entry: Entry, error: Exception, began_ms: int, *, is_oldest: bool) -> None:
+    def _blame(self, entry: Entry, error: Exception, began_ms: int, *, has_turn: bool) -> None:
         self.guard.failed(entry, began_ms)
         is_isolated = self.guard.fails_in_isolation(entry)
-        suspect = self._attempts.blame(entry.record, error, is_oldest=is_oldest, is_isolated=is_isolated)
+        suspect = self._attempts.blame(entry.record, error, has_turn=has_turn, is_isolated=is_isolated)
         self._window.pause(entry, 0 if suspect.final_error is not None else suspect.retry_at_ms)
 
-    def _whose_turn_has_come(self) -> Entry | None:
-        """Returns the failing record that only pauses because older ones were unfinished, once they no longer are."""
+    def _next_in_turn(self) -> Entry | None:
+        """Returns the failing record that pauses only to wait for its turn, once no older one is unfinished."""
         entry = self.guard.oldest_failing()
         if entry is None or entry.retry_at_ms is None or not self.guard.is_oldest(entry):
             return None

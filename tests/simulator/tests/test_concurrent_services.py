@@ -96,6 +96,32 @@ def test_an_outage_costs_no_more_dead_letters_than_without_concurrency(
     assert dead_letters_with(50) <= dead_letters_with(1) > 0
 
 
+@pytest.mark.parametrize(("every", "attempts"), [(5, 1), (10, 3), (19, 3)])
+def test_a_long_partial_outage_costs_no_more_dead_letters_with_slow_calls_either(every: int, attempts: int) -> None:
+    """A serial service spends most of such an outage on the good records, and writes no dead letter in that time."""
+
+    def dead_letters_with(concurrency: int) -> int:
+        dead_letters = []
+
+        async def story(shop: Shop) -> None:
+            async def store(order: int) -> None:
+                await asyncio.sleep(1)
+                if order % every == 0:
+                    raise ConnectionError
+
+            await shop.order(range(20 * every), keys=1000)
+            service = await shop.service("billing-1")
+            service.start(store, concurrency=concurrency, attempts=attempts)
+            await asyncio.sleep(60)
+            dead_letters.extend(await shop.dead_offsets())
+            await service.stop_at(0)
+
+        play(story)
+        return len(dead_letters)
+
+    assert 0 < dead_letters_with(50) <= dead_letters_with(1)
+
+
 @in_both_modes
 @pytest.mark.parametrize("good_orders", [0, 300])
 def test_a_lasting_outage_ends_it_no_sooner_than_without_concurrency(

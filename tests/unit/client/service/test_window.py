@@ -179,7 +179,7 @@ def dead_letters_in_a_row(outcomes: str) -> list[int]:
     counts = []
     for entry in failing:
         counts.append(guard.dead_letters_in_a_row(entry))
-        guard.gave_up(entry, is_bad=False)
+        guard.gave_up(entry, len(outcomes), is_bad=False)
     return counts
 
 
