@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import math
+import time
 from collections import Counter, defaultdict
 from collections.abc import Iterator
 from typing import Final
@@ -10,6 +12,7 @@ from ..cluster.process.monitoring.metrics import Family, Histogram, Kind, Sample
 from .store import Store
 
 _METHODS: Final = ("GET", "POST", "PUT", "DELETE")
+_RECENT_S: Final = 300  # as in deploy/samples/registry-alerts.yml
 _COUNTERS: Final = {
     "writes": "Changes that this instance has stored.",
     "write_conflicts": "Writes that were repeated, because another instance was faster.",
@@ -27,11 +30,18 @@ class RequestMetrics:
         # Prometheus sees no increase in a series that begins with 1, and would miss the first errors.
         self._counts = Counter({(method, status): 0 for method in _METHODS for status in (200, 500, 503)})
         self._durations: defaultdict[str, Histogram] = defaultdict(Histogram)
+        self._last_failure_s = -math.inf
 
     def observe(self, method: str, status: int, duration_s: float) -> None:
         method = method if method in _METHODS else "other"
         self._counts[method, status] += 1
         self._durations[method].observe(duration_s)
+        if status >= 500:
+            self._last_failure_s = time.monotonic()
+
+    def has_failed_recently(self) -> bool:
+        """Returns True if a request has failed in the last minutes, and not through its client's fault."""
+        return time.monotonic() - self._last_failure_s < _RECENT_S
 
     def families(self) -> Iterator[Family]:
         counts = (

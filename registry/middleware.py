@@ -19,7 +19,7 @@ from starlette.responses import JSONResponse
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from ..cluster.process.monitoring.http_listener import is_foreign_host
-from ..schemas.registry_client import NEARLY_FULL, READY_PATH
+from ..schemas.registry_client import READY_PATH
 from ..transport.http_limits import CLIENT
 from .access import CALLER
 from .app import error_response
@@ -39,17 +39,17 @@ _EXTRA_HEADERS: Final = {
 }
 
 
-def with_readiness(app: ASGIApp, not_ready: Callable[[], str | None], is_nearly_full: Callable[[], bool]) -> ASGIApp:
+def with_readiness(app: ASGIApp, not_ready: Callable[[], str | None], warnings: Callable[[], list[str]]) -> ASGIApp:
     """Adds `/readyz`, for probes that know only the registry's URL. It needs no login, so it gives no reason.
 
-    A registry that is nearly full stays ready, and says so in the response, for `klamm status`.
+    A registry that is ready may still need a person. The response lists its `warnings`, for `klamm status`.
     """
 
     async def serve(scope: Scope, receive: Receive, send: Send) -> None:
         chosen = app
         if scope["path"] == READY_PATH and scope["method"] in ("GET", "HEAD"):
             refusal = RegistryError(Code.UNAVAILABLE, "It is not ready; its log says why")
-            readiness = {NEARLY_FULL: True} if is_nearly_full() else {}
+            readiness = dict.fromkeys(warnings(), True)
             chosen = JSONResponse(readiness) if not_ready() is None else error_response(refusal)
         await chosen(scope, receive, send)
 

@@ -25,6 +25,7 @@ from ..proto.errors import (
     KafkaConfigurationError,
     KafkaError,
 )
+from ..schemas.registry_client import NEARLY_FULL, REQUESTS_FAIL
 from ..schemas.sandbox import Sandbox
 from ..transport.background import keep_running, start_awaited
 from ..transport.cancellation import end_tasks
@@ -111,7 +112,7 @@ class RegistryServer:
         if self._agent is not None:
             await self._agent.start()
         app = self._app() if self._agent is None else self._agent.wrap(self._app())
-        app = with_readiness(app, self.not_ready, self._store.is_nearly_full)
+        app = with_readiness(app, self.not_ready, self._warnings)
         self._listeners.serve(with_cors(app, self._settings))
         self._problem = None
         if not self._settings.is_open:
@@ -156,6 +157,10 @@ class RegistryServer:
         yield counter("klamm_registry_failed_logins_total", "Logins that were refused.", self._logins.failures)
         yield from self._requests.families()
         yield from store_families(self._store)
+
+    def _warnings(self) -> list[str]:
+        conditions = {NEARLY_FULL: self._store.is_nearly_full(), REQUESTS_FAIL: self._requests.has_failed_recently()}
+        return [name for name, holds in conditions.items() if holds]
 
     def _app(self) -> ASGIApp:
         settings = self._settings

@@ -24,6 +24,19 @@ READY_PATH: Final = "/readyz"
 """Klamm's registry says here, without a login, whether it can serve."""
 NEARLY_FULL: Final = "nearlyFull"
 """The field of that response which is true while the registry is near its limit of size."""
+REQUESTS_FAIL: Final = "requestsFail"
+"""The field of that response which is true for some minutes after a request has got a status of 500 or more."""
+_WARNINGS: Final = {
+    NEARLY_FULL: (
+        "has used most of max.stored.bytes. Delete unused versions permanently, or raise that setting",
+        "docs/reference/registry-settings.md#size-limit",
+    ),
+    REQUESTS_FAIL: (
+        "has failed to serve requests in the last minutes. Look at its log, and at the in-sync replicas of its topic",
+        "docs/operations/troubleshooting.md#what-the-status-says",
+    ),
+}
+"""For each of those fields, the end of a sentence and the page that says more."""
 _CONTENT_TYPE: Final = "application/vnd.schemaregistry.v1+json"
 _MESSAGE_MAX: Final = 4000
 _PORTS: Final = {"http": 80, "https": 443}
@@ -34,8 +47,8 @@ class RegistryHealth(NamedTuple):
 
     problems: dict[str, Severity]
     """A reason and its severity for each instance that cannot serve."""
-    warnings: tuple[str, ...] = ()
-    """What needs a person, although the instances serve."""
+    warnings: dict[str, str]
+    """What needs a person, although the instances serve, with the page of the documentation for each."""
 
 
 class RegistryError(Exception):
@@ -190,13 +203,13 @@ class RegistryClient:
         raise AssertionError("there is always a URL")
 
     def health(self) -> RegistryHealth:
-        """Asks every instance whether it can serve, and whether it is nearly full.
+        """Asks every instance whether it can serve, and whether it needs a person nevertheless.
 
         As in the sample alerts, a dead instance is a warning. One that runs and is not ready is critical, because the
         cause is usually the topic that all instances share.
         """
         problems = {}
-        warnings = []
+        warnings = {}
         for url in self._urls:
             try:
                 readiness = self._readiness(url)
@@ -205,12 +218,10 @@ class RegistryClient:
             except RegistryError as error:
                 problems[f"it is not known whether the schema registry can serve: {error}"] = Severity.WARNING
             else:
-                if isinstance(readiness, dict) and readiness.get(NEARLY_FULL):
-                    warnings.append(
-                        f"the registry at {without_login(url)} has used most of max.stored.bytes. Delete unused "
-                        "versions permanently, or raise that setting"
-                    )
-        return RegistryHealth(problems, tuple(warnings))
+                for name, (text, page) in _WARNINGS.items():
+                    if isinstance(readiness, dict) and readiness.get(name):
+                        warnings[f"the registry at {without_login(url)} {text}"] = page
+        return RegistryHealth(problems, warnings)
 
     def _readiness(self, url: str) -> Any:
         try:

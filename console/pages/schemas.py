@@ -12,7 +12,8 @@ from starlette.requests import Request
 from starlette.responses import RedirectResponse, Response
 from starlette.routing import Route
 
-from ...schemas.registry_client import RegistryError
+from ...proto.severity import Severity
+from ...schemas.registry_client import RegistryClient, RegistryError
 from ...schemas.resolver import context_of, get_version, qualified
 from ...schemas.schema import Difference, Direction, InvalidSchemaError, Schema, SchemaType
 from ...schemas.text_diff import DiffLine, diff_lines, readable_text
@@ -83,6 +84,16 @@ async def of_topic(request: Request, topic: str) -> list[str] | str | None:
         return str(error) or "the registry does not answer in time"
 
 
+async def _findings(registry: RegistryAccess) -> dict[str, Severity]:
+    """Returns what `klamm status` says about the instances of the registry."""
+    try:
+        async with asyncio.timeout(DETAILS_S_MAX):
+            health = await registry.ask(RegistryClient.health)
+    except TimeoutError:
+        return {"an instance of the registry does not answer in time": Severity.WARNING}
+    return health.problems | dict.fromkeys(health.warnings, Severity.WARNING)
+
+
 async def listing(request: Request) -> Response:
     contents = visit_of(request).workspace.contents
     given = request.query_params
@@ -97,6 +108,7 @@ async def listing(request: Request) -> Response:
     return render(
         request,
         "schemas.html",
+        findings=await _findings(contents.registry),
         subjects=subjects,
         latest=await contents.registry.ask(latest_versions, subjects.items),
         contexts=list(dict.fromkeys(context_by_name.values())),

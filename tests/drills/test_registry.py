@@ -34,7 +34,9 @@ def test_the_registry_can_read_but_not_write() -> None:
         for _ in range(3):
             assert register(drill, "Order") >= 500
             drill.prometheus.scrape(minutes=4)
-        drill.expect_alert("SchemaRegistryErrors", "warning", status=None, page="the registry at")
+        drill.expect_alert(
+            "SchemaRegistryErrors", "warning", status="failed to serve", page="the registry at", is_healthy=True
+        )
 
 
 def test_the_registry_fills_up() -> None:

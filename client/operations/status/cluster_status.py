@@ -33,7 +33,6 @@ SHUTTING_DOWN: Final = "shutting down"
 _TEST_CLUSTER: Final = "this is a test cluster: tests may inject faults and move time. Keep no real data in it"
 _NO_PERMISSION: Final = "you need Describe on the cluster to see its controllers and what its nodes report"
 _DOWN_PAGE: Final = "docs/operations/troubleshooting.md#the-whole-cluster-is-down"
-_REGISTRY_SIZE_PAGE: Final = "docs/reference/registry-settings.md#size-limit"
 _WHY_UNREACHABLE: Final = {"node_stalls": "it stalls", "few_descriptors": "it lacks file descriptors"}
 _UNKNOWN: Final = "unknown"
 _POLL_SECONDS: Final = 0.5
@@ -155,7 +154,7 @@ class ClusterStatus:
     is_test_cluster: bool = False
     registries: tuple[NodeStatus, ...] = ()  # the schema registry of a cluster on this machine; `address` is a URL
     registry_problems: Mapping[str, Severity] = field(default_factory=dict)  # why instances cannot serve
-    registry_warnings: tuple[str, ...] = ()  # what needs a person, although the instances serve
+    registry_warnings: Mapping[str, str] = field(default_factory=dict)  # of instances that serve, with their pages
     bucket: BucketInfo | None = None
     observers: tuple[int, ...] = ()  # the controllers that run, but were not added to the quorum or were removed
     may_describe_cluster: bool = True  # if not, the controllers and the reported problems are unknown
@@ -285,7 +284,7 @@ class ClusterStatus:
         now_ms = time.time_ns() // 1_000_000
         return [
             *(Finding(note, Severity.INFO) for note in notes),
-            *(Finding(warning, Severity.WARNING, _REGISTRY_SIZE_PAGE) for warning in self.registry_warnings),
+            *(Finding(warning, Severity.WARNING, page) for warning, page in self.registry_warnings.items()),
             *note_findings(self.reported, now_ms),
         ]
 

@@ -87,6 +87,15 @@ def patient(monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setattr(f"klamm.console.{module}.DETAILS_S_MAX", 60.0)
 
 
+def test_the_list_says_what_the_status_says_about_the_registry(cluster: LocalCluster) -> None:
+    dead_url = f"http://127.0.0.1:{free_range(1)}"
+
+    async def test(visitor: Visitor) -> None:
+        assert f"[warning] the registry at {dead_url} does not answer" in await visitor.read("/schemas")
+
+    visit(cluster, test, f"{cluster.registry_url},{dead_url}")
+
+
 def test_a_first_version_that_would_be_refused_is_not_offered(cluster: LocalCluster, registry: RegistryClient) -> None:
     draft = {"subject": "first", "type": "AVRO", "schema": order({"name": "note", "type": "string", "default": None})}
 
