@@ -524,6 +524,7 @@ class BrokerServer:
             keep_running(components.link_watch.run, name="link-watch"),
             keep_running(components.metrics.readers.watch_queues, name="queue-watch"),
             keep_running(components.metrics.readers.watch_groups, name="group-watch"),
+            keep_running(components.metrics.readers.watch_backlogs, name="lag-watch"),
             keep_running(components.metrics.limits.watch, name="limit-watch"),
             keep_running(components.transaction_watch.watch, name="transaction-watch"),
             keep_running(components.metrics.copies.watch, name="copy-watch"),

@@ -71,6 +71,7 @@ URGENCIES: Final = {
     ProblemKind.CERTIFICATE_NOT_RENEWED: Urgency(WARNING, "reference/problems.md#a-certificate-expires"),
     ProblemKind.SINGLE_CONTROLLER: Urgency(INFO, "operations/controllers.md#add-or-remove-a-controller"),
     ProblemKind.GROUP_STALLED: Urgency(WARNING, "reference/problems.md#a-group-or-a-queue-stands-still"),
+    ProblemKind.LAG_GROWS: Urgency(WARNING, "reference/problems.md#a-group-or-a-queue-falls-behind"),
     ProblemKind.TRANSACTION_HANGS: Urgency(WARNING, "reference/problems.md#a-transaction-hangs"),
     ProblemKind.CLIENT_LIMIT_NEAR: Urgency(WARNING, "reference/problems.md#a-broker-is-near-a-limit"),
     ProblemKind.ACCESS_CLOSED: Urgency(WARNING, "operations/lost-controllers.md#recover-lost-controllers"),

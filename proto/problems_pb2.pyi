@@ -116,6 +116,8 @@ class _ProblemKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ProblemKi
     """a node has used all or nearly all of its file descriptors"""
     ISR_UNSTABLE: _ProblemKind.ValueType  # 48
     """followers of a broker leave the ISRs and come back, again and again"""
+    LAG_GROWS: _ProblemKind.ValueType  # 49
+    """the records of a group or a queue wait for long, and there are ever more of them"""
     RECORDS_KEPT: _ProblemKind.ValueType  # 50
     """a follower keeps records that a leader has deleted too early by the follower's clock"""
     COMPACTION_WAITS: _ProblemKind.ValueType  # 55
@@ -247,6 +249,8 @@ FEW_DESCRIPTORS: ProblemKind.ValueType  # 47
 """a node has used all or nearly all of its file descriptors"""
 ISR_UNSTABLE: ProblemKind.ValueType  # 48
 """followers of a broker leave the ISRs and come back, again and again"""
+LAG_GROWS: ProblemKind.ValueType  # 49
+"""the records of a group or a queue wait for long, and there are ever more of them"""
 RECORDS_KEPT: ProblemKind.ValueType  # 50
 """a follower keeps records that a leader has deleted too early by the follower's clock"""
 COMPACTION_WAITS: ProblemKind.ValueType  # 55

@@ -1,4 +1,4 @@
-"""Reports the groups and queues that stand still although records wait for them, and jobs that are in work for long.
+"""Reports the groups and queues that stand still or fall behind, and jobs that are in work for long.
 
 Their coordinator does this. Groups and queues are checked by separate tasks, so that neither waits for the leaders of
 the other's partitions. The check of a queue includes its dead-letter topic.
@@ -18,12 +18,15 @@ from ...cluster.image import MetadataImage
 from ...cluster.problems import Finding, Problems
 from ...cluster.process.monitoring.metrics import Family, Sample, gauge, label
 from ...cluster.process.time_slice import TimeSlice
+from ...proto.copy_notes import NOTES
+from ...proto.dead_letter_headers import PROGRESS_PREFIX
 from ...proto.identifiers import NONE_ID, TopicPartition
 from ...proto.problems_pb2 import ProblemKind
 from ..groups.committed_offsets import OffsetsOfGroup
 from ..groups.coordinator import GroupCoordinator
 from ..groups.group import Group
 from ..groups.group_request import GroupType
+from .backlogs import Backlogs, Subscription, backlog_message
 from .partition_metrics import labels_of
 from .share_metrics import QueueMetrics
 from .stalls import NOTHING_COMMITTED, OTHERS_COMMITTED, Reader, Reason, Stall, message_of
@@ -37,7 +40,12 @@ _PAUSE_SECONDS_MIN: Final = 2
 _PAUSE_SECONDS_MAX: Final = 60
 _PAUSE_SECONDS_PER_OFFSET: Final = 0.002
 _PAUSE_SECONDS_PER_QUEUE_PARTITION: Final = 0.02
-_MORE: Final = "More groups stand still than the status names. `klamm groups list` and `klamm queues list` show all."
+_BACKLOG_CHECKS_PER_LIMIT: Final = 10
+_BACKLOGS_KEPT_MAX: Final = 2 * (STALLS_SHOWN_MAX + 1)
+"""Those that are also named as stalls are not shown."""
+_BOOKMARK_PREFIXES: Final = (NOTES, PROGRESS_PREFIX)
+"""Klamm's tools keep notes in the offsets of these groups, which no consumer is meant to move."""
+_MORE: Final = "More groups {} than the status names. `klamm groups list` and `klamm queues list` show all."
 
 Search = Callable[[Iterable[Place]], Awaitable[dict[Place, Place]]]
 
@@ -125,6 +133,8 @@ class ReaderWatch:
         self._clock = clock
         self._of_groups = _Stalls(clock)
         self._of_queues = _Stalls(clock)
+        self._group_backlogs = Backlogs(clock, _BACKLOGS_KEPT_MAX)
+        self._queue_backlogs = Backlogs(clock, _BACKLOGS_KEPT_MAX)
 
     async def watch_groups(self) -> None:
         """Keeps the notices of consumer groups and streams groups current. The more there are, the less often."""
@@ -135,6 +145,12 @@ class ReaderWatch:
         """Keeps the notices of queues current, including those of `QueueMetrics`."""
         while True:
             await _pause(await self.check_queues() * _PAUSE_SECONDS_PER_QUEUE_PARTITION)
+
+    async def watch_backlogs(self) -> None:
+        """Keeps the notices of groups that fall behind current. This asks the leaders, so it is done rarely."""
+        while True:
+            count, shortest_limit_ms = await self.check_backlogs()
+            await _pause(count * _PAUSE_SECONDS_PER_OFFSET + shortest_limit_ms / 1000 / _BACKLOG_CHECKS_PER_LIMIT)
 
     async def check_groups(self) -> int:
         """Observes each group once that has members, or whose members have hung. Returns the number of partitions."""
@@ -194,6 +210,10 @@ class ReaderWatch:
                 offset = progress.first_offset_in_work
                 reader = Reader(group_id, topic, partition, Reason.JOB)
                 self._of_queues.observe(reader, offset, offset, now_ms, limit_ms)
+            if limit_ms:
+                queue = Subscription(group_id, topic, is_queue=True, limit_ms=limit_ms)
+                end_offset = progress.end_offset
+                self._queue_backlogs.observe(queue, partition, end_offset=end_offset, lag=progress.lag, now_ms=now_ms)
             await time_slice.pause()
 
         def is_current(reader: Reader, stall: Stall) -> bool:
@@ -201,9 +221,32 @@ class ReaderWatch:
             return stall.seen_ms == now_ms or (has_no_answer and stall.survives_absence(now_ms))
 
         await self._of_queues.finish(self._search, is_current)
+        await self._queue_backlogs.finish(now_ms)
         self._report()
         await self._check_dead_letter_topics()
         return len(seen)
+
+    async def check_backlogs(self) -> tuple[int, int]:
+        """Observes the lag of each group once, also of those without members.
+
+        Returns the number of offsets, and the shortest stall.warning.ms of their groups, or 0 if there are none.
+        """
+        positions = await self._committed_positions()
+        ends = await self._search(list(positions))
+        now_ms = self._clock.monotonic_ms()
+        count = 0
+        limits_ms = set()
+        time_slice = TimeSlice(self._clock)
+        for start, end in ends.items():
+            for group, offset in positions[start]:
+                lag = end.offset - offset
+                self._group_backlogs.observe(group, end.partition, end_offset=end.offset, lag=lag, now_ms=now_ms)
+                count += 1
+                limits_ms.add(group.limit_ms)
+                await time_slice.pause()
+        await self._group_backlogs.finish(now_ms)
+        self._report()
+        return count, min(limits_ms, default=0)
 
     def families(self) -> Iterator[Family]:
         stalls = [
@@ -236,6 +279,28 @@ class ReaderWatch:
                     findings.setdefault(topic, Finding(topic, NONE_ID, message, group.group_id))
             await time_slice.pause()
         self._problems.replace_all(ProblemKind.DEAD_LETTER_TOPIC_UNFIT, findings.values())
+
+    async def _committed_positions(self) -> dict[Place, list[tuple[Subscription, int]]]:
+        """Returns the offsets of the watched groups, by the search that finds the end of their partition."""
+        positions: dict[Place, list[tuple[Subscription, int]]] = defaultdict(list)
+        time_slice = TimeSlice(self._clock)
+        with_members = {}
+        for group, _ in self._groups.groups_with_members():
+            with_members[group.group_id] = group
+            await time_slice.pause()
+
+        for group_id, offsets in self._groups.committed_offsets():
+            limit_ms = self._groups.settings.of(group_id).stall_warning_ms
+            is_watched = limit_ms and not group_id.startswith(_BOOKMARK_PREFIXES)
+            for name in tuple(offsets) if is_watched else ():
+                has_left_topic = group_id in with_members and not with_members[group_id].is_subscribed_to(name.topic)
+                position = self._position(name, offsets)
+                if position >= 0 and not has_left_topic:
+                    subscription = Subscription(group_id, name.topic, is_queue=False, limit_ms=limit_ms)
+                    positions[Place(name.topic, name.partition, LOG_END)].append((subscription, position))
+                await time_slice.pause()
+            await time_slice.pause()
+        return positions
 
     def _has_not_moved(self, reader: Reader, stall: Stall) -> bool:
         offsets = self._groups.offsets_of(reader.group_id)
@@ -275,8 +340,22 @@ class ReaderWatch:
             for reader, stall in overdue[:STALLS_SHOWN_MAX]
         ]
         if len(overdue) > STALLS_SHOWN_MAX:
-            findings.append(Finding("", NONE_ID, _MORE))
+            findings.append(Finding("", NONE_ID, _MORE.format("stand still")))
         self._problems.replace_all(ProblemKind.GROUP_STALLED, findings)
+        stalled = {(reader.group_id, reader.topic) for reader, _ in overdue if reader.reason is not Reason.JOB}
+        self._report_backlogs(stalled)
+
+    def _report_backlogs(self, stalled: set[tuple[str, str]]) -> None:
+        """Leaves out the groups that stand still in a topic, so that one incident has one notice."""
+        lags = self._group_backlogs.growing + self._queue_backlogs.growing
+        growing = [each for each, _ in lags.most_common() if (each.group_id, each.topic) not in stalled]
+        findings = [
+            Finding(subscription.topic, NONE_ID, backlog_message(subscription), subscription.group_id)
+            for subscription in growing[:STALLS_SHOWN_MAX]
+        ]
+        if len(growing) > STALLS_SHOWN_MAX:
+            findings.append(Finding("", NONE_ID, _MORE.format("fall behind")))
+        self._problems.replace_all(ProblemKind.LAG_GROWS, findings)
 
 
 async def _pause(extra_seconds: float) -> None:

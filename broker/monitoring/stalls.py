@@ -24,7 +24,7 @@ Only new records count as waiting, because a consumer that has begun at the end 
 HUNG_MS_MIN: Final = 60_000
 """A stall of this length goes on when the last member leaves. A consumer that hangs leaves its group after
 max.poll.interval.ms, which is five minutes by default, whereas one that works commits every few seconds."""
-_NAME_LENGTH_MAX: Final = 100
+NAME_LENGTH_MAX: Final = 100
 
 
 class Reason(StrEnum):
@@ -85,7 +85,7 @@ class Stall:
 
 def message_of(reader: Reader, stall: Stall) -> str:
     """Returns the notice for an overdue stall. It does not change while the stall lasts."""
-    name = repr(reader.group_id[:_NAME_LENGTH_MAX])
+    name = repr(reader.group_id[:NAME_LENGTH_MAX])
     duration = f"for over {duration_text(stall.limit_ms)}"
     advice = f"If that is intended, change its setting {STALL_WARNING}."
     if reader.reason is Reason.OFFSET and stall.position < 0:

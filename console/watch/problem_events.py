@@ -261,6 +261,7 @@ _STORIES: Final = {
     "dead_letter_topic_unfit": _Story("info", "{who} cannot take dead letters", "", "waiting"),
     "jobs_expire": _Story("info", "a queue is too far behind in {who}", "", "waiting"),
     "group_stalled": _Story("info", "a group or a queue stands still", "", "waiting"),
+    "lag_grows": _Story("info", "a group or a queue falls behind", "", "waiting"),
     "transaction_hangs": _Story(
         "info",
         "a transaction hangs",

@@ -94,25 +94,6 @@ groups:
           description: "Its consumers or workers have stopped, or a handler hangs. klamm status says more."
           page: docs/reference/problems.md#a-group-or-a-queue-stands-still
 
-      # A trend needs a history, which only Prometheus has. So the status does not show the next two.
-      - alert: KafkaLagGrows
-        expr: sum by (kafka_cluster, consumergroup, topic) (delta(kafka_consumergroup_lag[5m])) > 0 and sum by (kafka_cluster, consumergroup, topic) (kafka_consumergroup_lag) > 1000
-        for: 15m
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $labels.consumergroup }} falls behind in {{ $labels.topic }}"
-          description: "Its consumers have been slower than the producers for 15 minutes, or have stopped."
-          page: docs/operations/monitoring.md#metrics
-
-      - alert: KafkaQueueGrows
-        expr: delta(sum by (kafka_cluster, group) (max by (kafka_cluster, group, topic, partition) (klamm_share_group_lag))[5m:1m]) > 0 and sum by (kafka_cluster, group) (klamm_share_group_lag) > 1000
-        for: 15m
-        labels: {severity: warning}
-        annotations:
-          summary: "The queue {{ $labels.group }} grows"
-          description: "Its workers have been slower than the producers for 15 minutes, or have stopped."
-          page: docs/operations/queues.md#autoscale-workers
-
       # This also covers a schema registry. Once a node's certificate has expired, KafkaCriticalProblem takes over.
       - alert: KafkaCertificateExpires
         expr: >-

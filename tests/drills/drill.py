@@ -122,7 +122,7 @@ class Drill:
 
         Both must give it this severity, and neither may report anything more urgent.
 
-        :param status: words of a line of `klamm status`; None if only Prometheus can know of the incident
+        :param status: words of a line of `klamm status`; None if no node is left to answer it
         :param page: words of the section to which the alert links
         :param is_healthy: whether the status still permits the next restart
         """

@@ -4,31 +4,50 @@ from __future__ import annotations
 
 import subprocess
 import sys
+import threading
 import time
-from functools import partial
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 
 from drills.drill import Drill
-from harness.kit_monitoring import metric
 from harness.waiting import WAIT_MS, WAIT_S, wait_for
 from klamm.client import Consumer, ShareConsumer
 
 
-def reports_lag(drill: Drill, lag: int) -> bool:
-    """A broker refreshes the lag of its queues only every few seconds."""
-    return any(line.endswith(f" {lag}") for line in metric(drill.kit, "klamm_share_group_lag"))
+@contextmanager
+def overwhelmed_worker(drill: Drill) -> Iterator[None]:
+    """Keeps writing orders, of which the queue's only worker finishes one in a hundred."""
+    is_over = threading.Event()
+
+    def work() -> None:
+        settings = {"group_id": "mailers", "consumer_timeout_ms": WAIT_MS, **drill.client_settings}
+        with drill.producer() as producer, ShareConsumer("orders", **settings) as worker:
+            while not is_over.wait(0.1):
+                for _ in range(100):
+                    producer.send("orders", b"tea", partition=0)
+                producer.flush()
+                next(worker).accept().get()
+
+    with ThreadPoolExecutor(1) as pool:
+        working = pool.submit(work)
+        try:
+            yield
+        finally:
+            is_over.set()
+            working.result()
 
 
 def test_producers_are_faster_than_a_group_and_a_queue() -> None:
-    with Drill() as drill:
+    with Drill(settings={"group.stall.warning.ms": 5_000}) as drill:
         drill.kit.queue("mailers", "orders")
         drill.admin.alter_consumer_group_offsets("billing", {("orders", 0): 0})
-        for lag in range(1_000, 9_000, 1_000):
-            drill.kit.topic("orders").seed(range(1_000))
-            wait_for(partial(reports_lag, drill, lag))
-            drill.prometheus.scrape(minutes=3)
-        # A trend needs a history, which only Prometheus has.
-        drill.expect_alert("KafkaLagGrows", "warning", status=None, page="too slow")
-        drill.expect_alert("KafkaQueueGrows", "warning", status=None, page="workers")
+        with overwhelmed_worker(drill):
+            drill.expect_problem("lag_grows", "warning", status="'billing' falls", page="too slow", is_healthy=True)
+            drill.expect_problem("lag_grows", "warning", status="'mailers' falls", page="workers", is_healthy=True)
+            drill.admin.delete_consumer_groups(["billing"])
+            assert drill.klamm("configs", "alter", "--group", "mailers", "stall.warning.ms=0").returncode == 0
+            wait_for(lambda: drill.klamm("status", "--strict").returncode == 0)
 
 
 def test_jobs_grow_old_and_are_deleted() -> None:

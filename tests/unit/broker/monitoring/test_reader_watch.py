@@ -1,4 +1,4 @@
-"""Groups and queues that stand still become notices. The leader and its log are real, the coordinator is not."""
+"""Groups and queues that stand still or fall behind become notices. Only the coordinator is a fake."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from harness.fake_clock import FakeClock
 from harness.share_leader import ShareLeader, with_share_leader
 from klamm.broker.groups.group_request import GroupType
 from klamm.broker.monitoring import reader_watch
+from klamm.broker.monitoring.backlogs import LAG_TOLERATED
 from klamm.broker.monitoring.reader_watch import STALLS_SHOWN_MAX, ReaderWatch
 from klamm.broker.monitoring.transaction_watch import TransactionWatch
 from klamm.broker.monitoring.waiting_records import WaitingRecords
@@ -72,6 +73,9 @@ class Readers:
             group.committing_topics = self.topics
             yield group, self.offsets_of(name)
 
+    def committed_offsets(self) -> Any:
+        return [(name, self.offsets_of(name)) for name in self.committed]
+
     async def refresh(self) -> dict[tuple[str, str, int], Progress]:
         return {("mails", "t", number): progress for number, progress in self.queue.items()}
 
@@ -81,6 +85,7 @@ class Readers:
             self.clock.advance(step_ms)
             await self.watch.check_groups()
             await self.watch.check_queues()
+            await self.watch.check_backlogs()
         return sorted(problem.group_id for problem in self.problems.current())
 
 
@@ -244,6 +249,56 @@ async def test_a_job_that_stays_in_work_is_named_although_others_finish(leader: 
         assert await readers.named_after(LIMIT_MS // 2) == expected
     readers.queue[0] = Progress(19, 20, 1, 0, 1, 0, 0, first_offset_in_work=19)
     assert await readers.named_after(1) == []
+
+
+@with_share_leader()
+async def test_a_group_that_falls_behind_is_named_with_or_without_members(leader: ShareLeader) -> None:
+    readers = Readers(leader)
+    await leader.fill(10)
+    idle = {"stopped", "exempt", "klamm-migrate-ledger-0", "klamm-sent-back.mails"}
+    readers.committed = dict.fromkeys([*idle, "slow", "fast", "elsewhere"], 1)
+    readers.without_members = idle
+    readers.unsubscribed = {"elsewhere"}
+    readers.limits_ms = {"exempt": 0}
+    assert await readers.named_after(LIMIT_MS // 2) == []
+    await leader.fill(2 * LAG_TOLERATED)
+    readers.committed.update(slow=2, fast=10)
+    assert await readers.named_after(LIMIT_MS // 2) == ["slow", "stopped"]
+    assert {problem.kind for problem in readers.problems.current()} == {ProblemKind.LAG_GROWS}
+
+    del readers.committed["stopped"]
+    readers.committed.update(slow=2 * LAG_TOLERATED, fast=2 * LAG_TOLERATED)
+    assert await readers.named_after(1) == []
+
+
+@with_share_leader()
+async def test_a_group_that_stands_still_in_a_growing_backlog_gets_one_notice(leader: ShareLeader) -> None:
+    readers = Readers(leader)
+    await leader.fill(10)
+    readers.committed = {"stuck": 1}
+    await readers.named_after(LIMIT_MS // 2)
+    await leader.fill(2 * LAG_TOLERATED)
+    assert await readers.named_after(LIMIT_MS // 2) == ["stuck"]
+    assert readers.problems.current()[0].kind == ProblemKind.GROUP_STALLED
+
+
+@with_share_leader()
+async def test_many_groups_that_fall_behind_give_few_notices(leader: ShareLeader) -> None:
+    readers = Readers(leader)
+    await leader.fill(100)
+    readers.committed = {f"group-{number:02}": number for number in range(100)}
+    readers.without_members = set(readers.committed)
+    await readers.named_after(LIMIT_MS // 2)
+    await leader.fill(2 * LAG_TOLERATED)
+    assert await readers.named_after(LIMIT_MS // 2) == ["", *sorted(readers.committed)[:STALLS_SHOWN_MAX]]
+
+
+@with_share_leader()
+async def test_a_queue_whose_workers_are_too_slow_is_named(leader: ShareLeader) -> None:
+    readers = Readers(leader)
+    for done, end_offset, expected in ((0, 2_000, []), (10, 4_000, ["mails"]), (3_990, 4_000, [])):
+        readers.queue[0] = Progress(done, end_offset, end_offset - done, end_offset - done, 0, 0, 0)
+        assert await readers.named_after(LIMIT_MS // 2) == expected
 
 
 @with_share_leader()

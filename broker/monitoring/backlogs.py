@@ -1,0 +1,101 @@
+"""Finds the groups and queues that fall ever further behind, although they may still make progress.
+
+A lag alone says little: that of a busy group jumps with each commit, and a replay begins with a large one. So the end
+of each partition is marked. A backlog *grows* if the group has not reached that mark within its stall.warning.ms, and
+its lag is then larger than it was. As with stalls, nothing is stored.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from dataclasses import dataclass
+from typing import Final, NamedTuple
+
+from ...cluster.clock import Clock
+from ...cluster.group_settings import STALL_WARNING
+from ...cluster.process.time_slice import TimeSlice
+from .stalls import ABSENCE_MS_MAX, NAME_LENGTH_MAX, duration_text
+
+LAG_TOLERATED: Final = 1_000
+"""A smaller backlog of a group in a topic is not reported. It is often left by a program that runs only at times."""
+
+
+class Subscription(NamedTuple):
+    """One group or queue in one topic."""
+
+    group_id: str
+    topic: str
+    is_queue: bool
+    limit_ms: int  # the group's stall.warning.ms
+
+
+@dataclass(slots=True)
+class _Backlog:
+    """What is known of a subscription in one partition. Times are monotonic."""
+
+    marked_end: int
+    marked_lag: int
+    marked_ms: int
+    is_growing: bool = False
+    lag: int = 0
+    seen_ms: int = 0
+
+    def is_ahead_of(self, position: int) -> bool:
+        """Returns True if the mark is still to be reached. A group that was moved back needs a new one."""
+        return self.marked_end - self.marked_lag <= position < self.marked_end
+
+
+class Backlogs:
+    """The backlogs that one task keeps current. A round is any number of calls of `observe`, and then `finish`."""
+
+    def __init__(self, clock: Clock, kept_max: int) -> None:
+        self._clock = clock
+        self._kept_max = kept_max
+        self._known: dict[tuple[Subscription, int], _Backlog] = {}
+        self.growing: Counter[Subscription] = Counter()
+        """The lags of the subscriptions that need a person, as of the last round: the largest `kept_max` of them."""
+
+    def observe(self, subscription: Subscription, partition: int, *, end_offset: int, lag: int, now_ms: int) -> None:
+        """Notes that `lag` of the records before `end_offset` are not finished."""
+        key = (subscription, partition)
+        if lag <= 0:
+            self._known.pop(key, None)
+            return
+        backlog = self._known.get(key)
+        if backlog is None or not backlog.is_ahead_of(end_offset - lag):
+            backlog = _Backlog(end_offset, lag, now_ms)
+        elif now_ms - backlog.marked_ms >= subscription.limit_ms:
+            backlog = _Backlog(end_offset, lag, now_ms, is_growing=lag > backlog.marked_lag)
+        backlog.lag = lag
+        backlog.seen_ms = now_ms
+        self._known[key] = backlog
+
+    async def finish(self, now_ms: int) -> None:
+        """Ends the round of this time. A mark outlasts a few rounds without its partition, such as an election."""
+        lags: Counter[Subscription] = Counter()
+        time_slice = TimeSlice(self._clock)
+        for key, backlog in tuple(self._known.items()):
+            subscription, _ = key
+            if now_ms - backlog.seen_ms > ABSENCE_MS_MAX:
+                del self._known[key]
+            elif backlog.is_growing and backlog.seen_ms == now_ms:
+                lags[subscription] += backlog.lag
+            await time_slice.pause()
+        largest = lags.most_common(self._kept_max)
+        self.growing = Counter({subscription: lag for subscription, lag in largest if lag > LAG_TOLERATED})
+
+
+def backlog_message(subscription: Subscription) -> str:
+    """Returns the notice for a growing backlog. It has no lag in it, so that it does not change while that grows."""
+    name = repr(subscription.group_id[:NAME_LENGTH_MAX])
+    duration = f"for over {duration_text(subscription.limit_ms)}"
+    advice = f"If that is intended, change its setting {STALL_WARNING}."
+    if subscription.is_queue:
+        return (
+            f"The queue {name} falls behind: its jobs wait {duration}, and their number grows. Its workers are too "
+            f"slow or too few. Run `klamm queues describe`. {advice}"
+        )
+    return (
+        f"The group {name} falls behind: its records wait {duration}, and their number grows. Its consumers are too "
+        f"slow, or have stopped. Run `klamm groups describe`. {advice}"
+    )

@@ -1,0 +1,87 @@
+"""Which histories of a lag count as falling behind. Each is observed once a minute, with a limit of 30 minutes."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from random import Random
+
+import pytest
+from harness.fake_clock import FakeClock
+from klamm.broker.monitoring.backlogs import Backlogs, Subscription
+
+MINUTE_MS = 60_000
+BILLING = Subscription("billing", "orders", is_queue=False, limit_ms=30 * MINUTE_MS)
+History = Callable[[int], tuple[int, int] | None]
+"""Returns the position and the end offset of a partition in a minute, or None if its leader does not answer."""
+
+
+def minutes_named(*partitions: History) -> list[int]:
+    async def watch() -> list[int]:
+        backlogs = Backlogs(FakeClock(), kept_max=1)
+        named = []
+        for minute in range(300):
+            now_ms = minute * MINUTE_MS
+            for number, history in enumerate(partitions):
+                if (offsets := history(minute)) is not None:
+                    position, end_offset = offsets
+                    backlogs.observe(BILLING, number, end_offset=end_offset, lag=end_offset - position, now_ms=now_ms)
+            await backlogs.finish(now_ms)
+            if backlogs.growing:
+                named.append(minute)
+        return named
+
+    return asyncio.run(watch())
+
+
+def busy(minute: int) -> tuple[int, int]:
+    end_offset = (minute + 1) * 600_000
+    return end_offset - Random(minute).randrange(2_000, 50_000), end_offset
+
+
+def stopped(minute: int) -> tuple[int, int]:
+    return 0, 100 * minute
+
+
+HARMLESS: dict[str, History] = {
+    "the lag jumps with each commit": busy,
+    "a replay catches up slowly": lambda minute: (1_100 * minute, 10**6 + 1_000 * minute),
+    "a group is moved back for a replay": lambda minute: (
+        10**6 + minute - 1 if minute < 9 else 100 * minute,
+        10**6 + minute,
+    ),
+    "a large import is worked off": lambda minute: (100 * minute, 10**6 if minute > 9 else 100 * minute + 5),
+    "nobody reads or writes any more": lambda _: (0, 10**6),
+    "a small backlog grows": lambda minute: (0, minute),
+}
+
+
+@pytest.mark.parametrize("name", HARMLESS)
+def test_a_harmless_lag_is_never_named(name: str) -> None:
+    assert minutes_named(HARMLESS[name]) == []
+
+
+def test_a_transaction_marker_in_an_idle_partition_does_not_make_a_busy_group_late() -> None:
+    assert minutes_named(busy, lambda _: (7, 8)) == []
+
+
+def test_one_stopped_partition_is_named_although_the_others_keep_up() -> None:
+    assert minutes_named(busy, stopped, busy) == list(range(31, 300))
+
+
+def test_the_lags_of_partitions_add_up() -> None:
+    assert minutes_named(*[lambda minute: (0, minute)] * 100) == list(range(31, 300))
+
+
+def test_a_slow_group_stays_named_once_its_records_wait_too_long() -> None:
+    named = minutes_named(lambda minute: (500 * minute, 1_000 * minute))
+    assert named == list(range(named[0], 300))
+    assert named[0] < 90  # records have waited for 30 minutes from minute 60 on
+
+
+def test_the_notice_ends_when_the_group_catches_up() -> None:
+    assert minutes_named(lambda minute: (0 if minute < 50 else 100 * minute - 1, 100 * minute)) == list(range(31, 50))
+
+
+def test_an_election_does_not_begin_the_time_again() -> None:
+    assert minutes_named(lambda minute: None if minute in (20, 21) else stopped(minute))[0] == 31
