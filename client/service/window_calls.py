@@ -66,7 +66,11 @@ class WindowCalls:
         """Starts as many records as the window allows."""
         self._start_ready(now_ms)
         entry = self._next_in_turn()
-        if entry is not None and entry.retry_at_ms != (turn_begins_ms := self.guard.turn_begins_ms(entry)):
+        if entry is None or entry.retry_at_ms is None:
+            return
+        # The pause is never made longer, because each further call can show that the record fails in isolation.
+        turn_begins_ms = self.guard.turn_begins_ms(entry)
+        if turn_begins_ms < entry.retry_at_ms:
             self._window.pause(entry, turn_begins_ms)
             self._start_ready(now_ms)
 

@@ -122,6 +122,23 @@ def test_a_long_partial_outage_costs_no_more_dead_letters_with_slow_calls_either
     assert 0 < dead_letters_with(50) <= dead_letters_with(1)
 
 
+def test_a_hopeless_record_among_good_ones_does_not_wait_for_the_turn_after_a_dead_letter() -> None:
+    async def story(shop: Shop) -> None:
+        async def store(order: int) -> None:
+            await asyncio.sleep(4)
+            if order in (60, 200):
+                raise LookupError
+
+        await shop.order(range(700), keys=700)
+        service = await shop.service("billing-1")
+        service.start(store, concurrency=50, attempts=1)
+        await asyncio.sleep(40)
+        await service.stop_at(0)
+        assert await shop.committed() == len(set(shop.calls))
+
+    play(story)
+
+
 @in_both_modes
 @pytest.mark.parametrize("good_orders", [0, 300])
 def test_a_lasting_outage_ends_it_no_sooner_than_without_concurrency(
