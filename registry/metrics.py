@@ -40,7 +40,7 @@ class RequestMetrics:
             self._last_failure_s = time.monotonic()
 
     def has_failed_recently(self) -> bool:
-        """Returns True if a request has failed in the last minutes, and not through its client's fault."""
+        """Returns True if a request has got a status of 500 or more in the last minutes."""
         return time.monotonic() - self._last_failure_s < _RECENT_S
 
     def families(self) -> Iterator[Family]:

@@ -31,6 +31,7 @@ from .settings import RegistrySettings
 CERTIFICATE: Final = "klamm.certificate"
 """The listener sets this key to the client's verified certificate."""
 _IS_ALLOWED_PAGE: Final = "klamm.is_allowed_page"
+_CLIENT_HAS_LEFT: Final = 499  # as nginx logs it
 _PORT: Final = re.compile(r":[0-9]*$")
 _HEADERS: Final = [(b"x-content-type-options", b"nosniff"), (b"cache-control", b"no-store")]
 _EXTRA_HEADERS: Final = {
@@ -97,7 +98,7 @@ class RequestMiddleware:
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         began_s = time.monotonic()
-        status = 500
+        status = _CLIENT_HAS_LEFT  # the only reason for the API to send no response
 
         async def send_with_headers(message: Message) -> None:
             nonlocal status
@@ -108,6 +109,9 @@ class RequestMiddleware:
 
         try:
             await (await self._refusal(scope) or self._app)(scope, receive, send_with_headers)
+        except Exception:
+            status = 500
+            raise
         finally:
             self._metrics.observe(scope["method"], status, time.monotonic() - began_s)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import base64
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -169,6 +170,20 @@ def test_web_sites_are_kept_out(method: str, headers: dict[str, str], status: in
             return (await client.request(method, "http://localhost/subjects", headers=headers)).status_code
 
     assert asyncio.run(ask()) == status
+
+
+@pytest.mark.parametrize("is_bug", [True, False])
+def test_a_request_without_a_response_is_a_failure_unless_its_client_has_left(is_bug: bool) -> None:
+    async def app(*_: object) -> None:
+        if is_bug:
+            raise LookupError
+
+    metrics = RequestMetrics()
+    unused: Any = None
+    scope = {"method": "POST", "headers": [(b"host", b"localhost")]}
+    with suppress(LookupError):
+        asyncio.run(RequestMiddleware(app, lambda: None, [], metrics)(scope, unused, unused))
+    assert metrics.has_failed_recently() is is_bug
 
 
 PAGE = "http://ui.example.com"
