@@ -327,8 +327,8 @@ class GroupSettings:
         default=1_800_000,
         is_klamm_only=True,
         doc="The status names a running or hung group, or a queue, that makes no progress for this long while "
-        "records wait, one whose records wait this long in a growing backlog, and a job that is in work for this "
-        "long. With 0, it never does.",
+        "records wait, and a job that is in work for this long. It also names a group or a queue whose backlog has "
+        "grown for this long. With 0, it never does.",
     )
     streams_acceptable_recovery_lag: int = _group_setting(
         "streams.acceptable.recovery.lag",

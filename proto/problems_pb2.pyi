@@ -117,7 +117,7 @@ class _ProblemKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ProblemKi
     ISR_UNSTABLE: _ProblemKind.ValueType  # 48
     """followers of a broker leave the ISRs and come back, again and again"""
     LAG_GROWS: _ProblemKind.ValueType  # 49
-    """the records of a group or a queue wait for long, and there are ever more of them"""
+    """a group or a queue falls ever further behind its producers"""
     RECORDS_KEPT: _ProblemKind.ValueType  # 50
     """a follower keeps records that a leader has deleted too early by the follower's clock"""
     COMPACTION_WAITS: _ProblemKind.ValueType  # 55
@@ -250,7 +250,7 @@ FEW_DESCRIPTORS: ProblemKind.ValueType  # 47
 ISR_UNSTABLE: ProblemKind.ValueType  # 48
 """followers of a broker leave the ISRs and come back, again and again"""
 LAG_GROWS: ProblemKind.ValueType  # 49
-"""the records of a group or a queue wait for long, and there are ever more of them"""
+"""a group or a queue falls ever further behind its producers"""
 RECORDS_KEPT: ProblemKind.ValueType  # 50
 """a follower keeps records that a leader has deleted too early by the follower's clock"""
 COMPACTION_WAITS: ProblemKind.ValueType  # 55

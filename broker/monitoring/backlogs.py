@@ -1,8 +1,9 @@
 """Finds the groups and queues that fall ever further behind, although they may still make progress.
 
 A lag alone says little: that of a busy group jumps with each commit, and a replay begins with a large one. So the end
-of each partition is marked. A backlog *grows* if the group has not reached that mark within its stall.warning.ms, and
-its lag is then larger than it was. As with stalls, nothing is stored.
+of each partition is marked every few minutes, and a group that reaches the latest mark is up to date. The backlog of
+any other group *grows* once its lag has risen twice without falling, when it is compared after each half of the group's
+stall.warning.ms. A single rise may be an import. As with stalls, nothing is stored.
 """
 
 from __future__ import annotations
@@ -18,6 +19,8 @@ from .stalls import ABSENCE_MS_MAX, NAME_LENGTH_MAX, duration_text
 
 LAG_TOLERATED: Final = 1_000
 """A smaller backlog of a group in a topic is not reported. It is often left by a program that runs only at times."""
+MARKS_PER_LIMIT: Final = 10
+_RISES_MIN: Final = 2
 
 
 class Subscription(NamedTuple):
@@ -31,18 +34,29 @@ class Subscription(NamedTuple):
 
 @dataclass(slots=True)
 class _Backlog:
-    """What is known of a subscription in one partition. Times are monotonic."""
+    """What is known of a subscription in one partition since it was last up to date. Times are monotonic."""
 
     marked_end: int
-    marked_lag: int
     marked_ms: int
-    is_growing: bool = False
+    compared_lag: int
+    compared_ms: int
+    rises: int = 0  # of the lag, since it last fell
     lag: int = 0
     seen_ms: int = 0
 
-    def is_ahead_of(self, position: int) -> bool:
-        """Returns True if the mark is still to be reached. A group that was moved back needs a new one."""
-        return self.marked_end - self.marked_lag <= position < self.marked_end
+    def update(self, end_offset: int, lag: int, now_ms: int, limit_ms: int) -> None:
+        self.lag = lag
+        self.seen_ms = now_ms
+        if now_ms - self.marked_ms >= limit_ms / MARKS_PER_LIMIT:
+            self.marked_end = end_offset
+            self.marked_ms = now_ms
+        if now_ms - self.compared_ms >= limit_ms / _RISES_MIN:
+            if lag > self.compared_lag:
+                self.rises += 1
+            elif lag < self.compared_lag:
+                self.rises = 0
+            self.compared_lag = lag
+            self.compared_ms = now_ms
 
 
 class Backlogs:
@@ -62,23 +76,20 @@ class Backlogs:
             self._known.pop(key, None)
             return
         backlog = self._known.get(key)
-        if backlog is None or not backlog.is_ahead_of(end_offset - lag):
-            backlog = _Backlog(end_offset, lag, now_ms)
-        elif now_ms - backlog.marked_ms >= subscription.limit_ms:
-            backlog = _Backlog(end_offset, lag, now_ms, is_growing=lag > backlog.marked_lag)
-        backlog.lag = lag
-        backlog.seen_ms = now_ms
-        self._known[key] = backlog
+        if backlog is None or end_offset - lag >= backlog.marked_end:
+            backlog = _Backlog(marked_end=end_offset, marked_ms=now_ms, compared_lag=lag, compared_ms=now_ms)
+            self._known[key] = backlog
+        backlog.update(end_offset, lag, now_ms, subscription.limit_ms)
 
     async def finish(self, now_ms: int) -> None:
-        """Ends the round of this time. A mark outlasts a few rounds without its partition, such as an election."""
+        """Ends the round of this time. A backlog outlasts a few rounds without its partition, such as an election."""
         lags: Counter[Subscription] = Counter()
         time_slice = TimeSlice(self._clock)
         for key, backlog in tuple(self._known.items()):
             subscription, _ = key
             if now_ms - backlog.seen_ms > ABSENCE_MS_MAX:
                 del self._known[key]
-            elif backlog.is_growing and backlog.seen_ms == now_ms:
+            elif backlog.rises >= _RISES_MIN and backlog.seen_ms == now_ms:
                 lags[subscription] += backlog.lag
             await time_slice.pause()
         largest = lags.most_common(self._kept_max)
@@ -92,10 +103,10 @@ def backlog_message(subscription: Subscription) -> str:
     advice = f"If that is intended, change its setting {STALL_WARNING}."
     if subscription.is_queue:
         return (
-            f"The queue {name} falls behind: its jobs wait {duration}, and their number grows. Its workers are too "
+            f"The queue {name} falls behind: its backlog has grown {duration}. Its workers are too "
             f"slow or too few. Run `klamm queues describe`. {advice}"
         )
     return (
-        f"The group {name} falls behind: its records wait {duration}, and their number grows. Its consumers are too "
+        f"The group {name} falls behind: its lag has grown {duration}. Its consumers are too "
         f"slow, or have stopped. Run `klamm groups describe`. {advice}"
     )

@@ -18,6 +18,7 @@ from ...cluster.image import MetadataImage
 from ...cluster.problems import Finding, Problems
 from ...cluster.process.monitoring.metrics import Family, Sample, gauge, label
 from ...cluster.process.time_slice import TimeSlice
+from ...proto.copies import COPY_OF
 from ...proto.copy_notes import NOTES
 from ...proto.dead_letter_headers import PROGRESS_PREFIX
 from ...proto.identifiers import NONE_ID, TopicPartition
@@ -26,7 +27,7 @@ from ..groups.committed_offsets import OffsetsOfGroup
 from ..groups.coordinator import GroupCoordinator
 from ..groups.group import Group
 from ..groups.group_request import GroupType
-from .backlogs import Backlogs, Subscription, backlog_message
+from .backlogs import MARKS_PER_LIMIT, Backlogs, Subscription, backlog_message
 from .partition_metrics import labels_of
 from .share_metrics import QueueMetrics
 from .stalls import NOTHING_COMMITTED, OTHERS_COMMITTED, Reader, Reason, Stall, message_of
@@ -40,14 +41,15 @@ _PAUSE_SECONDS_MIN: Final = 2
 _PAUSE_SECONDS_MAX: Final = 60
 _PAUSE_SECONDS_PER_OFFSET: Final = 0.002
 _PAUSE_SECONDS_PER_QUEUE_PARTITION: Final = 0.02
-_BACKLOG_CHECKS_PER_LIMIT: Final = 10
 _BACKLOGS_KEPT_MAX: Final = 2 * (STALLS_SHOWN_MAX + 1)
-"""Those that are also named as stalls are not shown."""
+"""As many as are shown, plus those that are left out because they are named as stalls."""
 _BOOKMARK_PREFIXES: Final = (NOTES, PROGRESS_PREFIX)
 """Klamm's tools keep notes in the offsets of these groups, which no consumer is meant to move."""
 _MORE: Final = "More groups {} than the status names. `klamm groups list` and `klamm queues list` show all."
 
 Search = Callable[[Iterable[Place]], Awaitable[dict[Place, Place]]]
+_Positions = dict[Place, list[tuple[Subscription, int]]]
+"""Committed offsets, by the search that finds the end of their partition."""
 
 
 class _Stalls:
@@ -150,7 +152,7 @@ class ReaderWatch:
         """Keeps the notices of groups that fall behind current. This asks the leaders, so it is done rarely."""
         while True:
             count, shortest_limit_ms = await self.check_backlogs()
-            await _pause(count * _PAUSE_SECONDS_PER_OFFSET + shortest_limit_ms / 1000 / _BACKLOG_CHECKS_PER_LIMIT)
+            await _pause(count * _PAUSE_SECONDS_PER_OFFSET + shortest_limit_ms / 1000 / MARKS_PER_LIMIT)
 
     async def check_groups(self) -> int:
         """Observes each group once that has members, or whose members have hung. Returns the number of partitions."""
@@ -212,8 +214,8 @@ class ReaderWatch:
                 self._of_queues.observe(reader, offset, offset, now_ms, limit_ms)
             if limit_ms:
                 queue = Subscription(group_id, topic, is_queue=True, limit_ms=limit_ms)
-                end_offset = progress.end_offset
-                self._queue_backlogs.observe(queue, partition, end_offset=end_offset, lag=progress.lag, now_ms=now_ms)
+                lag = progress.waiting + progress.in_work  # more workers would not finish the others
+                self._queue_backlogs.observe(queue, partition, end_offset=progress.end_offset, lag=lag, now_ms=now_ms)
             await time_slice.pause()
 
         def is_current(reader: Reader, stall: Stall) -> bool:
@@ -229,19 +231,17 @@ class ReaderWatch:
     async def check_backlogs(self) -> tuple[int, int]:
         """Observes the lag of each group once, also of those without members.
 
-        Returns the number of offsets, and the shortest stall.warning.ms of their groups, or 0 if there are none.
+        Returns the number of all offsets, and the shortest stall.warning.ms of a watched group, or else 0.
         """
-        positions = await self._committed_positions()
+        positions, count = await self._committed_positions()
         ends = await self._search(list(positions))
         now_ms = self._clock.monotonic_ms()
-        count = 0
         limits_ms = set()
         time_slice = TimeSlice(self._clock)
         for start, end in ends.items():
             for group, offset in positions[start]:
                 lag = end.offset - offset
                 self._group_backlogs.observe(group, end.partition, end_offset=end.offset, lag=lag, now_ms=now_ms)
-                count += 1
                 limits_ms.add(group.limit_ms)
                 await time_slice.pause()
         await self._group_backlogs.finish(now_ms)
@@ -280,9 +280,10 @@ class ReaderWatch:
             await time_slice.pause()
         self._problems.replace_all(ProblemKind.DEAD_LETTER_TOPIC_UNFIT, findings.values())
 
-    async def _committed_positions(self) -> dict[Place, list[tuple[Subscription, int]]]:
-        """Returns the offsets of the watched groups, by the search that finds the end of their partition."""
-        positions: dict[Place, list[tuple[Subscription, int]]] = defaultdict(list)
+    async def _committed_positions(self) -> tuple[_Positions, int]:
+        """Returns the offsets that are watched, and the number of all offsets."""
+        positions: _Positions = defaultdict(list)
+        count = 0
         time_slice = TimeSlice(self._clock)
         with_members = {}
         for group, _ in self._groups.groups_with_members():
@@ -291,16 +292,18 @@ class ReaderWatch:
 
         for group_id, offsets in self._groups.committed_offsets():
             limit_ms = self._groups.settings.of(group_id).stall_warning_ms
+            count += len(offsets)
             is_watched = limit_ms and not group_id.startswith(_BOOKMARK_PREFIXES)
             for name in tuple(offsets) if is_watched else ():
                 has_left_topic = group_id in with_members and not with_members[group_id].is_subscribed_to(name.topic)
+                is_copy = self._image().topic_overrides(name.topic).get(COPY_OF)  # `copy_watch.py` covers that
                 position = self._position(name, offsets)
-                if position >= 0 and not has_left_topic:
+                if position >= 0 and not has_left_topic and not is_copy:
                     subscription = Subscription(group_id, name.topic, is_queue=False, limit_ms=limit_ms)
                     positions[Place(name.topic, name.partition, LOG_END)].append((subscription, position))
                 await time_slice.pause()
             await time_slice.pause()
-        return positions
+        return positions, count
 
     def _has_not_moved(self, reader: Reader, stall: Stall) -> bool:
         offsets = self._groups.offsets_of(reader.group_id)

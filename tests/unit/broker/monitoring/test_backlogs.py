@@ -51,6 +51,8 @@ HARMLESS: dict[str, History] = {
         10**6 + minute,
     ),
     "a large import is worked off": lambda minute: (100 * minute, 10**6 if minute > 9 else 100 * minute + 5),
+    "a group commits every ten minutes": lambda minute: (minute // 10 * 10_000, 1_000 * minute),
+    "an import follows a transaction marker": lambda minute: (7 + max(0, minute - 50), 8 if minute < 50 else 10**6),
     "nobody reads or writes any more": lambda _: (0, 10**6),
     "a small backlog grows": lambda minute: (0, minute),
 }
@@ -73,10 +75,20 @@ def test_the_lags_of_partitions_add_up() -> None:
     assert minutes_named(*[lambda minute: (0, minute)] * 100) == list(range(31, 300))
 
 
-def test_a_slow_group_stays_named_once_its_records_wait_too_long() -> None:
-    named = minutes_named(lambda minute: (500 * minute, 1_000 * minute))
+@pytest.mark.parametrize(("percent", "minutes_max"), [(50, 40), (90, 65), (97, 135)])
+def test_a_slow_group_is_named_soon_and_stays_named(percent: int, minutes_max: int) -> None:
+    named = minutes_named(lambda minute: (10 * percent * minute, 1_000 * minute))
     assert named == list(range(named[0], 300))
-    assert named[0] < 90  # records have waited for 30 minutes from minute 60 on
+    assert named[0] <= minutes_max
+
+
+def test_a_stopped_group_stays_named_while_its_producers_pause() -> None:
+    named = minutes_named(lambda minute: (0, 5_000 * (1 + minute // 60)))
+    assert named == list(range(120, 300))
+
+
+def test_the_notice_ends_when_the_lag_shrinks() -> None:
+    assert minutes_named(lambda minute: (max(0, minute - 50) * 110, 100 * minute))[-1] < 80
 
 
 def test_the_notice_ends_when_the_group_catches_up() -> None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import itertools
+from collections.abc import Callable
 from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any
@@ -19,7 +21,9 @@ from klamm.broker.shares.delivery import Progress
 from klamm.broker.transactions.marker_writer import EndedTransaction, MarkerWriter
 from klamm.broker.transactions.requests import TransactionPartition
 from klamm.cluster.group_settings import GroupSettings
+from klamm.cluster.image import MetadataImage
 from klamm.cluster.problems import Problems
+from klamm.proto.copies import COPY_OF
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import LeaderEpoch, ProducerEpoch, ProducerId, TopicPartition
 from klamm.proto.problems_pb2 import ProblemKind
@@ -251,6 +255,16 @@ async def test_a_job_that_stays_in_work_is_named_although_others_finish(leader: 
     assert await readers.named_after(1) == []
 
 
+async def named_after_two_rises(readers: Readers, progress: Callable[[], object] = lambda: None) -> list[str]:
+    """Lets the backlog of partition 0 grow for the whole limit."""
+    named = await readers.named_after(0)
+    for _ in range(2):
+        await readers.leader.fill(LAG_TOLERATED)
+        progress()
+        named = await readers.named_after(LIMIT_MS // 2)
+    return named
+
+
 @with_share_leader()
 async def test_a_group_that_falls_behind_is_named_with_or_without_members(leader: ShareLeader) -> None:
     readers = Readers(leader)
@@ -260,14 +274,21 @@ async def test_a_group_that_falls_behind_is_named_with_or_without_members(leader
     readers.without_members = idle
     readers.unsubscribed = {"elsewhere"}
     readers.limits_ms = {"exempt": 0}
-    assert await readers.named_after(LIMIT_MS // 2) == []
-    await leader.fill(2 * LAG_TOLERATED)
-    readers.committed.update(slow=2, fast=10)
-    assert await readers.named_after(LIMIT_MS // 2) == ["slow", "stopped"]
+    offsets = itertools.count(2)
+
+    def end_offset() -> int:
+        partition = leader.broker.replica_manager.partitions.get("t", 0)
+        assert partition is not None
+        return partition.high_watermark
+
+    def progress() -> None:
+        readers.committed.update(slow=next(offsets), fast=end_offset() - 1)
+
+    assert await named_after_two_rises(readers, progress) == ["slow", "stopped"]
     assert {problem.kind for problem in readers.problems.current()} == {ProblemKind.LAG_GROWS}
 
     del readers.committed["stopped"]
-    readers.committed.update(slow=2 * LAG_TOLERATED, fast=2 * LAG_TOLERATED)
+    readers.committed["slow"] = end_offset()
     assert await readers.named_after(1) == []
 
 
@@ -276,10 +297,20 @@ async def test_a_group_that_stands_still_in_a_growing_backlog_gets_one_notice(le
     readers = Readers(leader)
     await leader.fill(10)
     readers.committed = {"stuck": 1}
-    await readers.named_after(LIMIT_MS // 2)
-    await leader.fill(2 * LAG_TOLERATED)
-    assert await readers.named_after(LIMIT_MS // 2) == ["stuck"]
+    assert await named_after_two_rises(readers) == ["stuck"]
     assert readers.problems.current()[0].kind == ProblemKind.GROUP_STALLED
+
+
+@with_share_leader()
+async def test_the_groups_of_a_copy_are_left_to_the_copier(leader: ShareLeader) -> None:
+    readers = Readers(leader)
+    await leader.fill(10)
+    readers.committed = {"copied": 1}
+    readers.without_members = {"copied"}
+    assert await named_after_two_rises(readers) == ["copied"]
+    with pytest.MonkeyPatch.context() as patch:  # only a new topic can become a copy, and that takes no records
+        patch.setattr(MetadataImage, "topic_overrides", lambda *_: {COPY_OF: "primary"})
+        assert await readers.named_after(1) == []
 
 
 @with_share_leader()
@@ -288,17 +319,19 @@ async def test_many_groups_that_fall_behind_give_few_notices(leader: ShareLeader
     await leader.fill(100)
     readers.committed = {f"group-{number:02}": number for number in range(100)}
     readers.without_members = set(readers.committed)
-    await readers.named_after(LIMIT_MS // 2)
-    await leader.fill(2 * LAG_TOLERATED)
-    assert await readers.named_after(LIMIT_MS // 2) == ["", *sorted(readers.committed)[:STALLS_SHOWN_MAX]]
+    assert await named_after_two_rises(readers) == ["", *sorted(readers.committed)[:STALLS_SHOWN_MAX]]
 
 
 @with_share_leader()
-async def test_a_queue_whose_workers_are_too_slow_is_named(leader: ShareLeader) -> None:
-    readers = Readers(leader)
-    for done, end_offset, expected in ((0, 2_000, []), (10, 4_000, ["mails"]), (3_990, 4_000, [])):
-        readers.queue[0] = Progress(done, end_offset, end_offset - done, end_offset - done, 0, 0, 0)
-        assert await readers.named_after(LIMIT_MS // 2) == expected
+async def test_a_queue_is_named_if_its_workers_are_too_slow_but_not_for_jobs_that_pause(leader: ShareLeader) -> None:
+    for are_delayed, expected in ((False, ["mails"]), (True, [])):
+        readers = Readers(leader)
+        for done, end_offset in ((0, 2_000), (10, 4_000), (20, 6_000)):
+            lag = end_offset - done
+            delayed = lag - 1 if are_delayed else 0
+            readers.queue[0] = Progress(done, end_offset, lag, lag - delayed, 0, delayed, 0)
+            named = await readers.named_after(LIMIT_MS // 2 if done else 0)
+        assert named == expected
 
 
 @with_share_leader()
