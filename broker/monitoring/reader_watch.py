@@ -31,7 +31,7 @@ from .backlogs import MARKS_PER_LIMIT, Backlogs, Subscription, backlog_message
 from .partition_metrics import labels_of
 from .share_metrics import QueueMetrics
 from .stalls import NOTHING_COMMITTED, OTHERS_COMMITTED, Reader, Reason, Stall, message_of
-from .waiting_records import LOG_END, Place
+from .waiting_records import LOG_END, STABLE_END, Place
 
 STALLS_SHOWN_MAX: Final = 20
 """Clients can invent any number of groups, and those must not push other notices out of the status."""
@@ -300,7 +300,7 @@ class ReaderWatch:
                 position = self._position(name, offsets)
                 if position >= 0 and not has_left_topic and not is_copy:
                     subscription = Subscription(group_id, name.topic, is_queue=False, limit_ms=limit_ms)
-                    positions[Place(name.topic, name.partition, LOG_END)].append((subscription, position))
+                    positions[Place(name.topic, name.partition, STABLE_END)].append((subscription, position))
                 await time_slice.pause()
             await time_slice.pause()
         return positions, count

@@ -28,6 +28,8 @@ logger = logging.getLogger(__name__)
 
 LOG_END: Final = -1
 """A search that begins at this offset finds no record, and ends where the log ends now."""
+STABLE_END: Final = -2
+"""Like `LOG_END`, but the search ends at the last stable offset, beyond which `read_committed` cannot read."""
 _FIRST_READ_BYTES: Final = 4 * 1024
 """Usually the first batch decides."""
 _SECOND_READ_BYTES: Final = 256 * 1024
@@ -97,6 +99,8 @@ class WaitingRecords:
             return RecordSearch(offset=-1)
         if start.offset == LOG_END:
             return RecordSearch(offset=partition.high_watermark)
+        if start.offset == STABLE_END:
+            return RecordSearch(offset=partition.last_stable_offset)
         offset = max(start.offset, partition.start_offset)
         is_still_there = start.is_record and offset == start.offset
         is_in_bucket = offset < partition.log.log_start_offset  # it is not worth a download

@@ -302,6 +302,14 @@ async def test_a_group_that_stands_still_in_a_growing_backlog_gets_one_notice(le
 
 
 @with_share_leader()
+async def test_a_group_that_waits_for_an_open_transaction_does_not_fall_behind(leader: ShareLeader) -> None:
+    readers = Readers(leader)
+    await begin_transaction(leader, 1)
+    readers.committed = {"billing": 0}
+    assert await named_after_two_rises(readers) == []
+
+
+@with_share_leader()
 async def test_the_groups_of_a_copy_are_left_to_the_copier(leader: ShareLeader) -> None:
     readers = Readers(leader)
     await leader.fill(10)
