@@ -3,6 +3,7 @@
 For more machines, give `Client` the address of your scheduler, and install `klamm[tables]` for its workers.
 """
 
+import logging
 import os
 import uuid
 
@@ -28,7 +29,9 @@ def main():
 
     whole = scan(topic, **CLUSTER)
     columns = whole.schema.empty_table().to_pandas()  # all parts have this schema
-    with LocalCluster(n_workers=2, host="127.0.0.1", dashboard_address=None) as cluster, Client(cluster):
+    # A worker that is closed during a heartbeat logs a harmless traceback. `compute` still raises the errors of tasks.
+    cluster = LocalCluster(n_workers=2, host="127.0.0.1", dashboard_address=None, silence_logs=logging.CRITICAL)
+    with cluster, Client(cluster):
         frame = dd.from_map(pd.DataFrame.from_arrow, whole.split(4), meta=columns)
         totals = frame.groupby("sensor")["reading"].agg(["count", "sum"]).compute()
     print(f"read in {frame.npartitions} parts")
