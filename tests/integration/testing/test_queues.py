@@ -208,7 +208,7 @@ def test_jobs_that_are_deleted_before_they_are_done_are_counted_and_reported(kla
         assert not queue.progress()["mails", 0].is_expiring
         admin.delete_share_groups(["mails"])
     klamm.wait_until(
-        lambda: not metric(klamm, "klamm_share_group_lag") and "so far" not in command(klamm, "klamm status")
+        lambda: not metric(klamm, "klamm_share_group_lag") and "lost jobs" not in command(klamm, "klamm status")
     )
 
 
