@@ -138,6 +138,9 @@ class KafkaSource(AbstractContextManager["KafkaSource"]):
     @klamm_errors()
     def subscribe(self, topics: Iterable[str], listener: ConsumerRebalanceListener) -> None:
         def on_assign(_: object, partitions: list[Any]) -> None:
+            # Otherwise librdkafka would start at the group's offsets. For a missing one, it reports an error that
+            # may arrive after we have given it the right position.
+            self._consumer.assign([])
             self._must_assign = True
             names = [TopicPartition(partition.topic, partition.partition) for partition in partitions]
             self._accept_assignment = partial(accept, names)

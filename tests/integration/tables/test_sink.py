@@ -29,13 +29,14 @@ from harness.iceberg import read_twice
 from harness.klamm_command import KLAMM, run_klamm
 from harness.samples import run_shell, sample
 from harness.waiting import wait_for
-from klamm.client import Admin, NewPartitions, NewTopic, Producer, TopicPartition
+from klamm.client import Admin, ConsumerRebalanceListener, NewPartitions, NewTopic, Producer, TopicPartition
 from klamm.console.visitors import Visitors
 from klamm.deploy.local import LocalCluster
 from klamm.tables import sink
 from klamm.tables.iceberg import SinkError
 from klamm.tables.iceberg.catalog import FolderCatalog
 from klamm.tables.iceberg.sink import Sink
+from klamm.tables.kafka_source import KafkaSource
 from klamm.tables.source import Source
 
 
@@ -294,6 +295,24 @@ def test_one_sink_owns_an_upsert_and_another_takes_over(topic: Topic, through: s
                 stop.set()
     assert sinks[standby].result().records == 3
     assert topic.read("_key", "n") == [(b"0", 2), (b"1", 2), (b"2", 2)]
+
+
+def test_a_group_without_offsets_is_no_error_however_soon_a_poll_ends_after_the_rebalance(topic: Topic) -> None:
+    class FromTheStart(ConsumerRebalanceListener):
+        def on_partitions_revoked(self, revoked: set[TopicPartition]) -> None:
+            pass
+
+        def on_partitions_assigned(self, assigned: set[TopicPartition]) -> None:
+            for name in assigned:
+                source.committed(name)  # its response follows that of any such request by librdkafka itself
+                source.seek(name, 0)
+
+    topic.create()
+    topic.send({"n": 1})
+    with KafkaSource(topic.kafka, "without-offsets") as source:
+        source.subscribe(["orders"], FromTheStart())
+        batch = wait_for(lambda: source.poll_batch(0))
+    assert batch is not None and batch.num_rows == 1
 
 
 @pytest.mark.parametrize("owner_uses_kafka", [False, True])
