@@ -87,7 +87,9 @@ class Interruption(Fault):
     def _kill(self, request: SeenRequest) -> None:
         if self._ended.wait(self.rule.action.seconds or 0):
             return
-        self._sender_of(request).crash(while_down=self.drop)
+        # Another copy may finish the work. Until the death is noted, an open transaction could hide its results.
+        with self._pausing_waits():
+            self._sender_of(request).crash(while_down=self.drop)
 
     def _evict(self, request: SeenRequest) -> None:
         self._evict_sender(request)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import signal
+import threading
 
 import pytest
 from klamm.client import Admin
@@ -145,6 +146,32 @@ def test_a_check_aborts_the_transaction_only_if_it_hides_records(klamm: Kit) -> 
     assert open_transactions() == ["invoices"]
     invoices.seed([1])
     klamm.assert_exactly_once([1], invoices)
+
+
+def test_no_wait_ends_between_a_kill_and_the_moment_when_the_kit_knows_of_it(
+    klamm: Kit, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """After an eviction, another copy can finish the work at once. Its results lie behind the dead transaction."""
+    end_those_of = program_sessions.ProgramSessions.end_those_of
+    is_dead = threading.Event()
+    is_checked = threading.Event()
+
+    def end_them_late(sessions: program_sessions.ProgramSessions, pid: int) -> None:
+        is_dead.set()
+        is_checked.wait(timeout=2)  # the check must not come first, so this normally times out
+        end_those_of(sessions, pid)
+
+    monkeypatch.setattr(program_sessions.ProgramSessions, "end_those_of", end_them_late)
+    invoices = klamm.topic("invoices")
+    klamm.on("Produce", transactional_id="invoices").kill(after_work=True)
+    klamm.run(["python", "-c", OPEN_TRANSACTION, "invoices"], restart=False)
+    wait_until(is_dead.is_set)
+    invoices.seed([1])
+    klamm.wait_until(lambda: len(invoices.records(isolation_level="read_uncommitted")) == 2)
+    try:
+        klamm.assert_exactly_once([1], invoices)
+    finally:
+        is_checked.set()
 
 
 def test_a_stalled_wait_aborts_the_transaction(klamm: Kit, monkeypatch: pytest.MonkeyPatch) -> None:
