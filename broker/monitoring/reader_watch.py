@@ -351,7 +351,11 @@ class ReaderWatch:
     def _report_backlogs(self, stalled: set[tuple[str, str]]) -> None:
         """Leaves out the groups that stand still in a topic, so that one incident has one notice."""
         lags = self._group_backlogs.growing + self._queue_backlogs.growing
-        growing = [each for each, _ in lags.most_common() if (each.group_id, each.topic) not in stalled]
+        growing = [
+            subscription
+            for subscription, _ in lags.most_common()
+            if (subscription.group_id, subscription.topic) not in stalled
+        ]
         findings = [
             Finding(subscription.topic, NONE_ID, backlog_message(subscription), subscription.group_id)
             for subscription in growing[:STALLS_SHOWN_MAX]
