@@ -58,6 +58,10 @@ class _Backlog:
             self.compared_lag = lag
             self.compared_ms = now_ms
 
+    def survives_absence(self, now_ms: int) -> bool:
+        """Returns True if it is kept without news, as during an election. Most such backlogs are of deleted groups."""
+        return self.rises > 0 and now_ms - self.seen_ms <= ABSENCE_MS_MAX
+
 
 class Backlogs:
     """The backlogs that one task keeps current. A round is any number of calls of `observe`, and then `finish`."""
@@ -82,14 +86,15 @@ class Backlogs:
         backlog.update(end_offset, lag, now_ms, subscription.limit_ms)
 
     async def finish(self, now_ms: int) -> None:
-        """Ends the round of this time. A backlog outlasts a few rounds without its partition, such as an election."""
+        """Ends the round of this time: forgets what is over, and finds the largest growing backlogs."""
         lags: Counter[Subscription] = Counter()
         time_slice = TimeSlice(self._clock)
         for key, backlog in tuple(self._known.items()):
             subscription, _ = key
-            if now_ms - backlog.seen_ms > ABSENCE_MS_MAX:
+            is_seen = backlog.seen_ms == now_ms
+            if not is_seen and not backlog.survives_absence(now_ms):
                 del self._known[key]
-            elif backlog.rises >= _RISES_MIN and backlog.seen_ms == now_ms:
+            elif is_seen and backlog.rises >= _RISES_MIN:
                 lags[subscription] += backlog.lag
             await time_slice.pause()
         largest = lags.most_common(self._kept_max)
