@@ -42,6 +42,9 @@ logger = logging.getLogger(__name__)
 
 # The response comes a little before the caller gives up, so that it learns the reason.
 _RESPONSE_MARGIN_MS: Final = 50
+TIMEOUT_EXCESS_MAX: Final = 1.05
+"""The timeout that a server sees is at most this many times the caller's own. gRPC rounds it up by 1 %, and may send a
+recent one that is 3 % longer (findings/grpcio-lengthens-a-timeout.sh)."""
 
 Context = grpc.aio.ServicerContext
 
@@ -116,7 +119,11 @@ class ControllerService(ControllerServicer):
     async def Submit(self, request: Command, context: Context[Command, CommandResponse]) -> CommandResponse:
         """Carries out one command, or names the active controller."""
         remaining_s = context.time_remaining()
-        timeout_ms = PROPOSE_TIMEOUT_MS if remaining_s is None else int(remaining_s * 1000) - _RESPONSE_MARGIN_MS
+        if remaining_s is None:
+            timeout_ms = PROPOSE_TIMEOUT_MS
+        else:
+            caller_waits_ms = int(remaining_s * 1000 / TIMEOUT_EXCESS_MAX)
+            timeout_ms = caller_waits_ms - _RESPONSE_MARGIN_MS
         return await self._controller.submit(request, timeout_ms=timeout_ms)
 
     async def BrokerSession(

@@ -31,6 +31,8 @@ class FakeRaft:
         self.changes: list[VoterChange] = []
         self.decision_version_of_all = METADATA_VERSION
         self.proposed: list[Command] = []
+        self.last_timeout_ms = 0
+        """How long the last proposal was allowed to take."""
         self.fail_next: list[Exception] = []
         self.apply_before_failing = False
         self.stuck: asyncio.Event | None = None
@@ -64,6 +66,7 @@ class FakeRaft:
         self.on_role_change(self.role, self.term)
 
     async def propose(self, command: bytes, *, timeout_ms: int) -> bytes:
+        self.last_timeout_ms = timeout_ms
         if self.role is not RaftRole.LEADER:
             raise NotRaftLeaderError(self.leader_id)
         if len(command) > COMMAND_BYTES_MAX:

@@ -10,6 +10,7 @@ from typing import Any
 import grpc
 import grpc.aio
 import pytest
+from klamm.controller.service import TIMEOUT_EXCESS_MAX
 from simulator.tests.two_grpcs import Pair, Scenario, run_real, run_simulated
 
 Run = Callable[[dict[str, Any], Scenario], None]
@@ -166,7 +167,7 @@ def test_deadline(run: Run) -> None:
         error = await error_of(unary_call(pair, timeout=3.0))
         assert (error.code(), error.details()) == (grpc.StatusCode.DEADLINE_EXCEEDED, "Deadline Exceeded")
         await until(lambda: (notes.cancelled, notes.done) == (1, 1))
-        assert notes.time_remaining is not None and 0 < notes.time_remaining <= 3.0
+        assert notes.time_remaining is not None and 0 < notes.time_remaining <= 3.0 * TIMEOUT_EXCESS_MAX
 
     run({"M": unary(notes.wait_for_ever)}, scenario)
 

@@ -73,6 +73,17 @@ def test_committed_records_come_at_once_and_from_the_offset_asked_for() -> None:
     run(test)
 
 
+def test_the_controller_stops_waiting_for_a_command_before_its_caller_does() -> None:
+    """gRPC sends the first timeout again in place of the second (findings/grpcio-lengthens-a-timeout.sh)."""
+
+    async def test(node: OneController, stub: ControllerStub) -> None:
+        for timeout_ms in (24_000, 23_400):
+            await stub.Submit(create_command(request=timeout_ms.to_bytes(16)), timeout=timeout_ms / 1000)
+            assert 0 < node.raft.last_timeout_ms < timeout_ms
+
+    run(test)
+
+
 def test_another_cluster_is_refused() -> None:
     async def test(node: OneController, stub: ControllerStub) -> None:
         call = stub.FollowMetadata(FollowMetadataRequest(broker_id=1, cluster_id="x" * 22))
