@@ -159,7 +159,7 @@ def test_a_certificate_is_good_for_its_own_node_only(tmp_path: Path) -> None:
                 assert await every_call(channel, 3) == ["PERMISSION_DENIED"] * 4
                 raft: Any = RaftStub(channel)
                 with pytest.raises(grpc.aio.AioRpcError, match="only a controller of this cluster"):
-                    await raft.Exchange(one_of(RaftMessage(sender_id=2)))
+                    await raft.Exchange()  # without a message: see `every_call`
             async with channels.raft_channel(address, Node(tmp_path, 2, NodeRole.CONTROLLER).network()) as channel:
                 raft = RaftStub(channel)
                 with pytest.raises(grpc.aio.AioRpcError, match="the message is from controller 3"):

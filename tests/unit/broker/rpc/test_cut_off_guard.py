@@ -9,7 +9,7 @@ import pytest
 from klamm.broker.rpc.cut_off_guard import CutOffGuard
 from klamm.client.network.transport import Channels, call
 from klamm.client.structs import BrokerAddress
-from klamm.proto.broker_pb2 import FetchRequest, MetadataRequest, MetadataResponse
+from klamm.proto.broker_pb2 import FetchRequest, FetchResponse, ListOffsetsRequest, MetadataRequest, MetadataResponse
 from klamm.proto.broker_pb2_grpc import BrokerServicer, add_BrokerServicer_to_server
 from klamm.proto.errors import NetworkError
 from klamm.transport.channels import broker_server
@@ -18,6 +18,9 @@ from klamm.transport.channels import broker_server
 class Service(BrokerServicer):  # type: ignore[misc,unused-ignore]
     async def GetMetadata(self, request: MetadataRequest, context: Any) -> MetadataResponse:
         return MetadataResponse()
+
+    async def Fetch(self, request: FetchRequest, context: Any) -> FetchResponse:
+        return FetchResponse()
 
 
 def test_only_the_status_is_served_while_the_broker_is_cut_off() -> None:
@@ -32,10 +35,14 @@ def test_only_the_status_is_served_while_the_broker_is_cut_off() -> None:
             with pytest.raises(NetworkError, match="cut off"):
                 await call(client.stub(address).GetMetadata, MetadataRequest(), 20_000)
             with pytest.raises(NetworkError, match="cut off"):
+                await call(status.stub(address).ListOffsets, ListOffsetsRequest(), 20_000)
+            # This one is a stream, so its reason may get lost (findings/grpcio-aio-hides-the-status.sh).
+            with pytest.raises(NetworkError):
                 await call(status.stub(address).Fetch, FetchRequest(), 20_000)
             await call(status.stub(address).GetMetadata, MetadataRequest(), 20_000)
             is_cut_off = False
             await call(client.stub(address).GetMetadata, MetadataRequest(), 20_000)
+            await call(client.stub(address).Fetch, FetchRequest(), 20_000)
         finally:
             await asyncio.gather(client.close(), status.close(), server.stop(None))
 
