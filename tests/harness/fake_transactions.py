@@ -211,7 +211,9 @@ class FakeTransactionCalls:
     async def HoldProducerSession(
         self, heartbeats: AsyncIterator[pb.ProducerHeartbeat], context: Any
     ) -> pb.ProducerSessionResponse:
-        first = await anext(heartbeats)
+        first = await anext(heartbeats, None)
+        if first is None:
+            return pb.ProducerSessionResponse()
         error, _ = await self._transaction_refusal("HoldProducerSession")
         if error is not ErrorCode.NONE:
             return pb.ProducerSessionResponse(error_code=error)
