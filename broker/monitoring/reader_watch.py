@@ -48,8 +48,11 @@ _BOOKMARK_PREFIXES: Final = (NOTES, PROGRESS_PREFIX)
 _MORE: Final = "More groups {} than the status names. `klamm groups list` and `klamm queues list` show all."
 
 Search = Callable[[Iterable[Place]], Awaitable[dict[Place, Place]]]
-_Positions = dict[Place, list[tuple[Subscription, int]]]
-"""Committed offsets, by the search that finds the end of their partition."""
+_Positions = dict[Place, dict[str, int]]
+"""Committed offsets, by the search that finds the end of their partition, and by group.
+
+An object for each group would cause frequent full garbage collections, during which the broker stands still.
+"""
 
 
 class _Stalls:
@@ -239,10 +242,12 @@ class ReaderWatch:
         limits_ms = set()
         time_slice = TimeSlice(self._clock)
         for start, end in ends.items():
-            for group, offset in positions[start]:
+            for group_id, offset in positions[start].items():
+                limit_ms = self._groups.settings.of(group_id).stall_warning_ms
+                group = Subscription(group_id, start.topic, is_queue=False, limit_ms=limit_ms)
                 lag = end.offset - offset
                 self._group_backlogs.observe(group, end.partition, end_offset=end.offset, lag=lag, now_ms=now_ms)
-                limits_ms.add(group.limit_ms)
+                limits_ms.add(limit_ms)
                 await time_slice.pause()
         await self._group_backlogs.finish(now_ms)
         self._report()
@@ -282,7 +287,7 @@ class ReaderWatch:
 
     async def _committed_positions(self) -> tuple[_Positions, int]:
         """Returns the offsets that are watched, and the number of all offsets."""
-        positions: _Positions = defaultdict(list)
+        positions: _Positions = defaultdict(dict)
         count = 0
         time_slice = TimeSlice(self._clock)
         with_members = {}
@@ -299,8 +304,7 @@ class ReaderWatch:
                 is_copy = self._image().topic_overrides(name.topic).get(COPY_OF)  # `copy_watch.py` covers that
                 position = self._position(name, offsets)
                 if position >= 0 and not has_left_topic and not is_copy:
-                    subscription = Subscription(group_id, name.topic, is_queue=False, limit_ms=limit_ms)
-                    positions[Place(name.topic, name.partition, STABLE_END)].append((subscription, position))
+                    positions[Place(name.topic, name.partition, STABLE_END)][group_id] = position
                 await time_slice.pause()
             await time_slice.pause()
         return positions, count
