@@ -45,6 +45,8 @@ _BACKLOGS_KEPT_MAX: Final = 2 * (STALLS_SHOWN_MAX + 1)
 """As many as are shown, plus those that are left out because they are named as stalls."""
 _BOOKMARK_PREFIXES: Final = (NOTES, PROGRESS_PREFIX)
 """Klamm's tools keep notes in the offsets of these groups, which no consumer is meant to move."""
+_ANY_GROUP: Final = ""
+"""An id that has no settings of its own."""
 _MORE: Final = "More groups {} than the status names. `klamm groups list` and `klamm queues list` show all."
 
 Search = Callable[[Iterable[Place]], Awaitable[dict[Place, Place]]]
@@ -234,7 +236,8 @@ class ReaderWatch:
     async def check_backlogs(self) -> tuple[int, int]:
         """Observes the lag of each group once, also of those without members.
 
-        Returns the number of all offsets, and the shortest stall.warning.ms of a watched group, or else 0.
+        Returns the number of all offsets, and the shortest stall.warning.ms of a watched group, or else 0. Without
+        any offsets it is the broker's default, so that a round does not follow right after the groups are loaded.
         """
         positions, count = await self._committed_positions()
         ends = await self._search(list(positions))
@@ -251,6 +254,8 @@ class ReaderWatch:
                 await time_slice.pause()
         await self._group_backlogs.finish(now_ms)
         self._report()
+        if not count:
+            return 0, self._groups.settings.of(_ANY_GROUP).stall_warning_ms
         return count, min(limits_ms, default=0)
 
     def families(self) -> Iterator[Family]:

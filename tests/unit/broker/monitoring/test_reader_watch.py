@@ -396,3 +396,8 @@ async def test_idle_groups_do_not_keep_the_garbage_collector_busy(leader: ShareL
         gc.set_threshold(*thresholds)
     assert collections_so_far() - collections_before <= 1  # one may have been due anyway
     assert (count, shortest_limit_ms) == (10_000, LIMIT_MS)
+
+
+@with_share_leader()
+async def test_a_broker_without_groups_watches_for_backlogs_at_the_usual_pace(leader: ShareLeader) -> None:
+    assert await Readers(leader).watch.check_backlogs() == (0, LIMIT_MS)
