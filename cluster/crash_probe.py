@@ -1,7 +1,8 @@
-"""Finds out whether a broker that does not respond is dead, or only cannot be reached.
+"""Checks whether a broker's process has ended, by opening a connection to its port.
 
-The kernel refuses connections to the port of a process that has ended. Anything else proves nothing: a machine that is
-off or cut off does not answer at all. A firewall can give a wrong answer, so no acknowledged record depends on it.
+When a process has ended, its machine's kernel refuses connections to its port, so a refusal is a quick sign of a crash.
+A missing answer proves nothing, because the machine may be off, cut off or only slow. A firewall can refuse connections
+to a healthy broker too, so the safety of acknowledged records never depends on this probe.
 """
 
 from __future__ import annotations
@@ -16,10 +17,13 @@ from .broker import Endpoint
 async def refuses_connections(
     network: NodeNetwork, endpoint: Endpoint, on_open: Callable[[], None] | None = None
 ) -> bool:
-    """Returns True if nobody listens at this address of a node. Sends no bytes; the caller limits the time.
+    """Returns True if a connection to this address is refused, and False after any other outcome.
 
-    :param on_open: called if the connection is accepted, which is then kept until the other side ends it. A process
-        that is dying does so at once, and so does a proxy in front of a dead one.
+    It sends no data and has no timeout of its own, so the caller must limit the time.
+
+    :param on_open: called when the connection is accepted. If it is given, the function keeps the connection and
+        returns only when the other side closes it. A running broker leaves it open, while a dying process closes it at
+        once, and so does a proxy in front of a dead one.
     """
     loop = asyncio.get_running_loop()
     protocol = _Connection()
@@ -28,7 +32,7 @@ async def refuses_connections(
             transport, _ = await loop.create_connection(lambda: protocol, endpoint.host, endpoint.port)
         else:
             transport, _ = await loop.create_unix_connection(lambda: protocol, str(network.socket_path(endpoint.port)))
-    except (OSError, ValueError, OverflowError) as error:  # the latter two: a host or a port that cannot exist
+    except (OSError, ValueError, OverflowError) as error:  # the last two mean an invalid host or port
         return isinstance(error, ConnectionRefusedError)
     try:
         if on_open is not None:

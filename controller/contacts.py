@@ -1,7 +1,10 @@
-"""Tracks which brokers each controller hears, and finds a standby that is better connected than the active one. Pure.
+"""Finds a standby controller that hears more brokers than the active one, and should replace it (rule 52). Pure.
 
-A broker sends heartbeats to the active controller, and asks each standby once a second who is active. Controllers tell
-each other with their Raft messages whom they hear. Nothing here decides whether a broker is fenced (sessions.py).
+A controller "hears" a broker if it has recently had a message from it. Each broker sends heartbeats to the active
+controller, and asks every standby once a second which controller is active. The controllers attach the list of brokers
+that they hear to their Raft messages, so the active one can compare itself with the standbys.
+
+hand_over.py carries out the change. Whether a broker is dead is a separate question, which liveness.py answers.
 """
 
 from __future__ import annotations
@@ -16,9 +19,12 @@ from ..proto.identifiers import BrokerId, NodeId
 from .raft.voters import is_majority
 
 WINDOW_MS_MIN: Final = 2_000
-"""Twice the time between a broker's questions to a standby, and between its attempts to reach a silent controller."""
+"""The shortest time for which a broker counts as heard after a message.
+
+A broker contacts each standby, and retries a silent controller, once a second. The window covers two such intervals.
+"""
 REPORT_INTERVAL_MS: Final = 100
-"""A busy quorum sends many more Raft messages, and most of them need no report."""
+"""The least time between two reports to the same controller, so that not every Raft message has to carry one."""
 
 
 class _Report(NamedTuple):
@@ -27,7 +33,7 @@ class _Report(NamedTuple):
 
 
 class Contacts:
-    """What one controller knows about its own contacts and those of the others."""
+    """The brokers and controllers that this controller hears, and the same as reported by each other controller."""
 
     def __init__(
         self,
@@ -55,12 +61,12 @@ class Contacts:
         self._better_since_ms: dict[NodeId, int] = {}
 
     def heard(self, broker_id: BrokerId) -> None:
-        """Notes a heartbeat or a question from a broker. Brokers that are not registered are ignored."""
+        """Records that a broker has sent a heartbeat or asked for the active controller. Ignores unknown brokers."""
         if broker_id in self._image().brokers:
             self._heard_ms[broker_id] = self._clock.monotonic_ms()
 
     def received(self, sender: NodeId, contacts: ControllerContacts) -> None:
-        """Notes the report of another controller."""
+        """Stores another controller's report of the nodes that it hears."""
         self._reports[sender] = _Report(contacts, self._clock.monotonic_ms())
 
     def report_for(self, receiver: NodeId) -> ControllerContacts | None:
@@ -72,7 +78,10 @@ class Contacts:
         return self.of(self._node_id)
 
     def of(self, node_id: NodeId) -> ControllerContacts | None:
-        """Returns the contacts of a controller, or None if it has just started or has not reported lately."""
+        """Returns the nodes that a controller hears, or None if that is not known.
+
+        It is not known if the controller has run for less than one window, or has sent no report within the last one.
+        """
         since_ms = self._clock.monotonic_ms() - self.window_ms
         if node_id != self._node_id:
             report = self._reports.get(node_id)
@@ -84,8 +93,9 @@ class Contacts:
     def better_standby(self, voters: Collection[NodeId]) -> NodeId | None:
         """Returns the standby that should take over from this active controller, if any (rule 52).
 
-        Call it several times in each window. A standby must have heard more machines at every call for a whole window,
-        because the controllers do not notice at the same moment that a broker has died or returned.
+        Call it several times in each window. A standby is chosen only if it has heard more machines at every call for
+        a whole window. A shorter lead means nothing, because the controllers notice at different moments that a broker
+        has died or returned.
         """
         now_ms = self._clock.monotonic_ms()
         image = self._image()
@@ -106,7 +116,10 @@ class Contacts:
         return max(proven, key=counts.__getitem__)
 
     def _is_fencing_near(self, image: MetadataImage, now_ms: int) -> bool:
-        """Returns True if an unfenced broker is silent. The next active controller would give it a new session."""
+        """Returns True if an unfenced broker has been silent for half a window, so that it may soon be fenced.
+
+        A handover must wait for that, because the next active controller would give the broker a new session timeout.
+        """
         heard = set(self._heard_since(now_ms - self.window_ms // 2))
         return any(not broker.fenced and broker_id not in heard for broker_id, broker in image.brokers.items())
 
@@ -115,7 +128,7 @@ class Contacts:
 
 
 def _count_machines(image: MetadataImage, broker_ids: Iterable[int]) -> int:
-    """Counts a broker and its workers once."""
+    """Counts the machines of these brokers. A broker and its workers run on one machine, so they count once."""
     brokers = (image.brokers.get(BrokerId(broker_id)) for broker_id in broker_ids)
     return len({broker.node_id for broker in brokers if broker is not None})
 
@@ -123,7 +136,10 @@ def _count_machines(image: MetadataImage, broker_ids: Iterable[int]) -> int:
 def _can_take_over(
     node_id: NodeId, contacts: ControllerContacts, voters: Collection[NodeId], image: MetadataImage
 ) -> bool:
-    """Returns False for a standby that would lose the election, or would hand the role back (hand_over.py)."""
+    """Returns True if a standby reaches a majority of the voters and is not in maintenance.
+
+    Otherwise it would lose the election, or would hand the role over again at once (hand_over.py).
+    """
     broker = image.brokers.get(BrokerId(node_id))
     if broker is not None and broker.in_maintenance:
         return False

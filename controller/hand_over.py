@@ -1,11 +1,10 @@
-"""Moves the role of the active controller away from a node that is in maintenance, or has lost its links to brokers.
+"""Makes the active controller hand its role to a standby in two cases that Raft does not notice.
 
-A node may hold a broker and a controller in one process. While its broker is in maintenance, the node may stop or hang
-at any time, and an active controller that does so costs the cluster an election time-out. A controller that is elected
-again during the maintenance hands over again.
-
-An active controller fences the brokers that it cannot hear, even if they are healthy and other controllers hear them.
-Raft does not notice that, because the controllers still reach each other. contacts.py decides who should take over.
+* Its node is in maintenance. This concerns combined nodes, which run a broker and a controller in one process. Such a
+  node may be stopped or hang at any time, and the cluster would then have no active controller until an election
+  timeout has passed. If the controller is elected again during the maintenance, it hands over again.
+* It has lost its links to some brokers, but still reaches the other controllers. It fences those brokers although they
+  are healthy. contacts.py finds a standby that hears more of them (rule 52).
 """
 
 from __future__ import annotations
@@ -26,14 +25,19 @@ logger = logging.getLogger(__name__)
 
 _CHECK_S: Final = 0.25
 _RETRY_MS: Final = 500
-"""The first pause between two attempts; it doubles each time. There may have been no live transferee, or it may have
-failed. The pauses keep failing transfers from blocking all commands.
+"""The first pause between two attempts to hand over. It doubles after each attempt.
+
+An attempt fails if no standby is available, or if the chosen one is not elected. Commands wait during an attempt, so
+without the pauses, repeated failures would block them all.
 """
 _RETRY_MS_MAX: Final = 60_000
 
 
 def nodes_to_avoid(image: MetadataImage, node_id: NodeId) -> frozenset[NodeId]:
-    """Returns the nodes in maintenance if this one is among them and has the active controller, or else none. Pure."""
+    """Returns the nodes that must not take over from this controller, which are all nodes in maintenance. Pure.
+
+    The set is empty if no handover is needed, because this controller is not active or its node is not in maintenance.
+    """
     broker = image.brokers.get(BrokerId(node_id))
     if broker is None or not broker.in_maintenance or image.controller_id != node_id:
         return frozenset()
@@ -41,7 +45,7 @@ def nodes_to_avoid(image: MetadataImage, node_id: NodeId) -> frozenset[NodeId]:
 
 
 async def leave_during_maintenance(node_id: NodeId, raft: RaftNode, machine: MetadataStateMachine) -> None:
-    """Hands over whenever it has to, forever. For a controller that shares its process with the broker of its id."""
+    """Hands over whenever this controller is active and its node is in maintenance. Runs forever on combined nodes."""
     backoff = Backoff(_RETRY_MS, _RETRY_MS_MAX)
     while True:
         if avoid := nodes_to_avoid(machine.image, node_id):
@@ -62,5 +66,5 @@ async def yield_to_better_standby(raft: RaftNode, contacts: Contacts) -> None:
         if standby is not None and raft.hand_over(avoid=set(voters) - {standby}) == standby:
             logger.warning("standby_hears_more_brokers standby=%d action=%s", standby, "see `klamm status`")
             await backoff.pause()
-            if raft.leader_id == standby:  # otherwise the pause grows, even if this controller was elected again
+            if raft.leader_id == standby:  # after any other outcome, even our own re-election, the pause grows
                 backoff.reset()

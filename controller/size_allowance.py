@@ -1,10 +1,11 @@
-"""The time that a large cluster adds to the default timeouts of sessions and of Raft. Pure.
+"""Lengthens the default timeouts of broker sessions and of Raft in a cluster with many partitions. Pure.
 
-One command can change every partition, and each controller applies it without a pause. On a slow machine, that takes
-longer than the timeouts that suit a small cluster. A needless fence would then change every partition again.
+One command can change every partition, and a controller does nothing else while it applies that command. In a large
+cluster on slow machines, this takes longer than the timeouts that suit a small cluster. Healthy brokers would be
+fenced, and fencing them would change every partition again.
 
-A process that has ended is noticed by its connections, so the allowance delays only the replacement of a node that
-hangs or is cut off.
+The added time, the "allowance", delays only the replacement of a node that hangs or is cut off. A crash is noticed as
+quickly as before, because it breaks the node's connections.
 """
 
 from __future__ import annotations
@@ -15,14 +16,14 @@ from typing import Final
 from ..cluster.clock import Clock
 
 SMALL_CLUSTER_PARTITIONS: Final = 1_000
-"""Up to this size, nothing is added. Each further partition adds a millisecond."""
+"""A cluster with up to this many partitions gets no allowance. Each further partition adds one millisecond."""
 ALLOWANCE_MS_MAX: Final = 5_000
 HOLD_MS: Final = 60_000
-"""How long the allowance stays after partitions were deleted, because the brokers are busy removing them."""
+"""How long the allowance is kept after partitions were deleted, because the brokers are still busy removing them."""
 
 
 class SizeAllowance:
-    """One per controller."""
+    """Computes the allowance from the current number of partitions. Each controller has one."""
 
     def __init__(self, clock: Clock, partition_count: Callable[[], int]) -> None:
         self._clock = clock
@@ -42,5 +43,5 @@ class SizeAllowance:
 
 
 def no_allowance() -> int:
-    """Stands in for `SizeAllowance.current_ms` where the operator has set the timeout."""
+    """Returns 0. It replaces `SizeAllowance.current_ms` for a timeout that the operator has set, which never grows."""
     return 0
