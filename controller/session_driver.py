@@ -1,10 +1,11 @@
-"""Runs the sessions of brokers: feeds heartbeats, broken streams and the time to them, and proposes the results.
+"""Connects the brokers' sessions to the network and the clock.
 
-The rules are in sessions.py, which is pure; this module has the streams and the clock. Responses are not queued: a
-stream holds only the latest one. If something changes that a broker should know (it is unfenced, or it may shut down),
-that is sent to it at once, without waiting for its next heartbeat.
+The rules are pure, and are in liveness.py and sessions.py. This module passes heartbeats, broken streams and the time
+to them, probes the port of a broker that may have crashed, and submits the resulting proposals to Raft. It also drives
+the elections that depend on what brokers report in their heartbeats (elections/).
 
-The same events drive the elections that depend on what heartbeats say (elections/).
+When something changes that a broker should know, for example that it is unfenced or may shut down, the driver sends it
+a response at once, without waiting for its next heartbeat.
 """
 
 from __future__ import annotations
@@ -29,6 +30,7 @@ from ..transport.cancellation import end_tasks
 from .active_controller import ActiveController
 from .contacts import Contacts
 from .elections.unclean_recovery import UncleanRecovery
+from .liveness import Event
 from .node_clocks import NodeClocks
 from .sessions import (
     FAILED_PROPOSAL_RETRY_MS,
@@ -46,15 +48,18 @@ logger = logging.getLogger(__name__)
 
 TICK_MS_MAX: Final = 250
 PROBE_PAUSES_MS: Final = (0, 10, 40)
-"""Before each look at the port of a broker whose stream broke. A dying process closes one socket after another."""
+"""The pause before each attempt to connect to the port of a broker that may have crashed.
+
+A dying process closes its sockets one by one, so its port may still be open just after its stream broke.
+"""
 
 
 class SessionStream:
-    """One broker's stream. It holds only the latest response."""
+    """One broker's heartbeat stream. Responses are not queued, because a newer one makes the older ones obsolete."""
 
     def __init__(self) -> None:
-        self.heartbeat: BrokerHeartbeat | None = None  # the latest
-        self.problems = ProblemReport()  # the latest
+        self.heartbeat: BrokerHeartbeat | None = None  # the latest one that was accepted
+        self.problems = ProblemReport()  # from the latest heartbeat that had a report
         self._response: BrokerHeartbeatResponse | None = None
         self._ended = False
         self._changed = asyncio.Event()
@@ -67,12 +72,12 @@ class SessionStream:
         self._changed.set()
 
     def end(self) -> None:
-        """Ends the stream after a response that is still waiting."""
+        """Ends the stream. A response that is still waiting is sent first."""
         self._ended = True
         self._changed.set()
 
     async def next_response(self) -> BrokerHeartbeatResponse | None:
-        """Returns the next response; None once the stream has ended."""
+        """Waits for the next response and returns it, or returns None once the stream has ended."""
         while True:
             if self._response is not None:
                 response, self._response = self._response, None
@@ -84,7 +89,7 @@ class SessionStream:
 
 
 class SessionDriver:
-    """All sessions of one controller, whenever it is active. Lives on one event loop."""
+    """Runs the brokers' sessions while this controller is active. Use it from one event loop only."""
 
     def __init__(
         self,
@@ -102,9 +107,9 @@ class SessionDriver:
     ) -> None:
         """Creates the driver.
 
-        `is_port_closed` is `refuses_connections` for this network.
-        `controllers` are those that brokers should know, if they can be others than in the configuration.
-        `allowance_ms` returns what the size of the cluster adds to `session_timeout_ms`.
+        :param is_port_closed: probes a broker's port, as `refuses_connections` in cluster/crash_probe.py does
+        :param controllers: returns the controllers to announce to brokers, whose configured list may be out of date
+        :param allowance_ms: returns the time that a large cluster adds to `session_timeout_ms`
         """
         self._is_port_closed = is_port_closed
         self._controllers = controllers
@@ -117,23 +122,23 @@ class SessionDriver:
             session_timeout_ms=session_timeout_ms, crash_grace_ms=crash_grace_ms, allowance_ms=allowance_ms
         )
         self._crash_grace_ms = crash_grace_ms
-        # A tick detects silent brokers. Anything due sooner (the grace of a broken stream) has its own timer.
+        # Regular ticks only have to find silent brokers. The crash grace, which is shorter, gets its own timer.
         self._tick_interval_ms = max(self._sessions.tick_interval_ms, min(session_timeout_ms // 10, TICK_MS_MAX))
-        self._proposer: ActiveController | None = None  # while active
-        self._streams: dict[SessionStream, None] = {}  # in order of arrival; they end in this order too
-        self._current: dict[BrokerId, SessionStream] = {}  # the stream of the broker's latest heartbeat
+        self._proposer: ActiveController | None = None  # None while this controller is not active
+        self._streams: dict[SessionStream, None] = {}  # an ordered set, so that streams end in a repeatable order
+        self._current: dict[BrokerId, SessionStream] = {}  # the stream that carried each broker's latest heartbeat
         self.full_brokers: frozenset[int] = frozenset()
         """Brokers whose disks are full or nearly so, as they last reported."""
         self._tasks: set[asyncio.Task[None]] = set()
-        self._probes: dict[BrokerId, asyncio.Task[None]] = {}  # of the brokers that may have died
+        self._probes: dict[BrokerId, asyncio.Task[None]] = {}  # one for each broker that may have crashed
         self._timer: asyncio.TimerHandle | None = None
 
     def became_active(self, proposer: ActiveController, lost_nodes: Container[int] = ()) -> None:
         """Begins the sessions when this controller becomes active, with a full timeout for every broker.
 
-        :param lost_nodes: the combined nodes whose controllers cannot be reached. Their brokers have probably died with
-            them, and are probed. The others are not: behind a firewall that rejects the controllers, every election
-            would fence all brokers.
+        :param lost_nodes: the combined nodes whose controllers cannot be reached. Their brokers have probably died
+            too, so their ports are probed. Other brokers are not probed: if a firewall rejected connections from the
+            controllers, every election of a controller would fence all brokers.
         """
         self._proposer = proposer
         self._sessions.became_active(self._machine.image, self._clock.monotonic_ms())
@@ -172,7 +177,7 @@ class SessionDriver:
         self._act()
 
     def is_alive(self, broker_id: BrokerId) -> bool:
-        """Returns True if the holder of this id is alive by its session."""
+        """Returns True if the broker with this id has a live session."""
         return self._sessions.is_alive(broker_id, self._clock.monotonic_ms())
 
     def disks(self) -> list[BrokerDisk]:
@@ -209,12 +214,12 @@ class SessionDriver:
         return stamped
 
     def stall_reported(self, broker_id: BrokerId, broker_epoch: BrokerEpoch) -> None:
-        """Notes that a broker's heartbeats are late, but its process runs."""
+        """Extends the session of a broker whose event loop is blocked, and logs a warning if the stall is long."""
         if self._sessions.stall_reported(broker_id, broker_epoch, self._clock.monotonic_ms()):
             logger.warning("broker_stalled broker=%d broker_epoch=%d", broker_id, broker_epoch)
 
     def closed(self, stream: SessionStream) -> None:
-        """Forgets a stream that has ended. If it was the broker's current one, the broker has probably died."""
+        """Forgets a stream that has ended. If it was the broker's current one, checks whether the broker crashed."""
         self._streams.pop(stream, None)
         heartbeat = stream.heartbeat
         if heartbeat is None or self._current.get(BrokerId(heartbeat.broker_id)) is not stream:
@@ -225,7 +230,7 @@ class SessionDriver:
             logger.info("broker_stream_broken broker=%d broker_epoch=%d", heartbeat.broker_id, heartbeat.broker_epoch)
             broker_id = BrokerId(heartbeat.broker_id)
             broker_epoch = BrokerEpoch(heartbeat.broker_epoch)
-            self._sessions.stream_broken(broker_id, broker_epoch, self._clock.monotonic_ms())
+            self._sessions.observe(broker_id, broker_epoch, Event.STREAM_BROKE, self._clock.monotonic_ms())
             self._act()
             self._start_probe(broker_id, broker_epoch)
 
@@ -235,11 +240,12 @@ class SessionDriver:
         self._keep(self._probes[broker_id])
 
     async def _probe(self, broker_id: BrokerId, broker_epoch: BrokerEpoch) -> None:
-        """Ends the grace of a broker early if its process is gone, and extends it while its process runs."""
+        """Connects to a broker's port to tell a crash from a lost connection. Its next heartbeat cancels the probe."""
 
-        def note_open() -> None:
-            self._sessions.port_opened(broker_id, broker_epoch, self._clock.monotonic_ms())
+        def observe(event: Event) -> None:
+            self._sessions.observe(broker_id, broker_epoch, event, self._clock.monotonic_ms())
 
+        on_open = partial(observe, Event.PROBE_ACCEPTED)
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(self._sessions.session_timeout_ms / 1000):
                 for pause_ms in PROBE_PAUSES_MS:
@@ -247,10 +253,8 @@ class SessionDriver:
                     broker = self._machine.image.brokers.get(broker_id)
                     if broker is None or broker.fenced or broker.endpoint_for_brokers is None:
                         return
-                    is_closed = await self._is_port_closed(broker.endpoint_for_brokers, note_open)
-                    self._sessions.port_connection_ended(broker_id, broker_epoch)
-                    if is_closed:
-                        self._sessions.port_closed(broker_id, broker_epoch)
+                    is_closed = await self._is_port_closed(broker.endpoint_for_brokers, on_open)
+                    observe(Event.PROBE_REFUSED if is_closed else Event.PROBE_ENDED)
                     self._act()
                     if is_closed:
                         return
@@ -271,7 +275,7 @@ class SessionDriver:
         )
         stream.respond(self._on_wire(response))
         if response.error_code is not ErrorCode.NONE:
-            # The broker has to find the active controller, or to register, before it can go on.
+            # The broker must first find the active controller, or register again.
             stream.end()
             return
         stream.heartbeat = heartbeat
@@ -290,7 +294,7 @@ class SessionDriver:
         self._act()
 
     def _act(self) -> None:
-        """Proposes the consequences of an event, and updates the brokers."""
+        """Submits the proposals and elections that are due, and tells each broker if its response has changed."""
         if self._proposer is None:
             return
         for proposal in self._sessions.tick(self._clock.monotonic_ms()):
@@ -310,12 +314,12 @@ class SessionDriver:
 
     def _tick(self) -> None:
         self._act()
-        if self._clocks is not None and not self._current:  # otherwise each response compares them
+        if self._clocks is not None and not self._current:  # with brokers connected, `stamped` compares the clocks
             self._clocks.compare()
         self._timer = asyncio.get_running_loop().call_later(self._tick_interval_ms / 1000, self._tick)
 
     def _act_after(self, wait_ms: int) -> None:
-        """Acts after `wait_ms`, for events that are due before the next tick."""
+        """Schedules `_act` for a deadline that should not wait for the next regular tick."""
         asyncio.get_running_loop().call_later(wait_ms / 1000, self._act)
 
     async def _propose(self, proposer: ActiveController, proposal: Proposal) -> None:

@@ -6,7 +6,7 @@ from typing import Final
 
 from klamm.broker.membership.client import ControllerClient
 from klamm.controller.contacts import Contacts
-from klamm.controller.sessions import BrokerSessions
+from klamm.controller.liveness import Liveness
 from simulator.mutants.mutant import Mutant, rewrite
 
 MUTANTS: Final = (
@@ -47,6 +47,6 @@ MUTANTS: Final = (
         "A broker whose stream broke is fenced after the grace, although its port is open.",
         "Rule 52: over a long link, it cannot connect again that soon.",
         (52,),
-        (rewrite(BrokerSessions, "_why_dead", (" and not session.is_port_open", "")),),
+        (rewrite(Liveness, "why_dead", ("is State.STREAM_BROKEN", "in (State.STREAM_BROKEN, State.PORT_OPEN)")),),
     ),
 )

@@ -20,10 +20,10 @@ from klamm.broker.transactions.transaction import Transaction
 from klamm.client import AsyncProducer
 from klamm.controller import sessions
 from klamm.controller.decisions.election import PartitionChange
+from klamm.controller.liveness import Liveness
 from klamm.controller.raft.core import RaftCore
 from klamm.controller.raft.hardening import HardenedRaft
 from klamm.controller.raft.messages import RaftMessages
-from klamm.controller.sessions import BrokerSessions
 from simulator.faults import FAULTS
 from simulator.oracles import Breach
 from simulator.oracles.transactions.log_oracle import TransactionLogOracle
@@ -162,7 +162,7 @@ def test_controllers_that_stand_still_are_noticed(text: str, bug: Bug) -> None:
 @pytest.mark.job("tools", keep=1)
 @pytest.mark.rules("33")
 @by_text(
-    ("not fenced", Bug(BrokerSessions, "_why_dead", returns(None), ("kill_broker",))),
+    ("not fenced", Bug(Liveness, "why_dead", returns(None), ("kill_broker",))),
     ("not active", Bug(sessions, "_caught_up", returns(False), ("kill_broker", "restart"))),
     ("nobody leads", Bug(PartitionChange, "build", elects_nobody, ("kill_leader",))),
     ("stays in the ISR", Bug(LeaderState, "_maybe_shrink", returns(()), ("cut_brokers",))),

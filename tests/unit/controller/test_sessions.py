@@ -6,8 +6,8 @@ from dataclasses import dataclass, field
 
 import pytest
 from harness.metadata_cluster import MetadataCluster, cluster_of
+from klamm.controller.liveness import LAG_FORGIVEN_MS_MAX, Event
 from klamm.controller.sessions import (
-    LAG_FORGIVEN_MS_MAX,
     SHUTDOWN_STEP_MS_MAX,
     BrokerSessions,
     HeartbeatResult,
@@ -77,7 +77,11 @@ class Controller:
 
     def break_stream(self, broker: int, epoch: int | None = None) -> None:
         number = self.epoch(broker) if epoch is None else BrokerEpoch(epoch)
-        self.sessions.stream_broken(BrokerId(broker), number, self.now_ms)
+        self.sessions.observe(BrokerId(broker), number, Event.STREAM_BROKE, self.now_ms)
+
+    def refuse_probe(self, broker: int, epoch: int | None = None) -> None:
+        number = self.epoch(broker) if epoch is None else BrokerEpoch(epoch)
+        self.sessions.observe(BrokerId(broker), number, Event.PROBE_REFUSED, self.now_ms)
 
     def report_stall(self, broker: int, epoch: int | None = None) -> bool:
         number = self.epoch(broker) if epoch is None else BrokerEpoch(epoch)
@@ -174,13 +178,12 @@ def test_a_broken_stream_fences_after_a_short_grace() -> None:
 
 def test_a_closed_port_counts_only_while_the_stream_of_the_same_process_is_broken() -> None:
     controller = Controller(cluster_of(1))
-    sessions, broker, epoch = controller.sessions, BrokerId(1), controller.epoch(1)
     controller.heartbeat(1)
-    sessions.port_closed(broker, epoch)
+    controller.refuse_probe(1)
     controller.break_stream(1)
-    sessions.port_closed(broker, BrokerEpoch(epoch - 1))
+    controller.refuse_probe(1, controller.epoch(1) - 1)
     assert controller.tick() == []
-    sessions.port_closed(broker, epoch)
+    controller.refuse_probe(1)
     assert controller.reason(controller.tick(), 1) == "its stream broke, and its port is closed"
     controller.heartbeat(1)
     assert controller.alive(1)
@@ -447,7 +450,7 @@ def test_a_closed_port_fences_only_a_broker_that_stays_unheard_for_the_grace() -
     controller = Controller(cluster_of(1, 2, 3, 4))
     controller.heartbeat(4)
     for broker in (1, 2, 3, 4):
-        controller.sessions.port_closed(BrokerId(broker), controller.epoch(broker))
+        controller.refuse_probe(broker)
     assert controller.wait(249) == []
     controller.heartbeat(2)
     controller.report_stall(3)
