@@ -47,7 +47,7 @@ class Readiness:
         if not image.is_active(broker_id):
             return "the controllers have fenced the broker"
         if self._components.cut_off.is_cut_off():
-            return f"the broker is cut off: it has heard no active controller for {lifecycle.silent_s:.0f} s"
+            return f"the broker is cut off: it has heard no active controller for {lifecycle.heartbeats.silent_s:.0f} s"
         if not self._workers.are_serving:
             return "workers are starting: they load their logs or wait for the controllers"
         if reason := why_workers_are_missing(image, broker_id, self._config.worker_ids):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from random import Random
+from random import Random, uniform
 from typing import Final
 
 _DOUBLINGS_MAX: Final = 16
@@ -65,6 +65,11 @@ class Backoff:
     def _exact_ms(self, failures: int) -> float:
         doublings = min(max(failures - self._patience, 0), _DOUBLINGS_MAX)
         return min(self._initial_ms * (1 << doublings), self._max_ms)
+
+
+def jittered(pause_ms: float) -> int:
+    """Returns a random time of 0.7 to 1.3 times the pause, so that brokers do not retry in step."""
+    return max(1, int(pause_ms * uniform(0.7, 1.3)))
 
 
 def equal_jitter(random: Random, pause_ms: float) -> int:

@@ -1,1 +1,1 @@
-"""This broker as a member of the cluster: registration, heartbeats, metadata and commands."""
+"""This broker as a member of the cluster: registration, shutdown, metadata and commands."""

@@ -16,12 +16,12 @@ from typing import Final
 from ...cluster.image import MetadataImage
 from ...cluster.topic_names import CLUSTER_METADATA_TOPIC, is_internal_topic, topic_name_error
 from ...proto.command_pb2 import Command, CommandResponse, CreatableTopic, CreateTopicsCommand
-from ...proto.errors import ErrorCode, NodeNotReadyError
+from ...proto.errors import ErrorCode
 from ...proto.identifiers import NONE_ID, BrokerId
 from ...transport.background import start_task
-from .client import ControllerClient
 from .config_changes import ConfigChanges, names_dead_letter_topic
 from .config_description import ConfigDescriber
+from .controller_client import ControllerClient
 
 TIMEOUT_MS_MAX: Final = 300_000
 AUTO_CREATE_TIMEOUT_MS: Final = 5_000
@@ -130,15 +130,8 @@ class AdminCommands:
             if name not in topics and topic_name_error(name) is None and not _is_kept(name)
         ]
         if missing:
-            wait = await self._knows_controller()
+            wait = await self.controller.knows_active_controller()
             await self.creation.create(missing, partial(self._create, sign), wait=wait, slowly=slowly)
-
-    async def _knows_controller(self) -> bool:
-        try:
-            await self.controller.active(timeout_ms=0)
-        except NodeNotReadyError:
-            return False
-        return True
 
     async def _create(self, sign: Callable[[Command], None], names: Sequence[str]) -> bool:
         creatable = [CreatableTopic(name=name, num_partitions=NONE_ID, replication_factor=NONE_ID) for name in names]

@@ -10,7 +10,7 @@ from ...cluster.image import MetadataImage
 from ...proto.command_pb2 import BrokerFileCommand, Command, CommandResponse
 from ...proto.errors import error_for
 from ...proto.identifiers import BrokerEpoch, BrokerId
-from .client import ControllerClient
+from .controller_client import ControllerClient
 from .metadata_follower import MetadataFollower
 
 _TIMEOUT_MS: Final = 60_000

@@ -1,7 +1,7 @@
 """Follows the metadata log: replays its records into immutable images, and has the broker apply them.
 
 Two tasks share the work. One reads a controller's stream and replays its records. That is the active controller, or a
-standby while the active one does not answer (client.py). After an interruption it resumes at its offset, and skips the
+standby while the active one does not answer (rule 52). After an interruption it resumes at its offset, and skips the
 records that it already has; a snapshot replaces the image in one step. The other task passes each new image to the
 broker, one at a time and in order. Changes that were committed while the broker was busy arrive together. `image` is
 always one that the broker has applied, which is what rule 20 relies on.
@@ -31,10 +31,10 @@ from ...proto.errors import ErrorCode, InconsistentClusterIdError, KafkaError
 from ...proto.identifiers import BrokerId
 from ...proto.metadata_pb2 import MetadataBatch, MetadataPosition
 from ...transport.background import start_task
-from ...transport.backoff import Backoff
+from ...transport.backoff import Backoff, jittered
 from ...transport.cancellation import end_tasks
 from ...transport.channels import error_number
-from .client import ControllerClient, ControllerReplacedError, MetadataSource, jittered
+from ..detection.controller_tracker import ControllerReplacedError, ControllerTracker, MetadataSource
 
 logger = logging.getLogger(__name__)
 
@@ -51,7 +51,7 @@ class MetadataFollower:
 
     def __init__(
         self,
-        controller_client: ControllerClient,
+        tracker: ControllerTracker,
         on_image: Callable[[MetadataImage, MetadataImage], Awaitable[None]],
         *,
         broker_id: BrokerId,
@@ -68,12 +68,12 @@ class MetadataFollower:
         :param before_image: called with each new image before `on_image`
         :param are_logs_ahead: returns True if the broker's logs have leader epochs that an image lacks
         """
-        self._client = controller_client
+        self._tracker = tracker
         self._on_image = on_image
         self._on_fatal = on_fatal
         self._before_image = before_image
         self._are_logs_ahead = are_logs_ahead
-        self._compares_logs = not controller_client.seen.end_offset
+        self._compares_logs = not tracker.known.seen.end_offset
         self._position = MetadataPosition()  # the position of `_replayed` in the metadata log
         self._broker_id = broker_id
         self._cluster_id = cluster_id
@@ -140,12 +140,12 @@ class MetadataFollower:
 
         After one such image, all are refused until `klamm recover` has begun a new history of the metadata.
         """
-        seen = self._client.seen
+        seen = self._tracker.known.seen
         if seen.logs_are_ahead:
             return True
         if self._compares_logs and self._are_logs_ahead(image):
             seen.logs_are_ahead = True
-            self._client.search_again("its metadata are older than the logs of this broker")
+            self._tracker.search_again("its metadata are older than the logs of this broker")
             return True
         self._compares_logs = False
         return False
@@ -153,11 +153,11 @@ class MetadataFollower:
     async def _follow(self) -> None:
         backoff = Backoff(RETRY_PAUSE_MS, RETRY_PAUSE_MS_MAX)
         while True:
-            source = await self._client.metadata_source()
+            source = await self._tracker.metadata_source()
             before = self._replayed.end_offset
             try:
-                await self._client.while_source(source, self._read_stream(source))
-                self._client.source_failed(source, "the metadata stream ended")
+                await self._tracker.while_source(source, self._read_stream(source))
+                self._tracker.source_failed(source, "the metadata stream ended")
             except ControllerReplacedError:
                 continue
             except MetadataGapError as error:
@@ -181,7 +181,7 @@ class MetadataFollower:
             error.details(),
         )
         if error.code() == grpc.StatusCode.UNAVAILABLE:
-            self._client.source_failed(source, "the metadata stream broke")
+            self._tracker.source_failed(source, "the metadata stream broke")
 
     async def _read_stream(self, source: MetadataSource) -> None:
         self._snapshot = self._partial = None
@@ -190,7 +190,7 @@ class MetadataFollower:
             broker_id=self._broker_id,
             next_offset=self._replayed.end_offset,
             cluster_id=cluster_id,
-            seen=self._client.seen,
+            seen=self._tracker.known.seen,
         )
         call = source.link.stub.FollowMetadata(request)
         try:
@@ -232,8 +232,8 @@ class MetadataFollower:
     def _publish(self, image: MetadataImage, tenure_id: int) -> None:
         self._replayed = image
         self._position = position_of(image, tenure_id)
-        seen = self._client.seen
+        seen = self._tracker.known.seen
         if seen.end_offset < (image.recovery.offset if seen.logs_are_ahead else image.end_offset):
-            self._client.seen = position_of(image, tenure_id)
+            self._tracker.known.seen = position_of(image, tenure_id)
         self._replayed_more.set()
         self._replayed_more.clear()

@@ -10,7 +10,7 @@ from typing import Final
 from ...proto.command_pb2 import AllocateProducerIdsCommand, Command
 from ...proto.errors import ErrorCode, error_for
 from ...proto.identifiers import BrokerEpoch, BrokerId, ProducerEpoch, ProducerId
-from .client import ControllerClient
+from .controller_client import ControllerClient
 
 PRODUCER_EPOCH_MAX: Final = 32_767
 _TIMEOUT_MS: Final = 10_000

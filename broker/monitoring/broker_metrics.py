@@ -103,7 +103,7 @@ class BrokerMetrics:
         yield gauge(
             "klamm_controller_silence_seconds",
             "For how long no active controller has answered this broker. 0 while its heartbeats are answered.",
-            self._lifecycle.silent_s,
+            self._lifecycle.heartbeats.silent_s,
         )
         yield gauge(
             "klamm_test_cluster",

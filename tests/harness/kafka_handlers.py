@@ -40,7 +40,7 @@ from klamm.cluster.security.authorization import Authorization
 from klamm.controller.active_controller import VOTER_CHANGES
 from klamm.proto.command_pb2 import Command, CommandResponse
 from klamm.proto.controller_pb2 import DescribeQuorumResponse
-from klamm.proto.errors import ErrorCode, NodeNotReadyError
+from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import BrokerEpoch, BrokerId
 
 API_OF = {api.name: api for api in APIS.values()}
@@ -75,10 +75,8 @@ class DecidingControllers:
         command.decision_version = METADATA_VERSION
         return self._cluster.send(command).response
 
-    async def active(self, *, timeout_ms: int) -> object:
-        if self.silent:
-            raise NodeNotReadyError("no active controller")
-        return self
+    async def knows_active_controller(self) -> bool:
+        return not self.silent
 
     async def describe_quorum(self) -> DescribeQuorumResponse | None:
         return self.quorum

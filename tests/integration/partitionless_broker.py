@@ -6,7 +6,7 @@ import uuid
 from collections.abc import Sequence
 
 from harness.waiting import WAIT_MS
-from klamm.broker.membership.client import ControllerClient
+from klamm.broker.membership.controller_client import ControllerClient
 from klamm.broker.membership.lifecycle import BrokerLifecycle
 from klamm.broker.membership.metadata_follower import MetadataFollower
 from klamm.broker.membership.registration import Registration
@@ -33,7 +33,7 @@ class PartitionlessBroker:
         self.images: list[MetadataImage] = []
         self.client = ControllerClient(controllers, SystemClock())
         self.follower = MetadataFollower(
-            self.client,
+            self.client.tracker,
             self._on_image,
             broker_id=self.broker_id,
             on_fatal=self.fatal.append,

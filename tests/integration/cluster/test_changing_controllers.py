@@ -72,7 +72,7 @@ async def remove(broker: PartitionlessBroker, node_id: int) -> None:
 
 
 async def voters(broker: PartitionlessBroker) -> set[int]:
-    await broker.client.active(timeout_ms=WAIT_MS)
+    await broker.client.tracker.active(timeout_ms=WAIT_MS)
     response = await broker.client.describe_quorum()
     assert response is not None
     return {node.controller_id for node in response.nodes}

@@ -21,7 +21,7 @@ from harness.folder_state import folder_state
 from harness.waiting import PROMPT_MS, WAIT_MS, WAIT_S
 from integration.controller_processes import ControllerProcesses
 from integration.partitionless_broker import PartitionlessBroker
-from klamm.broker.membership.controller_link import ControllerLink
+from klamm.broker.detection.controller_link import ControllerLink
 from klamm.broker.membership.lifecycle import BrokerState
 from klamm.controller.raft.journal_format import HEADER_SIZE
 from klamm.proto.command_pb2 import AllocateProducerIdsCommand, Command, UnregisterBrokerCommand
@@ -56,7 +56,7 @@ def _unfenced(seer: PartitionlessBroker, seen: PartitionlessBroker) -> bool:
 
 async def describe(broker: PartitionlessBroker) -> DescribeQuorumResponse:
     """The active controller's answer: while the broker knows none, any controller's would do."""
-    await broker.client.active(timeout_ms=WAIT_MS)
+    await broker.client.tracker.active(timeout_ms=WAIT_MS)
     response = await broker.client.describe_quorum()
     assert response is not None
     return response
@@ -145,9 +145,9 @@ def test_a_silent_broker_is_fenced_by_the_session_time_out_and_unfenced_when_it_
     async def main(quorum: ControllerProcesses) -> None:
         async with brokers(quorum, 2, interval_ms=100) as (witness, slow):
             epoch = slow.lifecycle.broker_epoch
-            slow.lifecycle._keep_within = lambda _: None  # type: ignore[method-assign]
-            slow.lifecycle._interval_ms = 1_200
-            slow.lifecycle._response_timeout_ms = 10_000
+            slow.lifecycle.heartbeats._adapt_to_session = lambda *_: None  # type: ignore[method-assign]
+            slow.lifecycle.heartbeats._interval_ms = 1_200
+            slow.lifecycle.heartbeats._response_timeout_ms = 10_000
             await until(lambda: witness.image.brokers[BrokerId(2)].fenced)
             await until(lambda: not witness.image.brokers[BrokerId(2)].fenced)
             assert slow.lifecycle.broker_epoch == epoch
@@ -180,12 +180,12 @@ def test_an_unregistered_broker_registers_again_and_its_old_epoch_is_refused(tmp
     async def main(quorum: ControllerProcesses) -> None:
         async with brokers(quorum, 2, interval_ms=100) as (first, second):
             old = first.lifecycle.broker_epoch
-            first.lifecycle._keep_within = lambda _: None  # type: ignore[method-assign]
-            first.lifecycle._interval_ms = 600_000  # silent until it is woken
+            first.lifecycle.heartbeats._adapt_to_session = lambda *_: None  # type: ignore[method-assign]
+            first.lifecycle.heartbeats._interval_ms = 600_000  # silent until it is woken
             await until(lambda: second.image.brokers[BrokerId(1)].fenced)
             unregister = Command(unregister_broker=UnregisterBrokerCommand(broker_id=1))
             assert (await second.client.submit(unregister, timeout_ms=WAIT_MS)).error_code == 0
-            first.lifecycle._wake.set()
+            first.lifecycle.heartbeats.send_now()
             await until(lambda: first.lifecycle.broker_epoch > old)
             assert await first.lifecycle.wait_until_running(WAIT_MS)
             assert not first.fatal
@@ -241,7 +241,7 @@ def test_a_hung_active_controller_is_replaced(tmp_path: Path) -> None:
             try:
                 response = await broker.create_topic("t", 1, 1)
                 assert response.create_topics.topics[0].error_code == 0
-                assert (await broker.client.active()).controller_id != active
+                assert (await broker.client.tracker.active()).controller_id != active
             finally:
                 quorum.nodes[active].signal(signal.SIGCONT)
             # It learns that it is no longer active, and follows.

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from klamm.broker.membership.client import ControllerClient
+from klamm.broker.detection.controller_search import ControllerSearch
+from klamm.broker.detection.controller_tracker import ControllerTracker
 from klamm.controller.contacts import Contacts
 from klamm.controller.liveness import Liveness
 from simulator.mutants.mutant import Mutant, rewrite
@@ -29,7 +30,7 @@ MUTANTS: Final = (
         "A broker that cannot reach the active controller reads no metadata from a standby.",
         "Rule 52: it does not learn that others lead its partitions, and keeps its clients waiting.",
         (52,),
-        (rewrite(ControllerClient, "_ask_all", ("self._choose_standby(standbys)", "pass")),),
+        (rewrite(ControllerSearch, "_run_round", ("self._on_standbys(standbys)", "pass")),),
     ),
     Mutant(
         "silent_connection_is_kept",
@@ -38,7 +39,9 @@ MUTANTS: Final = (
         (52,),
         (
             rewrite(
-                ControllerClient, "_accept_connection", ("if may_be_loading and not self._take_move(link):", "if True:")
+                ControllerTracker,
+                "_accept_connection",
+                ("if may_be_loading and not self._standby_choice.try_move(link, seen):", "if True:"),
             ),
         ),
     ),

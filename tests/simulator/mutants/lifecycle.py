@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from klamm.broker.membership.client import ControllerClient
+from klamm.broker.detection.controller_search import ControllerSearch
 from klamm.broker.membership.lifecycle import BrokerLifecycle
 from klamm.broker.replication.partitions import Partitions
 from klamm.broker.server import BrokerServer
@@ -20,7 +20,7 @@ MUTANTS: Final = (
         "Rule 20, KIP-631",
         (20, 7),
         (
-            rewrite(BrokerLifecycle, "_send", ("want_fence=not self._ready_to_unfence", "want_fence=False")),
+            rewrite(BrokerLifecycle, "_make_heartbeat", ("want_fence=not self._ready_to_unfence", "want_fence=False")),
             rewrite(
                 sessions,
                 "_caught_up",
@@ -81,9 +81,12 @@ MUTANTS: Final = (
         (33, 0),
         (
             rewrite(
-                ControllerClient,
-                "_ask_all",
-                ("    return best", "    while probes:\n        probes.popitem()[1].cancel()\n    return best"),
+                ControllerSearch,
+                "_run_round",
+                (
+                    "    return best",
+                    "    while probes := self._probes.pending:\n        probes.popitem()[1].cancel()\n    return best",
+                ),
             ),
         ),
         round_trip_ms=400,

@@ -16,7 +16,7 @@ MUTANTS: Final = (
         "A broker sends its problems in the first heartbeat of a session, and not when they change.",
         "Rule 44",
         (44,),
-        (rewrite(BrokerLifecycle, "_send", ("None if problems is reported else", "None if reported else")),),
+        (rewrite(BrokerLifecycle, "_make_heartbeat", ("None if problems is reported else", "None if reported else")),),
         damage=("segments",),
     ),
     Mutant(

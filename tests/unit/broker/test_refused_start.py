@@ -118,7 +118,7 @@ def test_the_folder_of_another_cluster(folder: Path) -> None:
 
 
 def test_no_controller_answers(folder: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture) -> None:
-    monkeypatch.setattr("klamm.broker.membership.client.WAIT_WARNING_MS", 0)
+    monkeypatch.setattr("klamm.broker.membership.controller_client.WAIT_WARNING_MS", 0)
     properties = {
         "node.id": "1",
         "log.dirs": str(folder),

@@ -13,7 +13,7 @@ import grpc
 import grpc.aio
 import pytest
 from harness.fake_controllers import until
-from klamm.broker.membership.client import ControllerClient
+from klamm.broker.membership.controller_client import ControllerClient
 from klamm.cluster.process.standard_services import add_standard_services
 from klamm.cluster.process.system_clock import SystemClock
 from klamm.cluster.settings.node_network_keys import network_with_certificates
@@ -274,7 +274,7 @@ def test_a_server_that_stops_or_is_gone_casts_no_doubt_on_certificates(reason: s
 def test_a_broker_with_the_certificate_of_another_cluster_gets_the_reason(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr("klamm.broker.membership.client.WAIT_WARNING_MS", 0)
+    monkeypatch.setattr("klamm.broker.membership.controller_client.WAIT_WARNING_MS", 0)
 
     async def main() -> None:
         server, address, _ = await serve(Node(tmp_path, 1).network())

@@ -12,7 +12,7 @@ import pytest
 from harness.fake_clock import FakeClock
 from harness.fake_controllers import CLUSTER_ID, FakeQuorum, until
 from harness.loop_problems import noted_in
-from klamm.broker.membership.client import ControllerClient
+from klamm.broker.membership.controller_client import ControllerClient
 from klamm.broker.membership.lifecycle import BrokerLifecycle, BrokerState
 from klamm.broker.membership.metadata_follower import MetadataFollower
 from klamm.broker.membership.registration import Registration
@@ -52,7 +52,9 @@ class Node:
     ) -> None:
         self.fatal: list[Exception] = []
         self.client = ControllerClient(quorum.addresses, SystemClock())
-        self.follower = MetadataFollower(self.client, self.on_image, broker_id=BrokerId(1), on_fatal=self.fatal.append)
+        self.follower = MetadataFollower(
+            self.client.tracker, self.on_image, broker_id=BrokerId(1), on_fatal=self.fatal.append
+        )
         self.lifecycle = BrokerLifecycle(
             self.client,
             clock,
@@ -251,7 +253,7 @@ def test_a_controller_that_answers_nothing_is_left() -> None:
             quorum.elect(1)
             sent = len(quorum.heartbeats)
             await until(lambda: len(quorum.heartbeats) > sent)
-            assert (await node.client.active()).controller_id == 1
+            assert (await node.client.tracker.active()).controller_id == 1
             quorum.nodes[0].hung = False
             quorum.elect(1)
 
@@ -360,17 +362,17 @@ def test_a_broker_knows_whether_a_controller_has_just_said_that_it_is_not_fenced
             quorum.on_command, quorum.on_heartbeat = quorum.register, quorum.unfence_caught_up
             await node.lifecycle.start(REGISTRATION, None)
             await until(lambda: node.lifecycle.state is BrokerState.RECOVERY)
-            assert not node.lifecycle.is_in_touch, "it is fenced"
+            assert not node.lifecycle.heartbeats.is_in_touch, "it is fenced"
             node.lifecycle.ready_to_unfence()
-            await until(lambda: node.lifecycle.is_in_touch)
+            await until(lambda: node.lifecycle.heartbeats.is_in_touch)
             quorum.on_heartbeat = lambda _: None
-            await until(lambda: not node.lifecycle.is_in_touch)  # nobody answers
-            await until(lambda: node.lifecycle.silent_s > 0)
+            await until(lambda: not node.lifecycle.heartbeats.is_in_touch)  # nobody answers
+            await until(lambda: node.lifecycle.heartbeats.silent_s > 0)
             quorum.on_heartbeat = lambda _: BrokerHeartbeatResponse()
-            await until(lambda: node.lifecycle.is_in_touch)
-            assert node.lifecycle.silent_s == 0
+            await until(lambda: node.lifecycle.heartbeats.is_in_touch)
+            assert node.lifecycle.heartbeats.silent_s == 0
             quorum.on_heartbeat = lambda _: BrokerHeartbeatResponse(is_fenced=True)
-            await until(lambda: not node.lifecycle.is_in_touch)
+            await until(lambda: not node.lifecycle.heartbeats.is_in_touch)
 
     asyncio.run(main())
 
@@ -383,10 +385,10 @@ def test_a_broker_whose_session_broke_is_out_of_touch_at_once() -> None:
             node.lifecycle.ready_to_unfence()
             assert await node.lifecycle.wait_until_running(20_000)
             quorum.on_heartbeat = lambda _: BrokerHeartbeatResponse()
-            node.lifecycle._wake.set()
-            await until(lambda: node.lifecycle.is_in_touch)
+            node.lifecycle.heartbeats.send_now()
+            await until(lambda: node.lifecycle.heartbeats.is_in_touch)
             await quorum.nodes[0].kill()
-            await until(lambda: not node.lifecycle.is_in_touch)
+            await until(lambda: not node.lifecycle.heartbeats.is_in_touch)
 
     asyncio.run(main())
 
@@ -446,8 +448,8 @@ def test_a_stream_that_breaks_while_its_reader_is_called_off_leaves_no_error_beh
         unseen: list[dict[str, Any]] = []
         asyncio.get_running_loop().set_exception_handler(noted_in(unseen))
         async with FakeQuorum() as quorum, a_node(quorum) as node:
-            active = await node.client.active()
-            reading = asyncio.ensure_future(node.lifecycle._next_response(active, BrokenCall()))  # type: ignore[arg-type]
+            active = await node.client.tracker.active()
+            reading = asyncio.ensure_future(node.lifecycle.heartbeats._next_response(active, BrokenCall()))  # type: ignore[arg-type]
             await asyncio.sleep(0)  # it waits for an answer
             await asyncio.sleep(0)  # the stream has broken, but the lifecycle does not know yet
             reading.cancel()

@@ -10,7 +10,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 from harness.fake_controllers import CLUSTER_ID, FakeQuorum, until
-from klamm.broker.membership.client import ControllerClient
+from klamm.broker.membership.controller_client import ControllerClient
 from klamm.broker.membership.metadata_follower import MetadataFollower
 from klamm.cluster.delta import MetadataDelta
 from klamm.cluster.image import MetadataImage
@@ -55,7 +55,7 @@ async def following(
 ) -> AsyncIterator[MetadataFollower]:
     client = ControllerClient(quorum.addresses, SystemClock())
     follower = MetadataFollower(
-        client, steps.on_image, broker_id=BrokerId(1), on_fatal=steps.fatal.append, cluster_id=cluster_id
+        client.tracker, steps.on_image, broker_id=BrokerId(1), on_fatal=steps.fatal.append, cluster_id=cluster_id
     )
     await follower.start(act_from)
     yield follower

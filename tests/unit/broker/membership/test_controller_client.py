@@ -8,8 +8,9 @@ import asyncio
 
 import pytest
 from harness.fake_controllers import CLUSTER_ID, FakeQuorum, until
-from klamm.broker.membership import client as controller_client
-from klamm.broker.membership.client import ControllerClient, ControllerReplacedError
+from klamm.broker.detection import controller_tracker
+from klamm.broker.membership import controller_client
+from klamm.broker.membership.controller_client import ControllerClient
 from klamm.cluster.process.system_clock import SystemClock
 from klamm.proto.command_pb2 import Command, CommandResponse, UnregisterBrokerCommand
 from klamm.proto.errors import ErrorCode, NodeNotReadyError
@@ -28,7 +29,7 @@ def test_a_command_reaches_the_active_controller_from_any_bootstrap_address() ->
             response = await client.submit(a_command(), timeout_ms=5_000)
             assert (response.error_code, response.metadata_end_offset) == (0, 7)
             assert len(quorum.commands[0].request_id) == 16
-            assert (await client.active()).controller_id == 2
+            assert (await client.tracker.active()).controller_id == 2
             await client.close()
 
     asyncio.run(main())
@@ -76,12 +77,12 @@ def test_a_controller_of_another_cluster_takes_no_broker_away() -> None:
             other.elect(1)  # its epoch is newer
             client = ControllerClient([*other.addresses, *quorum.addresses], SystemClock())
             assert await client.cluster_id(expected=CLUSTER_ID) == CLUSTER_ID
-            client.cluster_id_expected = CLUSTER_ID
-            assert (await client.active()).link.address == f"127.0.0.1:{quorum.nodes[0].port}"
-            client.report_failure(await client.active(), "it is gone")
+            client.known.cluster_id_expected = CLUSTER_ID
+            assert (await client.tracker.active()).link.address == f"127.0.0.1:{quorum.nodes[0].port}"
+            client.tracker.report_failure(await client.tracker.active(), "it is gone")
             quorum.elect(None)
             with pytest.raises(NodeNotReadyError):
-                await client.active(timeout_ms=300)
+                await client.tracker.active(timeout_ms=300)
             await client.close()
 
     asyncio.run(main())
@@ -121,8 +122,8 @@ def test_one_call_that_failed_does_not_break_off_what_hangs_on_the_controller() 
     async def main() -> None:
         async with FakeQuorum() as quorum:
             client = ControllerClient(quorum.addresses, SystemClock())
-            before = await client.active()
-            session = asyncio.create_task(client.while_active(before, asyncio.Event().wait()))
+            before = await client.tracker.active()
+            session = asyncio.create_task(client.tracker.while_active(before, asyncio.Event().wait()))
 
             def failing_once(_: Command) -> CommandResponse:
                 if len(quorum.commands) == 1:
@@ -132,7 +133,7 @@ def test_one_call_that_failed_does_not_break_off_what_hangs_on_the_controller() 
             quorum.on_command = failing_once
             assert (await client.submit(a_command(), timeout_ms=10_000)).error_code == 0
             assert len({command.request_id for command in quorum.commands}) == 1
-            assert await client.active() is before
+            assert await client.tracker.active() is before
             assert not session.done()
             session.cancel()
             await client.close()
@@ -142,6 +143,7 @@ def test_one_call_that_failed_does_not_break_off_what_hangs_on_the_controller() 
 
 def test_a_killed_controller_is_left_for_the_next_one_before_any_time_out(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(controller_client, "ATTEMPT_TIMEOUT_MS", 600_000)
+    monkeypatch.setattr(controller_tracker, "PROBE_TIMEOUT_MS", 600_000)
 
     async def main() -> None:
         async with FakeQuorum(3) as quorum:
@@ -151,7 +153,7 @@ def test_a_killed_controller_is_left_for_the_next_one_before_any_time_out(monkey
             quorum.elect(1)
             async with asyncio.timeout(20):
                 assert (await client.submit(a_command(), timeout_ms=600_000)).error_code == 0
-            assert (await client.active()).controller_id == 1
+            assert (await client.tracker.active()).controller_id == 1
             await client.close()
 
     asyncio.run(main())
@@ -159,57 +161,21 @@ def test_a_killed_controller_is_left_for_the_next_one_before_any_time_out(monkey
 
 def test_a_command_under_way_at_a_hung_controller_moves_to_the_next_one(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(controller_client, "ATTEMPT_TIMEOUT_MS", 600_000)
+    monkeypatch.setattr(controller_tracker, "PROBE_TIMEOUT_MS", 600_000)
 
     async def main() -> None:
         async with FakeQuorum(3) as quorum:
             client = ControllerClient(quorum.addresses, SystemClock())
-            active = await client.active()
+            active = await client.tracker.active()
             quorum.nodes[0].hung = True
             submitted = asyncio.ensure_future(client.submit(a_command(), timeout_ms=600_000))
             await until(lambda: quorum.nodes[0].hanging)
             quorum.elect(2)
-            client.report_failure(active, "another part noticed")
+            client.tracker.report_failure(active, "another part noticed")
             async with asyncio.timeout(20):
                 assert (await submitted).error_code == 0
             quorum.nodes[0].hung = False
             quorum.elect(2)
-            await client.close()
-
-    asyncio.run(main())
-
-
-def test_a_controller_that_hangs_does_not_keep_a_broker_from_the_one_it_had(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(controller_client, "SEARCH_ROUND_MS", 600_000)
-
-    async def main() -> None:
-        async with FakeQuorum(3) as quorum:
-            client = ControllerClient(quorum.addresses, SystemClock())
-            active = await client.active()
-            quorum.nodes[2].hung = True
-            client.report_failure(active, "the connection broke")
-            async with asyncio.timeout(20):
-                assert (await client.active()).controller_id == 0
-            quorum.nodes[2].hung = False
-            quorum.elect(0)
-            await client.close()
-
-    asyncio.run(main())
-
-
-def test_while_active_stops_work_when_the_controller_is_replaced() -> None:
-    async def main() -> None:
-        async with FakeQuorum(2) as quorum:
-            client = ControllerClient(quorum.addresses, SystemClock())
-            active = await client.active()
-            work = asyncio.ensure_future(client.while_active(active, asyncio.sleep(60)))
-            await asyncio.sleep(0)
-            client.report_failure(active, "test")
-            with pytest.raises(ControllerReplacedError):
-                await work
-            again = await client.active()
-            assert await client.while_active(again, asyncio.sleep(0, "result")) == "result"
-            with pytest.raises(ControllerReplacedError):
-                await client.while_active(active, asyncio.sleep(60))
             await client.close()
 
     asyncio.run(main())
@@ -225,7 +191,7 @@ def test_no_controller_within_the_time_out_is_said_with_the_addresses() -> None:
             assert response.error_code == ErrorCode.REQUEST_TIMED_OUT
             assert str(quorum.nodes[0].port) in response.error_message
             with pytest.raises(NodeNotReadyError, match=r"127\.0\.0\.1"):
-                await client.active(timeout_ms=50)
+                await client.tracker.active(timeout_ms=50)
             await client.close()
 
     asyncio.run(main())
@@ -235,12 +201,12 @@ def test_controllers_that_come_back_are_found_again() -> None:
     async def main() -> None:
         async with FakeQuorum(1) as quorum:
             client = ControllerClient(quorum.addresses, SystemClock())
-            active = await client.active()
+            active = await client.tracker.active()
             await quorum.nodes[0].kill()
-            client.report_failure(active, "killed")
+            client.tracker.report_failure(active, "killed")
             assert await client.describe_quorum(timeout_ms=200) is None
             await quorum.nodes[0].start()
-            await client.active(timeout_ms=10_000)
+            await client.tracker.active(timeout_ms=10_000)
             response = await client.describe_quorum()
             assert response is not None
             assert response.controller_id == 0

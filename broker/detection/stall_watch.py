@@ -1,11 +1,11 @@
 """Keeps a broker from being fenced while its event loop is blocked for a few seconds.
 
-Any call to a busy disk can take that long, and heartbeats are sent by the same loop. Fencing the broker would move its
-leaderships, and producers without idempotence would write duplicates. So a thread reports that the broker is alive
-while the heartbeats are late. It does that only for `broker.stall.grace.ms`, so that a broker whose disk hangs forever
-is still replaced.
+Any call to a busy disk can block the loop for that long, and the same loop sends the heartbeats. Fencing the broker
+would move its leaderships, and producers without idempotence would write duplicates. So while the heartbeats are late,
+a thread tells the controllers that the broker is alive. It stops after `broker.stall.grace.ms`, so that a broker whose
+disk hangs forever is still replaced.
 
-A process that is suspended, cut off or dead sends no reports either, and is fenced as soon as without them.
+A process that is suspended, cut off or dead cannot send these reports, so they do not delay its fencing.
 """
 
 from __future__ import annotations
@@ -24,10 +24,10 @@ from ...proto.identifiers import BrokerId
 from ...transport.background import RESTART_PAUSE_MS_MAX, report_failure
 from ...transport.channels import blocking_controller_channel
 from ...transport.node_network import NodeNetwork
-from .lifecycle import SentHeartbeat
+from .heartbeats import SentHeartbeat
 
 _LATE_INTERVALS: Final = 1.5
-"""Reports begin this many heartbeat intervals after the last heartbeat. A session lasts at least four."""
+"""Reports begin this many heartbeat intervals after the last heartbeat. A session lasts at least four intervals."""
 _PAUSE_INTERVALS: Final = 0.5
 _FIRST_LOOK_S: Final = 0.5
 _REPORT_TIMEOUT_S: Final = 2.0
@@ -35,7 +35,7 @@ _RESTART_PAUSE_S: Final = RESTART_PAUSE_MS_MAX / 1000
 
 
 class StallWatch:
-    """The thread of one broker. While it reports, it touches no file and writes no log."""
+    """The thread that reports a broker's stalls. While it reports, it uses no file or log, since the disk may hang."""
 
     def __init__(
         self,
@@ -49,7 +49,9 @@ class StallWatch:
     ) -> None:
         """Creates the watch.
 
-        Both functions are called from the thread. `controllers` returns addresses. A grace of 0 needs no thread.
+        :param last_heartbeat: returns the latest heartbeat that was sent. The thread calls it.
+        :param controllers: returns the addresses of the controllers. The thread calls it.
+        :param grace_ms: for how long after the last heartbeat a stall is reported. 0 turns the watch off.
         """
         self._broker_id = broker_id
         self._last_heartbeat = last_heartbeat
@@ -61,7 +63,7 @@ class StallWatch:
         self._thread: threading.Thread | None = None
 
     def start(self) -> None:
-        """Begins to watch."""
+        """Starts the thread, unless the watch is turned off."""
         if self._grace_ms:
             loop = asyncio.get_running_loop()
             self._thread = threading.Thread(target=self._run, args=(loop,), name="stall-watch", daemon=True)
@@ -84,7 +86,7 @@ class StallWatch:
     def _watch(self) -> None:
         if self._stopped.wait(_FIRST_LOOK_S):
             return
-        # gRPC imports modules for its first blocking channel, and during a stall the disk may not deliver them.
+        # gRPC imports modules when it opens its first blocking channel. Do that now, while the disk still works.
         blocking_controller_channel(self._controllers()[0], self._network).close()
         while not self._stopped.is_set():
             last = self._last_heartbeat()
@@ -96,7 +98,7 @@ class StallWatch:
                 self._pause(last)
 
     def _is_late(self, last: SentHeartbeat) -> bool:
-        """Returns True if the heartbeat after this one is late, and the grace has not run out."""
+        """Returns True if the heartbeat after `last` is late, and the grace has not run out."""
         silent_ms = self._clock.monotonic_ms() - last.sent_ms
         return last is self._last_heartbeat() and last.interval_ms * _LATE_INTERVALS <= silent_ms < self._grace_ms
 
@@ -104,9 +106,10 @@ class StallWatch:
         self._stopped.wait(last.interval_ms * _PAUSE_INTERVALS / 1000)
 
     def _report(self, last: SentHeartbeat) -> None:
-        """Tells all controllers: if this node's own was the active one, another one takes over during the stall.
+        """Reports the stall until it ends or the grace runs out. The responses are ignored.
 
-        Their answers do not matter.
+        The reports go to all controllers. If the active one runs in this process, it is stalled too, and another one
+        takes over.
         """
         request = ReportStallRequest(broker_id=self._broker_id, broker_epoch=last.broker_epoch)
         with ExitStack() as opened:
@@ -115,7 +118,7 @@ class StallWatch:
                 for address in self._controllers()
             ]
             stubs: list[Any] = [ControllerStub(channel) for channel in channels]
-            calls: list[Any] = []  # gRPC cancels a call that nobody holds
+            calls: list[Any] = []  # gRPC cancels a call when the last reference to it is dropped
             while self._is_late(last) and not self._stopped.is_set():
                 calls = [call for call in calls if not call.done()]
                 calls += [stub.ReportStall.future(request, timeout=_REPORT_TIMEOUT_S) for stub in stubs]

@@ -1,8 +1,9 @@
-"""A broker's connection to one controller, which is replaced if it is silent while a new one works.
+"""A broker's connection to one controller. A silent connection is replaced if a new one works.
 
 A firewall that has forgotten a connection drops its packets without telling either side. gRPC notices that only after
-several seconds, when the broker's session has long expired. Silence alone is no reason to give a connection up, because
-the controller may only be busy. So the same question is asked on a new connection, and the first one to answer is kept.
+several seconds, when the broker's session has long expired. But silence alone is no reason to close a connection,
+because the controller may only be busy. So the link repeats its request on a new connection, and keeps the connection
+that responds first.
 """
 
 from __future__ import annotations
@@ -30,23 +31,23 @@ if TYPE_CHECKING:
 logger = logging.getLogger(__name__)
 
 PATIENCE_MS: Final = 300
-"""A connection counts as silent if a question is open for this long, and for two round trips."""
+"""A connection counts as silent once a request has waited for this long, and for at least two round trips."""
 NEW_CONNECTION_MS: Final = 1_000
-"""How often a new connection is tried while the old one is silent, and the least time that it gets."""
+"""How often a new connection is tried while the old one is silent. It is also the shortest timeout of such a try."""
 _SETUP_ROUND_TRIPS: Final = 6
-"""For TCP, TLS, HTTP/2 and the question, with some to spare."""
+"""The round trips that a new connection gets for TCP, TLS, HTTP/2 and the request, with some to spare."""
 
 
 class ControllerLink:
-    """The channel to one controller. Lives on one event loop."""
+    """The gRPC channel to one controller. Use it from one event loop."""
 
     def __init__(self, host: str, port: int, network: NodeNetwork = TCP) -> None:
         self.address: Final = address_of(host, port)
         self._network = network
         self._channel = controller_channel(self.address, network)
         self.stub: ControllerAsyncStub = ControllerStub(self._channel)
-        self.refusal = ""  # why this controller does not talk to this broker
-        self._round_trip_ms = 0  # of the last question that it has answered
+        self.refusal = ""  # the reason that the controller gave when it last denied this broker access
+        self._round_trip_ms = 0  # how long the last successful request took
         self._timeouts = GrowingTimeouts()
         self._is_silent = False
         self._next_connection_s = -math.inf
@@ -54,17 +55,17 @@ class ControllerLink:
 
     @property
     def is_silent(self) -> bool:
-        """True if the controller neither answers nor refuses connections."""
+        """True if the controller neither responds nor refuses connections."""
         return self._is_silent
 
     def suspect(self) -> None:
-        """Notes that a response is overdue, so that the next question tries a new connection at once."""
-        self._is_silent = self._network.socket_dir is None  # no firewall is between the nodes of one machine
+        """Notes that a response is overdue, so that the next `ask_or_reconnect` tries a new connection at once."""
+        self._is_silent = self._network.socket_dir is None  # a local cluster has no firewall between its nodes
 
     async def ask(self, request: DescribeQuorumRequest, timeout_ms: int) -> DescribeQuorumResponse | None:
-        """Asks the controller to describe the quorum. Returns None if it does not answer.
+        """Asks the controller to describe the quorum. Returns None if it does not respond.
 
-        `timeout_ms` grows if this controller is known to be slow, or keeps missing it.
+        The call gets more time than `timeout_ms` if the last response was slow, or if earlier calls timed out.
         """
         try:
             with self._timeouts.attempt(timeout_ms, max(timeout_ms, 2 * self._round_trip_ms)) as attempt:
@@ -83,7 +84,7 @@ class ControllerLink:
     ) -> DescribeQuorumResponse | None:
         """Asks like `ask`, and tries new connections while the current one is silent.
 
-        :param accept: called with the response if a new connection answers first. If it returns True, later calls use
+        :param accept: called with the response if a new connection responds first. If it returns True, later calls use
             that connection, and the caller must move its streams there.
         """
         now_s = asyncio.get_running_loop().time
@@ -112,7 +113,10 @@ class ControllerLink:
         question: asyncio.Task[DescribeQuorumResponse | None],
         accept: Callable[[DescribeQuorumResponse], bool],
     ) -> DescribeQuorumResponse | None:
-        """Returns the response if the new connection has replaced the old one, on which `question` was asked."""
+        """Repeats the request on a new connection, while `question` waits for its response on the old one.
+
+        Returns the response if the new connection has replaced the old one, and None otherwise.
+        """
         channel = controller_channel(self.address, self._network)
         stub: ControllerAsyncStub = ControllerStub(channel)
         repeated = start_awaited(self._ask_new(stub, request))
@@ -122,7 +126,7 @@ class ControllerLink:
             if response is None or not self._is_silent or not accept(response):
                 return None
             logger.info("controller_connection_replaced address=%s", self.address)
-            # Closing a channel cancels the tasks that wait for its calls, so those get the time to expire.
+            # Closing the old channel would cancel the tasks that wait for its calls. Keep it until they have timed out.
             self._replaced.append((asyncio.get_running_loop().time() + 2 * TIMEOUT_MS_MAX / 1000, self._channel))
             self._channel = channel
             self.stub = stub
@@ -141,7 +145,7 @@ class ControllerLink:
             return await stub.DescribeQuorum(request, timeout=timeout_ms / 1000)
         except grpc.aio.AioRpcError as error:
             if error.code() is not grpc.StatusCode.DEADLINE_EXCEEDED:
-                self._is_silent = False  # it refuses, so the old connection is not to blame
+                self._is_silent = False  # the new connection was refused, so the old one is not the problem
             return None
 
     async def close(self) -> None:

@@ -7,8 +7,8 @@ from unittest.mock import Mock
 
 import pytest
 from harness.kafka_listener import soon
-from klamm.broker.membership import stall_watch
-from klamm.broker.membership.stall_watch import StallWatch
+from klamm.broker.detection import stall_watch
+from klamm.broker.detection.stall_watch import StallWatch
 from klamm.proto.identifiers import BrokerId
 from klamm.transport.background import watch_failures
 

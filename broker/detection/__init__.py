@@ -1,0 +1,1 @@
+"""How a broker shows that it is alive, and notices that other nodes are gone."""
