@@ -203,6 +203,7 @@ nav:
       - Changelog: repository/CHANGELOG.md
   - Explanation:
       - internals/architecture.md
+      - internals/failure-detection.md
       - internals/rules.md
       - internals/consumer-groups.md
       - internals/ladder.md

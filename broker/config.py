@@ -172,7 +172,8 @@ class BrokerConfig:
         "replica.lag.time.max.ms",
         10_000,
         parse_int(minimum=100),
-        "A follower that has not caught up with the leader for this long is removed from the in-sync replicas (ISR).",
+        "A follower that has not caught up with the leader for this long is removed from the in-sync replicas (ISR). "
+        "Unless you set this, a follower behind a [cut link](../internals/failure-detection.md) can be removed sooner.",
     )
     replica_receive_buffer_bytes: int = setting(
         "replica.socket.receive.buffer.bytes",
@@ -317,6 +318,7 @@ class BrokerConfig:
     # The lines of the file, under Klamm's names and without process.roles. They may have passwords.
     properties: Mapping[str, str] = field(repr=False)
     written: Mapping[str, str] = field(default_factory=dict, compare=False)  # see `Translation.written`
+    has_default_lag_time: bool = True  # an operator who sets replica.lag.time.max.ms gets what Kafka promises for it
     remarks: tuple[str, ...] = ()  # what the log should say about a file of Apache Kafka
     worker_of: BrokerId | None = None  # the broker that has started this one
     external_grpc: ListenerConfig | None = None
@@ -448,6 +450,7 @@ class BrokerConfig:
             cluster_wide=given_texts(OF_A_BROKER, values),
             properties=properties,
             written=translation.written,
+            has_default_lag_time=not values.is_given(key_of(cls, "replica_lag_time_max_ms")),
             remarks=(
                 *translation.remarks,
                 *errors.take_remarks(),

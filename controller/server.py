@@ -12,7 +12,8 @@ from ..cluster.clock import Clock
 from ..cluster.crash_probe import refuses_connections
 from ..cluster.features import METADATA_VERSION
 from ..cluster.image import MetadataImage
-from ..cluster.link_watch import Addresses, LinkWatch
+from ..cluster.link import Target
+from ..cluster.link_watch import LinkWatch, new_link_table
 from ..cluster.problems import Problems
 from ..cluster.process.monitoring.metrics import Family
 from ..cluster.process.open_files import node_connections_max, raise_open_files_limit
@@ -151,6 +152,7 @@ class ControllerServer:
         self._recovery = UncleanRecovery(
             self._problems, grace_ms=config.recovery_grace_ms, timeout_ms=config.recovery_timeout_ms
         )
+        links = new_link_table(Node(is_controller=True, node_id=config.node_id), config.network)
         self._sessions = SessionDriver(
             recovery=self._recovery,
             clock=clock,
@@ -159,6 +161,7 @@ class ControllerServer:
             crash_grace_ms=config.crash_grace_ms,
             clocks=clocks,
             contacts=self._contacts,
+            links=links,
             is_port_closed=partial(refuses_connections, config.network),
             controllers=self._changed_controllers,
             allowance_ms=allowance.current_ms if config.has_default_session_timeout else no_allowance,
@@ -188,7 +191,7 @@ class ControllerServer:
         )
         self._machine.on_unclean_elections = self._metrics.elected_uncleanly
         self._link_watch = LinkWatch(
-            Node(is_controller=True, node_id=config.node_id),
+            links,
             self._link_targets,
             cluster_id=lambda: self._machine.image.cluster_id,
             clock=clock,
@@ -393,9 +396,10 @@ class ControllerServer:
         """
         return self._own.host, self._own.port or self._address.port
 
-    def _link_targets(self) -> dict[Node, Addresses]:
+    def _link_targets(self) -> dict[Node, Target]:
+        is_regular = self._config.network.socket_dir is None  # on one machine, no link breaks by itself
         return {
-            Node(is_controller=True, node_id=voter.node_id): (address_of(voter.host, voter.port),)
+            Node(is_controller=True, node_id=voter.node_id): Target((address_of(voter.host, voter.port),), is_regular)
             for voter in self._raft.voters.values()
         }
 

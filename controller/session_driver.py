@@ -20,6 +20,7 @@ from typing import Final
 
 from ..cluster.broker import Endpoint
 from ..cluster.clock import Clock
+from ..cluster.link_table import LinkTable
 from ..proto.command_pb2 import Command
 from ..proto.controller_pb2 import BrokerDisk, BrokerHeartbeat, BrokerHeartbeatResponse, QuorumNode
 from ..proto.errors import ErrorCode
@@ -103,18 +104,21 @@ class SessionDriver:
         controllers: Callable[[], Sequence[QuorumNode]] = tuple,
         clocks: NodeClocks | None = None,
         contacts: Contacts | None = None,
+        links: LinkTable | None = None,
         allowance_ms: Callable[[], int] = no_allowance,
     ) -> None:
         """Creates the driver.
 
         :param is_port_closed: probes a broker's port, as `refuses_connections` in cluster/crash_probe.py does
         :param controllers: returns the controllers to announce to brokers, whose configured list may be out of date
+        :param links: gets the reports that come with heartbeats, which show other brokers that their sender is running
         :param allowance_ms: returns the time that a large cluster adds to `session_timeout_ms`
         """
         self._is_port_closed = is_port_closed
         self._controllers = controllers
         self._clocks = clocks
         self._contacts = contacts
+        self._links = links
         self._clock = clock
         self._machine = machine
         self._recovery = recovery
@@ -281,6 +285,8 @@ class SessionDriver:
         stream.heartbeat = heartbeat
         if self._contacts is not None:
             self._contacts.heard(broker_id)
+        if self._links is not None and heartbeat.HasField("link_report"):
+            self._links.take_report(heartbeat.link_report, self._clock.monotonic_ms())
         self._recovery.heartbeat(heartbeat)
         if heartbeat.HasField("problems"):
             stream.problems = heartbeat.problems

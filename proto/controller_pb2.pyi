@@ -60,6 +60,7 @@ class BrokerHeartbeat(_message.Message):
     LEADERLESS_LOGS_FIELD_NUMBER: _builtins.int
     REACHABLE_BROKERS_FIELD_NUMBER: _builtins.int
     UNREACHABLE_BROKERS_FIELD_NUMBER: _builtins.int
+    LINK_REPORT_FIELD_NUMBER: _builtins.int
     UNCLEAN_START_FIELD_NUMBER: _builtins.int
     DISK_FIELD_NUMBER: _builtins.int
     CLOCK_FIELD_NUMBER: _builtins.int
@@ -81,10 +82,14 @@ class BrokerHeartbeat(_message.Message):
 
     @_builtins.property
     def reachable_brokers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
-        """The results of its latest probes. It probes only while it cannot reach a leader."""
+        """From its table of links. Both are empty unless it is cut from an active broker (rule 38)."""
 
     @_builtins.property
     def unreachable_brokers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    @_builtins.property
+    def link_report(self) -> _links_pb2.LinkReport:
+        """its own, which the controller passes on as proof that it is running"""
+
     @_builtins.property
     def disk(self) -> Global___BrokerDisk:
         """absent: not known"""
@@ -103,13 +108,14 @@ class BrokerHeartbeat(_message.Message):
         leaderless_logs: _abc.Iterable[Global___LeaderlessLog] | None = ...,
         reachable_brokers: _abc.Iterable[_builtins.int] | None = ...,
         unreachable_brokers: _abc.Iterable[_builtins.int] | None = ...,
+        link_report: _links_pb2.LinkReport | None = ...,
         unclean_start: _builtins.bool = ...,
         disk: Global___BrokerDisk | None = ...,
         clock: _clock_pb2.ClockStamp | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["clock", b"clock", "disk", b"disk", "problems", b"problems"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["clock", b"clock", "disk", b"disk", "link_report", b"link_report", "problems", b"problems"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "clock", b"clock", "disk", b"disk", "leaderless_logs", b"leaderless_logs", "metadata_end_offset", b"metadata_end_offset", "problems", b"problems", "reachable_brokers", b"reachable_brokers", "unclean_start", b"unclean_start", "unreachable_brokers", b"unreachable_brokers", "want_fence", b"want_fence", "want_shutdown", b"want_shutdown"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "clock", b"clock", "disk", b"disk", "leaderless_logs", b"leaderless_logs", "link_report", b"link_report", "metadata_end_offset", b"metadata_end_offset", "problems", b"problems", "reachable_brokers", b"reachable_brokers", "unclean_start", b"unclean_start", "unreachable_brokers", b"unreachable_brokers", "want_fence", b"want_fence", "want_shutdown", b"want_shutdown"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

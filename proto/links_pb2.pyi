@@ -52,16 +52,24 @@ class LinkReport(_message.Message):
     RUNNING_MS_FIELD_NUMBER: _builtins.int
     FAILURES_FIELD_NUMBER: _builtins.int
     VERSION_FIELD_NUMBER: _builtins.int
+    HEARS_CONTROLLER_FIELD_NUMBER: _builtins.int
+    SUSPECTED_BROKERS_FIELD_NUMBER: _builtins.int
     age_ms: _builtins.int
     """how long ago it said so, at least"""
     running_ms: _builtins.int
     """for how long it had been serving by then, without a stall"""
     version: _builtins.str
     """of Klamm, for the status"""
+    hears_controller: _builtins.bool
+    """it is a broker, and the active controller answers its heartbeats"""
     @_builtins.property
     def node(self) -> Global___LinkEnd: ...
     @_builtins.property
     def failures(self) -> _containers.RepeatedCompositeFieldContainer[Global___FailedProbes]: ...
+    @_builtins.property
+    def suspected_brokers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """it is checking its links to these, and they should check theirs to it"""
+
     def __init__(
         self,
         *,
@@ -70,10 +78,12 @@ class LinkReport(_message.Message):
         running_ms: _builtins.int = ...,
         failures: _abc.Iterable[Global___FailedProbes] | None = ...,
         version: _builtins.str = ...,
+        hears_controller: _builtins.bool = ...,
+        suspected_brokers: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["node", b"node"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["age_ms", b"age_ms", "failures", b"failures", "node", b"node", "running_ms", b"running_ms", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["age_ms", b"age_ms", "failures", b"failures", "hears_controller", b"hears_controller", "node", b"node", "running_ms", b"running_ms", "suspected_brokers", b"suspected_brokers", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -90,6 +100,7 @@ class FailedProbes(_message.Message):
     FIRST_MS_FIELD_NUMBER: _builtins.int
     LAST_MS_FIELD_NUMBER: _builtins.int
     TIME_MS_FIELD_NUMBER: _builtins.int
+    ONLY_LARGE_FIELD_NUMBER: _builtins.int
     address: _builtins.str
     first_ms: _builtins.int
     """how long before the report the first one began"""
@@ -97,6 +108,8 @@ class FailedProbes(_message.Message):
     """how long before the report the latest one ended"""
     time_ms: _builtins.int
     """when the first one failed, by the wall clock of the node that probes"""
+    only_large: _builtins.bool
+    """the failures began with a padded probe, after a small one had been answered"""
     @_builtins.property
     def target(self) -> Global___LinkEnd: ...
     def __init__(
@@ -107,10 +120,11 @@ class FailedProbes(_message.Message):
         first_ms: _builtins.int = ...,
         last_ms: _builtins.int = ...,
         time_ms: _builtins.int = ...,
+        only_large: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["target", b"target"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "first_ms", b"first_ms", "last_ms", b"last_ms", "target", b"target", "time_ms", b"time_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "first_ms", b"first_ms", "last_ms", b"last_ms", "only_large", b"only_large", "target", b"target", "time_ms", b"time_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -123,8 +137,11 @@ class ProbeRequest(_message.Message):
     CLUSTER_ID_FIELD_NUMBER: _builtins.int
     TARGET_FIELD_NUMBER: _builtins.int
     REPORT_FIELD_NUMBER: _builtins.int
+    PADDING_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
     """"" if not known yet"""
+    padding: _builtins.bytes
+    """makes the probe large, to find a path that loses only large packets"""
     @_builtins.property
     def target(self) -> Global___LinkEnd: ...
     @_builtins.property
@@ -137,10 +154,11 @@ class ProbeRequest(_message.Message):
         cluster_id: _builtins.str = ...,
         target: Global___LinkEnd | None = ...,
         report: Global___LinkReport | None = ...,
+        padding: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["report", b"report", "target", b"target"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "report", b"report", "target", b"target"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "padding", b"padding", "report", b"report", "target", b"target"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -151,6 +169,9 @@ class ProbeResponse(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     REPORTS_FIELD_NUMBER: _builtins.int
+    PADDING_FIELD_NUMBER: _builtins.int
+    padding: _builtins.bytes
+    """that of the request"""
     @_builtins.property
     def reports(self) -> _containers.RepeatedCompositeFieldContainer[Global___LinkReport]:
         """the target's own, and the recent ones that it has of other nodes"""
@@ -159,10 +180,11 @@ class ProbeResponse(_message.Message):
         self,
         *,
         reports: _abc.Iterable[Global___LinkReport] | None = ...,
+        padding: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["reports", b"reports"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["padding", b"padding", "reports", b"reports"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -308,7 +308,7 @@ class HighWatermarksRequest(_message.Message):
     PARTITIONS_FIELD_NUMBER: _builtins.int
     PADDING_FIELD_NUMBER: _builtins.int
     padding: _builtins.bytes
-    """makes a probe large, to find a path that loses only large packets"""
+    """only brokers of 0.1.0 send it, as a large probe; see links.proto"""
     @_builtins.property
     def topics(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
@@ -338,7 +338,7 @@ class HighWatermarksResponse(_message.Message):
     HAS_CONTROLLER_CONTACT_FIELD_NUMBER: _builtins.int
     PADDING_FIELD_NUMBER: _builtins.int
     has_controller_contact: _builtins.bool
-    """an active controller answers its heartbeats; brokers without one ask for this"""
+    """an active controller answers its heartbeats; only brokers of 0.1.0 ask for this"""
     padding: _builtins.bytes
     """that of the request"""
     @_builtins.property

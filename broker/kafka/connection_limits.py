@@ -20,8 +20,8 @@ from ...cluster.security.rates import SampledRate
 from ...transport.budget import Budget
 from ..access.long_requests import LongRequests
 from ..access.unsent_responses import UnsentResponses
+from ..detection.cut_off import CUT_OFF
 from ..listeners import QUEUED_REQUEST_BYTES, KafkaConfig
-from ..membership.cut_off import CUT_OFF
 
 logger = logging.getLogger(__name__)
 

@@ -15,10 +15,13 @@ from random import Random
 from typing import Final, Protocol
 
 from ...cluster.clock import Clock
+from ...cluster.link_table import LinkTable
 from ...cluster.process.time_slice import TimeSlice
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import BrokerEpoch, BrokerId, LeaderEpoch, TopicPartition
+from ...proto.links import Node
 from ..bucket.downloading import BROKER, Requester
+from ..detection.peer_links import PeerLinks
 from ..log.disks.log_dirs import LogDirs
 from ..log.producers.producer_state import ProducerEntry
 from .fetch import Reader
@@ -42,6 +45,7 @@ class ReplicaConfig:
     """Settings of replication on one broker."""
 
     replica_lag_time_max_ms: int = 10_000
+    drops_cut_followers: bool = True  # False: a follower behind a cut link also gets all of the lag time
     topic_defaults: Mapping[str, str] = field(default_factory=dict)  # from the broker's file, with its names for them
     tick_ms: int = 500
     validates_records: bool = True
@@ -79,6 +83,7 @@ class ReplicaManager:
         full_brokers: Callable[[], frozenset[BrokerId]] = frozenset,
         send_heartbeat: Callable[[], None] = lambda: None,
         verifier: TransactionVerifier | None = None,
+        peer_links: PeerLinks | None = None,
     ) -> None:
         """Creates the manager.
 
@@ -88,7 +93,7 @@ class ReplicaManager:
         that is assumed never to happen. `full_brokers` returns the brokers whose disks are full. `on_fatal` is called
         when an invariant is broken: the process must end. `verifier` asks the coordinators of transactions; without
         it, batches of transactions are refused. `send_heartbeat` is called when the controllers should hear from this
-        broker at once.
+        broker at once. Without `peer_links`, no link is ever probed or known to be cut.
         """
         config = config or ReplicaConfig()
         self._clock = clock
@@ -101,6 +106,8 @@ class ReplicaManager:
             broker_epoch=broker_epoch,
             submit=submit,
             replica_lag_time_max_ms=config.replica_lag_time_max_ms,
+            drops_cut_followers=config.drops_cut_followers,
+            peer_links=peer_links or PeerLinks(LinkTable(Node(False, broker_id)), clock.monotonic_ms),
             validates_records=config.validates_records,
             timeout_factor=config.timeout_factor,
             topic_defaults=config.topic_defaults,

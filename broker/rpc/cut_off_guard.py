@@ -1,4 +1,4 @@
-"""An interceptor that refuses the calls of clients while the broker is cut off (`membership/cut_off.py`)."""
+"""An interceptor that refuses the calls of clients while the broker is cut off (`detection/cut_off.py`)."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import grpc
 import grpc.aio
 
 from ...transport.ended_calls import end_call
-from ..membership.cut_off import CUT_OFF
+from ..detection.cut_off import CUT_OFF
 from .errors import Context
 
 _OF_CLIENTS: Final = ("/klamm.v1.Broker/", "/klamm.records.v1.Records/")

@@ -93,9 +93,12 @@ SCRIPTS: Final[Mapping[str, tuple[tuple[int, str], ...]]] = {
     "stale_members": ((0, "add_client"), (700, "strand_clients"), (0, "add_client"), (1_000, "strand"),
                       (500, "add_client"), (1_500, "calm")),
 }  # fmt: skip
+LAG_TIME: Final = "replica.lag.time.max.ms"
+UNSET_LAG_TIME: Final = 0.75
+"""The share of the runs with the default lag time in which it is not set at all."""
 BROKER_SETTINGS: Final[Mapping[str, tuple[str, ...]]] = {
     # Tasks that normally run every few minutes would never run in the seconds of a run.
-    "replica.lag.time.max.ms": ("500", "2000", "10000"),
+    LAG_TIME: ("500", "2000", "10000"),
     "log.retention.check.interval.ms": ("300", "300000"),
     "log.cleaner.backoff.ms": ("200", "15000"),
     "group.min.session.timeout.ms": ("1000",),
@@ -269,7 +272,7 @@ def draw(seed: int, prefer: tuple[str, ...] = ()) -> Plan:
     if not prefer and Random(f"{seed} lasting").random() < LASTING:
         faults.append(Fault(faults[-1].at_ms + LASTING_MS, "calm", 0))
     memory = Random(f"{seed} memory")
-    return Plan(
+    plan = Plan(
         seed=seed,
         brokers=brokers,
         topics=(_topic(random, "t", {}), _topic(random, "compacted", {"cleanup.policy": "compact"})),
@@ -280,6 +283,13 @@ def draw(seed: int, prefer: tuple[str, ...] = ()) -> Plan:
         controller_settings=_drawn(random, CONTROLLER_SETTINGS) | (AUTHORIZER if has_permissions else {}),
         memory_limit_mib=memory.choice(MEMORY_LIMITS_MIB) if memory.random() < SMALL_MEMORY else None,
     )
+    has_default_value = plan.broker_settings[LAG_TIME] == "10000"
+    return with_unset_lag_time(plan) if has_default_value and Random(f"{seed} lag").random() < UNSET_LAG_TIME else plan
+
+
+def with_unset_lag_time(plan: Plan) -> Plan:
+    """Lets leaders drop a follower early if its link is cut, which they do only while the lag time is not set."""
+    return replace(plan, broker_settings={key: value for key, value in plan.broker_settings.items() if key != LAG_TIME})
 
 
 def draw_mixed(seed: int, kinds: tuple[str, ...] | None = None) -> Plan:

@@ -1,7 +1,7 @@
 """Leaders that have just stopped talking to this broker, and will probably have successors in a moment.
 
 When a broker crashes, its clients ask another one at once who leads or coordinates now. But the controllers need a
-moment to elect a successor, and sometimes a grace (controller/sessions.py). A client that hears the old leader's
+moment to elect a successor, and sometimes a grace (controller/liveness.py). A client that hears the old leader's
 name again loses time: librdkafka then asks the next time after up to a second, and may wait without end for an old
 coordinator (its issues 5456 and 5511). So such requests wait here for the election.
 

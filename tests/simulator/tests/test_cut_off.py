@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 from aiokafka import AIOKafkaConsumer, TopicPartition
-from klamm.broker.membership import cut_off
+from klamm.broker.detection import cut_off
 from klamm.client import AsyncAdmin, AsyncProducer, NewTopic
 from simulator.worlds.cluster import ClusterWorld, Node, simulate
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 
 import pytest
+from klamm.broker.detection.cut_off import CutOffWatch
 from klamm.broker.log.log_tasks import start_log_task
-from klamm.broker.membership.peer_watch import PeerWatch
 from klamm.client import AsyncAdmin, AsyncProducer, NewTopic
 from klamm.proto.problems_pb2 import ProblemKind
 from klamm.transport.background import start_awaited
@@ -24,8 +24,8 @@ async def start(world: ClusterWorld) -> None:
 
 
 def test_a_run_fails_if_a_task_had_to_start_again(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(PeerWatch, "run", lambda _: bug())
-    with pytest.raises(AssertionError, match="task peer-watch has failed with ZeroDivisionError"):
+    monkeypatch.setattr(CutOffWatch, "run", lambda *_: bug())
+    with pytest.raises(AssertionError, match="task cut-off-watch has failed with ZeroDivisionError"):
         simulate(1, start)
 
 

@@ -44,14 +44,14 @@ def run(script: Callable[[ClusterWorld, AsyncProducer], Awaitable[None]]) -> Non
         await world.until(lambda: all(broker.serving for broker in world.brokers.values()), "the brokers start")
         await asyncio.sleep(1)
         task = world.client("client", 1).run(lambda: world.loop.create_task(client(world)))
-        await world.until(task.done, "the client ends", 200)
+        await world.until(task.done, "the client ends", 300)
         task.result()
         assert not world.failures
 
     simulate(1, main)
 
 
-@pytest.mark.mutant("reopened_stream_not_suspected")
+@pytest.mark.mutant("only_small_probes")
 @pytest.mark.parametrize("links", [FROM_LEADER, FROM_LEADER + TO_LEADER])
 def test_writes_go_on_without_a_leader_that_loses_large_messages(links: Links) -> None:
     async def script(world: ClusterWorld, producer: AsyncProducer) -> None:
@@ -99,7 +99,7 @@ def test_a_leader_on_a_narrow_link_stays_even_if_its_streams_break(bytes_per_s: 
             if end.peer.host == world.brokers[1].host:
                 world.network.reset(end)
         await producer.send_and_wait("t", RECORD)
-        await asyncio.sleep(25)
+        await asyncio.sleep(150)  # long enough for a large probe
         assert (state_of(world).leader, state_of(world).leader_epoch) == (1, epoch)
 
     run(script)

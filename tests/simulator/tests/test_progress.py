@@ -14,10 +14,10 @@ from klamm.broker.coordination import loader
 from klamm.broker.groups.classic.rebalance import Rebalance
 from klamm.broker.groups.coordinator import GroupCoordinator
 from klamm.broker.log.producers.open_transactions import OpenTransactions
-from klamm.broker.membership.suspects import Suspects
 from klamm.broker.replication.rules.leader import LeaderState
 from klamm.broker.transactions.transaction import Transaction
 from klamm.client import AsyncProducer
+from klamm.cluster.link_table import LinkTable
 from klamm.controller import sessions
 from klamm.controller.decisions.election import PartitionChange
 from klamm.controller.liveness import Liveness
@@ -177,7 +177,8 @@ def test_partitions_that_stand_still_are_noticed(text: str, bug: Bug) -> None:
 @pytest.mark.rules("38")
 def test_a_leader_that_loses_large_messages_and_stays_is_noticed() -> None:
     with patch("simulator.faults._LARGEST_BYTES", (60,)):  # less than any batch
-        assert_found(Bug(Suspects, "look", returns(set()), ("lose_large_from_leader",)), 38, "loses large messages")
+        bug = Bug(LinkTable, "needs_padded_probes", returns(False), ("lose_large_from_leader",))
+        assert_found(bug, 38, "loses large messages")
 
 
 @pytest.mark.job("tools", keep=1)

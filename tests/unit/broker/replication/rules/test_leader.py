@@ -46,9 +46,9 @@ class Leader:
     def appended(self, end: int) -> list[object]:
         return list(self.state.appended(Offset(end), self.now))
 
-    def tick(self, after_ms: int = 500) -> list[object]:
+    def tick(self, after_ms: int = 500, *, cut: tuple[int, ...] = ()) -> list[object]:
         self.now += after_ms
-        return list(self.state.ticked(self.now))
+        return list(self.state.ticked(self.now, [BrokerId(number) for number in cut]))
 
     def response(self, error: ErrorCode, isr: tuple[int, ...] = (), partition_epoch: int = 8) -> list[object]:
         proposal = self.state.isr.pending
@@ -488,3 +488,70 @@ def test_writes_await_a_follower_that_is_in_sync_or_has_caught_up() -> None:
     leader.appended(110)
     assert leader.state.is_awaited(BrokerId(3), leader.now + LAG_MS)
     assert not leader.state.is_awaited(BrokerId(3), leader.now + LAG_MS + 1)
+
+
+def _waiting_for(*followers: int, min_isr: int = 2, isr: tuple[int, ...] = (1, 2, 3)) -> Leader:
+    """Returns a leader whose newest records these followers have not fetched."""
+    leader = Leader(isr=isr, min_isr=min_isr)
+    for follower in (2, 3):
+        if follower in isr:
+            leader.fetched(follower, 100)
+    leader.appended(110)
+    for follower in (2, 3):
+        if follower in isr and follower not in followers:
+            leader.fetched(follower, 110)
+    return leader
+
+
+@pytest.mark.rules("33")
+def test_a_follower_behind_a_cut_link_leaves_the_isr_early() -> None:
+    leader = _waiting_for(3)
+    assert proposed(leader.tick(1_500, cut=(3,))) == []
+    assert proposed(leader.tick(1_000)) == []
+    assert proposed(leader.tick(cut=(3,))) == [{1, 2}]
+    assert advanced(leader.response(ErrorCode.NONE, (1, 2))) == [110]
+
+
+@pytest.mark.rules("33", "38")
+@pytest.mark.mutant("isolated_leader_drops_a_successor")
+@pytest.mark.parametrize(
+    ("late", "cut", "min_isr", "isr"),
+    [
+        pytest.param((2, 3), (3,), 2, (1, 2, 3), id="the other follower is late too"),
+        pytest.param((2, 3), (2, 3), 1, (1, 2, 3), id="the leader is isolated"),
+        pytest.param((3,), (2, 3), 2, (1, 2, 3), id="the other follower is cut too"),
+        pytest.param((3,), (3,), 3, (1, 2, 3), id="too few would be left to commit"),
+        pytest.param((3,), (3,), 1, (1, 3), id="only one copy would be left"),
+        pytest.param((), (3,), 2, (1, 2, 3), id="no record waits"),
+    ],
+)
+def test_a_cut_follower_keeps_its_lag_time_if_its_removal_would_not_help(
+    late: tuple[int, ...], cut: tuple[int, ...], min_isr: int, isr: tuple[int, ...]
+) -> None:
+    leader = _waiting_for(*late, min_isr=min_isr, isr=isr)
+    assert proposed(leader.tick(LAG_MS - 1, cut=cut)) == []
+
+
+@pytest.mark.rules("30")
+def test_a_broker_and_its_worker_are_too_few_to_drop_a_cut_follower() -> None:
+    leader = _waiting_for(3, min_isr=1)
+    members = [BrokerId(number) for number in (1, 2, 3)]
+    leader.state.metadata_changed(
+        replicas=members,
+        isr=members,
+        partition_epoch=PartitionEpoch(8),
+        min_isr=1,
+        now_ms=leader.now,
+        workers={BrokerId(2): BrokerId(1)},
+    )
+    assert proposed(leader.tick(LAG_MS - 1, cut=(3,))) == []
+
+
+def test_a_follower_that_keeps_fetching_is_neither_overdue_nor_dropped_early() -> None:
+    leader = _waiting_for(3)
+    for offset in range(101, 109):
+        assert proposed(leader.tick(cut=(3,))) == []
+        assert leader.state.overdue_followers(leader.now) == []
+        leader.fetched(3, offset)
+    leader.tick(1_000)
+    assert leader.state.overdue_followers(leader.now) == [3]

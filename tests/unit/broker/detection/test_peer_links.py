@@ -1,0 +1,96 @@
+"""What a broker's replication and heartbeats learn from its table of links, and which probes they ask for."""
+
+from __future__ import annotations
+
+import math
+
+import pytest
+from harness.link_tables import CONTROLLER, ScriptedTable
+from harness.metadata_cluster import cluster_of
+from klamm.broker.detection.peer_links import PeerLinks, Reach
+from klamm.cluster.link import MISSES_BEFORE_CUT, Size
+from klamm.proto.controller_pb2 import BrokerHeartbeat
+from klamm.proto.identifiers import BrokerId
+
+pytestmark = pytest.mark.rules("38")
+
+
+class Broker(ScriptedTable):
+    """Broker 1 of four, which shares a partition with brokers 2 and 3. It probes only on demand."""
+
+    def __init__(self) -> None:
+        super().__init__((2, 3, 4), is_regular=False)
+        self.cluster = cluster_of()
+        for broker_id in (1, 2, 3, 4):
+            self.cluster.register(broker_id, port=9_000 + broker_id)
+            self.cluster.unfence(broker_id)
+        self.cluster.create_topic("a", assignments=[[2, 1, 3], [1, 3, 4]])
+        self.changes: list[Reach] = []
+        self.peers = PeerLinks(self.table, lambda: self.now_ms, lambda: self.cluster.image, self.changes.append)
+
+    def lose(self, broker_id: int, times: int = MISSES_BEFORE_CUT) -> None:
+        for _ in range(times):
+            self.miss(broker_id)
+            self.peers.link_changed(self.link(broker_id))
+
+    def reach(self, broker_id: int, size: Size) -> None:
+        self.answer(broker_id, size)
+        self.peers.link_changed(self.link(broker_id))
+
+    def heartbeat(self) -> tuple[list[int], list[int]]:
+        heartbeat = BrokerHeartbeat()
+        self.peers.fill(heartbeat)
+        assert heartbeat.link_report.node.node_id == 1
+        return list(heartbeat.unreachable_brokers), list(heartbeat.reachable_brokers)
+
+
+def test_heartbeats_name_a_cut_broker_until_it_answers() -> None:
+    broker = Broker()
+    broker.lose(2, MISSES_BEFORE_CUT - 1)
+    assert broker.heartbeat() == ([], [])
+    broker.lose(2, 1)
+    assert broker.heartbeat() == ([2], [])
+    assert broker.peers.cut_brokers() == {2}
+    broker.reach(3, Size.LARGE)
+    assert broker.heartbeat() == ([2], [3])
+    broker.reach(2, Size.SMALL)
+    assert broker.heartbeat() == ([], [])
+    assert len(broker.changes) == 3
+
+
+def test_a_successor_must_pass_a_large_probe_after_the_cut() -> None:
+    broker = Broker()
+    broker.reach(3, Size.LARGE)
+    broker.lose(2)
+    broker.reach(3, Size.SMALL)
+    assert broker.heartbeat() == ([2], [])
+    broker.reach(3, Size.LARGE)
+    broker.lose(3, 1)
+    assert broker.heartbeat() == ([2], [])
+
+
+def test_a_silence_asks_the_controllers_and_a_cut_checks_the_possible_successors() -> None:
+    broker = Broker()
+    broker.lose(2, 1)
+    assert broker.table.wait_ms(broker.table.links[CONTROLLER], broker.now_ms) == 0
+    assert broker.table.own_report(broker.now_ms).suspected_brokers == ()
+    broker.lose(2)
+    assert broker.table.own_report(broker.now_ms).suspected_brokers == (3,)
+
+
+def test_a_fenced_broker_is_left_to_the_controllers() -> None:
+    broker = Broker()
+    broker.lose(2)
+    broker.cluster.fence(2)
+    broker.cluster.fence(4)
+    assert (broker.heartbeat(), broker.peers.cut_brokers()) == (([], []), set())
+    broker.peers.suspect(BrokerId(4))
+    assert broker.table.wait_ms(broker.link(4), broker.now_ms) == math.inf
+
+
+def test_a_leader_whose_records_arrive_is_not_cut() -> None:
+    broker = Broker()
+    for _ in range(10):
+        broker.lose(2, MISSES_BEFORE_CUT - 1)
+        broker.peers.records_arrived(BrokerId(2))
+    assert not broker.changes
