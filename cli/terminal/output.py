@@ -55,7 +55,13 @@ def _chosen(context: typer.Context, servers: str | None) -> str | None:
     return servers if context.resilient_parsing else servers_of(context, servers)
 
 
-def _servers_option(callback: Callable[..., str | None] | None = None) -> Any:
+def _given(context: typer.Context, servers: str | None) -> str | None:
+    """Remembers the option without choosing a cluster, so that the command uses the registry of the named one."""
+    context.meta[GIVEN_SERVERS] = servers
+    return servers
+
+
+def _servers_option(callback: Callable[..., str | None]) -> Any:
     """Returns the option of all commands that connect to a cluster. Kafka's tools spell it --bootstrap-server."""
     return typer.Option(
         "--bootstrap-servers",
@@ -68,7 +74,7 @@ def _servers_option(callback: Callable[..., str | None] | None = None) -> Any:
 
 
 BootstrapServers = Annotated[str | None, _servers_option(_chosen)]
-Servers = Annotated[str | None, _servers_option()]
+Servers = Annotated[str | None, _servers_option(_given)]
 """The same option for commands that can also work without a connection."""
 Json = Annotated[bool, typer.Option("--json", help="Print JSON instead of text. The same as -o json.")]
 Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask on a terminal.")]

@@ -405,6 +405,23 @@ def test_status_of_any_cluster(klamm: Klamm) -> None:
     assert gone.errors.startswith(f"klamm: no broker responds at {servers[1]}")
 
 
+@pytest.mark.parametrize("state", [ProcessState.DOWN, ProcessState.RUNNING])
+def test_status_of_a_named_cluster_ignores_the_cluster_of_this_folder(
+    klamm: Klamm, monkeypatch: pytest.MonkeyPatch, state: ProcessState
+) -> None:
+    here = StandingCluster.create(
+        Path(".klamm"), ClusterPlan(1, 1, first_broker_port=19192, registry_port=free_range(1))
+    )
+    monkeypatch.setattr(StandingCluster, "states", lambda _: {spec.name: state for spec in here.layout.nodes})
+    named = loop_thread().run(FakeCluster().start())
+    try:
+        done = klamm("status", "--bootstrap-servers", named.bootstrap_servers)
+    finally:
+        loop_thread().run(named.stop())
+    assert (done.code, done.errors) == (0, "")
+    assert all(address in done.output for address in named.bootstrap_servers.split(","))
+
+
 def test_status_without_a_cluster_says_how_to_reach_another(klamm: Klamm) -> None:
     done = klamm("status")
     assert done.code == 1
