@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import logging
+import math
 import os
 import sys
 import time
@@ -42,6 +43,9 @@ RATE: Final = "rate"
 CUT_S: Final = 45
 _CUT_S_MIN: Final = 15
 """This is longer than the time after which either system fences a broker."""
+_REST_S: Final = 30
+"""The time between two faults. Klamm deposes a partition's leader at most this often, so an earlier second fault would
+measure that limit."""
 _CALM_S: Final = 5
 _PROMPT_S: Final = 2
 """Clients have recovered when no record of the last `_CALM_S` has waited longer than this."""
@@ -75,6 +79,7 @@ class Run:
         self.clients = (CONFLUENT, TUNED) if is_kafka else (SDK, CONFLUENT, TUNED)
         self._traffic: dict[str, Traffic] = {}
         self._topic_count = 0
+        self._fault_ended_at = -math.inf
 
     def start_traffic(self, replicas: Sequence[Sequence[int]] | None = None, size: int = _RECORD_BYTES) -> None:
         """Starts each client on a new topic, after checking the records of the earlier ones."""
@@ -97,11 +102,14 @@ class Run:
                 traffic.check()
 
     def settle(self) -> None:
-        """Waits until all replicas are in sync, each partition has its first leader again, and clients are calm."""
+        """Waits until all replicas are in sync, each partition has its first leader again, the last fault ended
+        `_REST_S` ago, and clients are calm."""
         self.cluster.wait_until_in_sync()
         admin = AdminClient(self.cluster.confluent_settings())
         admin.elect_leaders(confluent_kafka.ElectionType.PREFERRED).result(WAIT_S)
-        self.wait_until_calm()
+        rested_at = self._fault_ended_at + _REST_S * self.scale
+        time.sleep(max(rested_at - time.monotonic(), _CALM_S * self.scale))
+        wait_for(self._is_calm)
 
     def wait_until_calm(self) -> None:
         """Waits until the clients have been served promptly for a while, counted from now."""
@@ -128,12 +136,14 @@ class Run:
                 for figure, wait_s in ((WRITE, stalled.write_s), (READ, stalled.read_s)):
                     if wait_s > _CALM_S:
                         samples.append((f"{client}, {figure}, {UNRECOVERED}", 1, "times"))
+        self._fault_ended_at = time.monotonic()
         return samples
 
     def passing(self, fault: Callable[[], object]) -> list[Sample]:
         """Calls a function that causes and ends a fault. Waits count until the clients have recovered."""
         began = time.monotonic()
         fault()
+        self._fault_ended_at = time.monotonic()
         self.wait_until_calm()
         return list(self.waits(began))
 
@@ -188,6 +198,10 @@ def _leader_without_followers(run: Run) -> list[Sample]:
     return run.lasting(run.lab.cut(leader, followers))
 
 
+def _isolated_node(run: Run) -> list[Sample]:
+    return run.lasting(run.lab.cut(run.roles()[1], NODES))
+
+
 def _large_packets(run: Run) -> list[Sample]:
     return run.lasting(run.lab.impair(run.roles()[1], NODES, largest=1400))
 
@@ -197,9 +211,10 @@ def _firewall(run: Run) -> list[Sample]:
 
 
 def _outage(run: Run) -> Iterator[Sample]:
-    for _ in range(max(1, round(_OUTAGES * run.scale))):
+    for number in range(max(1, round(_OUTAGES * run.scale))):
+        if number > 0:
+            run.settle()
         yield from run.passing(lambda: _hold(run.lab.cut(NODES, NODES), _OUTAGE_S))
-        run.cluster.wait_until_in_sync()
 
 
 def _flapping(run: Run) -> list[Sample]:
@@ -354,6 +369,7 @@ SETUPS: Final = {
     "bulk": Setup(
         {
             "link between others": _link_between_others,
+            "isolated node": _isolated_node,
             "clean restart": _clean_restart,
             "catching up": _catching_up,
             "move": _move,

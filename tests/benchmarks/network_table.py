@@ -43,6 +43,11 @@ WAITS: Final = (
     Line("link between others", "The link between two other nodes breaks", "Writes wait until a follower is dropped."),
     Line("half-connected controller", "The active controller loses two of three brokers", "Writes can stop."),
     Line("leader without followers", "A leader loses its followers", "Its partitions take no writes."),
+    Line(
+        "isolated node",
+        "A node is cut from all other nodes, but clients still reach it",
+        "Its readers, and some writers, wait until it disconnects them.",
+    ),
     Line("large packets", "A broker loses its large packets, as with a wrong MTU", "Its partitions take no writes."),
     Line("5 % loss", "All links lose 5 % of their packets, at 80 ms", "Some records are late."),
     Line("20 % loss", "The links between nodes lose 20 %", "Many records are late."),
