@@ -18,7 +18,7 @@ import asyncio
 real_sleep = asyncio.sleep
 
 async def sleep(*arguments):
-    if asyncio.current_task().get_name() in ("peer-watch", "leader-balance"):
+    if asyncio.current_task().get_name() in ("cut-off-watch", "leader-balance"):
         raise ZeroDivisionError
     return await real_sleep(*arguments)
 
@@ -36,7 +36,7 @@ def test_a_broker_and_a_controller_report_their_tasks(tmp_path: Path, monkeypatc
 
     try:
         cluster.start(wait=False)  # it never becomes healthy
-        for node, task in (("broker-1", "peer-watch"), ("controller-1", "leader-balance")):
+        for node, task in (("broker-1", "cut-off-watch"), ("controller-1", "leader-balance")):
             (fault,) = wait_for(lambda task=task: faults_naming(task))
             assert fault.kind == "task_failed"
             assert (fault.controller_id is None) == (node == "broker-1")
