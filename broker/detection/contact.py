@@ -21,7 +21,7 @@ from typing import Final
 from ...cluster.image import MetadataImage
 from ...cluster.link import Link
 from ...cluster.link_table import LinkTable
-from ...proto.links import Node
+from ...proto.links import REPORT_AGE_MS_MAX, Node
 
 ASKED_MAX: Final = 9
 """In a large cluster, this many brokers speak for all."""
@@ -49,7 +49,8 @@ def contact_of(table: LinkTable, asked: Sequence[Node], now_ms: int, *, silent_m
     :param absent_ms: a broker is absent once it has not answered for this long
     """
     # When the controllers fail, the others notice it a moment sooner or later. So only recent reports count.
-    recent_ms = now_ms - silent_ms / 2
+    # The table keeps the last report of a dead broker for as long as nobody probes this one.
+    recent_ms = now_ms - min(silent_ms / 2, REPORT_AGE_MS_MAX)
     reports = (table.report_of(node) for node in asked)
     if any(report is not None and report.hears_controller and report.made_ms >= recent_ms for report in reports):
         return Contact.LEFT_OUT

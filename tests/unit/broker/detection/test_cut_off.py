@@ -69,6 +69,16 @@ def test_the_others_know_whether_it_is_cut_off(others: list[str], contact: Conta
     assert contact_of(script.table, asked, script.now_ms, silent_ms=10_000, absent_ms=7_000) is contact
 
 
+def test_the_last_report_of_a_dead_broker_expires_however_long_the_controller_is_silent() -> None:
+    script = ScriptedTable()
+    script.hear_of(2, hears_controller=True)
+    script.miss(2, 3, times=15, they_run=False)
+    for broker_id in (2, 3):
+        script.link(broker_id).refused()
+    contact = contact_of(script.table, [broker(2), broker(3)], script.now_ms, silent_ms=3_600_000, absent_ms=7_000)
+    assert contact is Contact.IN_TOUCH
+
+
 def test_a_few_brokers_from_all_over_speak_for_a_large_cluster() -> None:
     assert brokers_to_ask(image_with(3), 2) == [broker(1), broker(3)]
     asked = {node.node_id for node in brokers_to_ask(image_with(40), 1)}
