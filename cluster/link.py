@@ -120,9 +120,9 @@ class Link:
         began_ms = self.attempt_ms
         assert began_ms is not None
         until_ms = min(now_ms, began_ms + FAILED_PROBE_MS_MAX)
-        only_large = self._size is not Size.SMALL
-        first = Failure(self.node, self.target.addresses[0], began_ms, until_ms, wall_ms, only_large)
-        self.failure = (self.failure or first)._replace(until_ms=until_ms)
+        only_large = self._size is not Size.SMALL and self.heard_ms >= began_ms
+        first = Failure(self.node, self.target.addresses[0], began_ms, until_ms, wall_ms)
+        self.failure = (self.failure or first)._replace(until_ms=until_ms, only_large=only_large)
         if self.state is LinkState.ANSWERING:
             self.state = LinkState.SILENT
         if self.state is LinkState.CUT or not self._attempt_counts:

@@ -96,6 +96,9 @@ class LinkTable:
             return 0
         if now_ms < self._wanted_until_ms.get(link.node, 0):
             interval_ms: float = FAST_INTERVAL_MS
+        elif link.state is LinkState.CUT:
+            # Its broker may be fenced by now, and must not find an old cut in its way when it returns.
+            interval_ms = min(SLOW_INTERVAL_MS, self._intervals_ms.get(link.node, math.inf))
         elif link.node in self._intervals_ms:
             interval_ms = self._intervals_ms[link.node]
         elif link.failure is not None:
@@ -133,11 +136,12 @@ class LinkTable:
         link.answered(now_ms)
 
     def node_ran(self, now_ms: int) -> None:
-        """Notes that this node is running. After a stall, it forgets all misses."""
+        """Notes that this node is running. After a stall, it forgets all misses that have not led to a cut."""
         if self._has_stalled(now_ms):
             self._running_since_ms = now_ms
             for link in self.links.values():
-                link.forget_misses()
+                if link.state is LinkState.SILENT:
+                    link.forget_misses()
         self._ran_ms = now_ms
 
     def _has_stalled(self, now_ms: int) -> bool:

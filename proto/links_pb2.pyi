@@ -109,7 +109,7 @@ class FailedProbes(_message.Message):
     time_ms: _builtins.int
     """when the first one failed, by the wall clock of the node that probes"""
     only_large: _builtins.bool
-    """the failures began with a padded probe, after a small one had been answered"""
+    """in the latest attempt, a small probe was answered and a padded one was not"""
     @_builtins.property
     def target(self) -> Global___LinkEnd: ...
     def __init__(

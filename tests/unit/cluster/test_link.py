@@ -154,12 +154,27 @@ def test_a_node_that_has_stalled_blames_no_link() -> None:
     assert link.failure is None
 
 
-@pytest.mark.rules("44")
-@pytest.mark.parametrize(("size", "names_mtu"), [(Size.SMALL, False), (Size.LARGE, True)])
-def test_the_status_shows_a_lasting_cut_with_its_likely_cause(size: Size, names_mtu: bool) -> None:
+def test_a_cut_outlasts_a_stall_of_this_node() -> None:
     script = ScriptedTable()
+    script.miss(2, times=MISSES_BEFORE_CUT)
+    script.now_ms += STALL_MS + 1
+    script.table.node_ran(script.now_ms)
+    assert script.link(2).state is LinkState.CUT
+
+
+@pytest.mark.rules("44")
+@pytest.mark.parametrize(
+    ("size", "passes_small", "names_mtu"),
+    [(Size.SMALL, False, False), (Size.LARGE, True, True), (Size.LARGE, False, False)],
+)
+def test_the_status_shows_a_lasting_cut_with_its_likely_cause(size: Size, passes_small: bool, names_mtu: bool) -> None:
+    script = ScriptedTable()
+    script.answer(2)
     script.miss(2, size=size, times=MISSES_BEFORE_CUT)
     assert not script.table.broken_links(script.now_ms)
-    script.miss(2, size=size, times=MISSES_BEFORE_CUT)
+    for _ in range(MISSES_BEFORE_CUT):
+        if passes_small:
+            script.link(2).measured(Size.SMALL, script.now_ms, script.now_ms)
+        script.miss(2, size=size)
     message = broken_links_message(script.table.broken_links(script.now_ms))
     assert ("broker-2:9192" in message, "MTU" in message) == (True, names_mtu)
