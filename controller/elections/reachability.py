@@ -1,6 +1,6 @@
 """Tracks which brokers reach each other, and decides when a leader must hand over to a follower (rule 38).
 
-A follower that cannot fetch from its leader probes it, and the other replicas, and says in its heartbeats who answered.
+Each broker's heartbeats name the brokers to which its links are cut, and the other replicas that it can still reach.
 """
 
 from __future__ import annotations
