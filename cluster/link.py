@@ -148,8 +148,17 @@ class Link:
         return was_known_to_run and had_started and still_runs
 
     def records_arrived(self) -> None:
-        """Notes that records have arrived from the other node, so a small probe can only be waiting behind them."""
-        if self._size is Size.SMALL:
+        """Notes that records have arrived from the other node, so that its link is full and not cut.
+
+        A full link drops packets, which can end a probe's connection, and may be too slow for a new one. The exception
+        is a link that answers small probes quickly and loses large ones: the records may just have been small.
+        """
+        if self.failure is None:
+            return
+        is_fast = self.took_ms[Size.SMALL] < self.patience_ms_min
+        if not (self.failure.only_large and is_fast):
+            self.state = LinkState.SILENT
+            self.cut_ms = None
             self._count_again()
 
     def other_link_returned(self, node: Node) -> None:

@@ -53,17 +53,20 @@ class PeerLinks:
 
     def records_arrived(self, broker_id: BrokerId) -> None:
         """Notes that this broker has received a response from a leader."""
-        link = self._table.links.get(_broker(broker_id))
-        if link is not None and link.state is LinkState.SILENT:
+        if (link := self._table.links.get(_broker(broker_id))) is not None:
             link.records_arrived()
 
     def watch_new_connections(self, callback: Callable[[BrokerId, int], None]) -> None:
         """Calls back when a new connection to a broker works, with the time since which the old one is silent."""
         self._on_new_connection = callback
 
-    def cut_brokers(self) -> set[BrokerId]:
-        """Returns the active brokers that are running, but that this one cannot reach."""
-        return {BrokerId(link.node.node_id) for link in self._active_links() if link.state is LinkState.CUT}
+    def cut_brokers(self) -> dict[BrokerId, int]:
+        """Returns the active brokers that run but cannot be reached, with the time when their probes began to fail."""
+        return {
+            BrokerId(link.node.node_id): link.failure.since_ms
+            for link in self._active_links()
+            if link.state is LinkState.CUT and link.failure is not None
+        }
 
     # --- for elections ---------------------------------------------------------------------------------------
 
@@ -116,7 +119,7 @@ class PeerLinks:
                 if node.is_controller:
                     self._table.ask_soon(node, now_ms)
         else:
-            for broker_id in self._fellow_replicas(self.cut_brokers()):
+            for broker_id in self._fellow_replicas(set(self.cut_brokers())):
                 self.suspect(broker_id)
 
     def _fellow_replicas(self, cut: set[BrokerId]) -> set[BrokerId]:

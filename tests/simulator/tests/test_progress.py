@@ -103,7 +103,7 @@ def assert_found(bug: Bug, rule: int, text: str) -> None:
 
 
 def returns(value: object) -> Any:
-    return lambda *_: value
+    return lambda *_, **__: value
 
 
 async def hangs(*_: object) -> None:

@@ -107,18 +107,42 @@ def test_a_cut_lasts_until_its_own_link_answers() -> None:
     script = ScriptedTable()
     script.miss(2, 3, times=MISSES_BEFORE_CUT)
     script.answer(3)
-    script.link(2).records_arrived()
     script.miss(2, times=20, they_run=False)
     assert script.link(2).state is LinkState.CUT
 
 
-@pytest.mark.parametrize(("size", "state"), [(Size.SMALL, LinkState.SILENT), (Size.LARGE, LinkState.CUT)])
-def test_arriving_records_excuse_only_a_small_probe(size: Size, state: LinkState) -> None:
+@pytest.mark.parametrize(
+    ("size", "small_took_ms", "state"),
+    [
+        pytest.param(Size.SMALL, None, LinkState.SILENT, id="no probe passes"),
+        pytest.param(Size.LARGE, None, LinkState.SILENT, id="a full link takes no new connection"),
+        pytest.param(Size.LARGE, 3_000, LinkState.SILENT, id="a full link drops packets of large probes"),
+        pytest.param(Size.LARGE, 2, LinkState.CUT, id="a fast link loses large probes"),
+    ],
+)
+def test_arriving_records_excuse_misses_unless_small_probes_are_fast(
+    size: Size, small_took_ms: int | None, state: LinkState
+) -> None:
     script = ScriptedTable()
+    link = script.link(2)
     for _ in range(10):
-        script.miss(2, size=size)
-        script.link(2).records_arrived()
-    assert script.link(2).state is state
+        script.table.attempt_began(link, size, script.now_ms)
+        script.wait(max(PATIENCE_MS, small_took_ms or 0))
+        if small_took_ms is not None:
+            link.measured(Size.SMALL, script.now_ms - small_took_ms, script.now_ms)
+        script.hear_of(2)
+        script.table.missed(link, script.now_ms, wall_ms=7)
+        assert link.state is not LinkState.CUT or state is LinkState.CUT
+        link.records_arrived()
+    assert link.state is state
+
+
+def test_arriving_records_end_a_cut_but_not_the_failure_of_the_probes() -> None:
+    script = ScriptedTable()
+    script.miss(2, times=MISSES_BEFORE_CUT)
+    link = script.link(2)
+    link.records_arrived()
+    assert (link.state, link.cut_ms, link.failure is None) == (LinkState.SILENT, None, False)
 
 
 @pytest.mark.parametrize("bytes_per_s", [500, 5_000, 125_000])

@@ -8,10 +8,13 @@ from typing import Any, cast
 
 import pytest
 from harness.virtual_loop import run_virtual
+from klamm.broker.detection.peer_links import PeerLinks
 from klamm.broker.replication.streams.fetcher import ReplicaFetcher
 from klamm.cluster.broker import Endpoint
+from klamm.cluster.link_table import LinkTable
 from klamm.proto.errors import NetworkError
 from klamm.proto.identifiers import BrokerEpoch, BrokerId
+from klamm.proto.links import Node
 from klamm.transport.cancellation import end_tasks
 
 
@@ -48,6 +51,8 @@ def test_a_fetcher_stops_though_its_stream_fails_in_the_same_moment() -> None:
             random=Random(1),
             on_fatal=lambda error: pytest.fail(repr(error)),
             lost_leaders=cast(Any, None),
+            peer_links=PeerLinks(LinkTable(Node(False, 1)), lambda: 0),
+            clock=cast(Any, None),
         )
         fetcher.start()
         await asyncio.sleep(1)

@@ -50,7 +50,7 @@ def test_heartbeats_name_a_cut_broker_until_it_answers() -> None:
     assert broker.heartbeat() == ([], [])
     broker.lose(2, 1)
     assert broker.heartbeat() == ([2], [])
-    assert broker.peers.cut_brokers() == {2}
+    assert list(broker.peers.cut_brokers()) == [2]
     broker.reach(3, Size.LARGE)
     assert broker.heartbeat() == ([2], [3])
     broker.reach(2, Size.SMALL)
@@ -83,7 +83,7 @@ def test_a_fenced_broker_is_left_to_the_controllers() -> None:
     broker.lose(2)
     broker.cluster.fence(2)
     broker.cluster.fence(4)
-    assert (broker.heartbeat(), broker.peers.cut_brokers()) == (([], []), set())
+    assert (broker.heartbeat(), broker.peers.cut_brokers()) == (([], []), {})
     broker.peers.suspect(BrokerId(4))
     assert broker.table.wait_ms(broker.link(4), broker.now_ms) == math.inf
 

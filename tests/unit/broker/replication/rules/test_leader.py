@@ -9,6 +9,7 @@ from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch
 
 LAG_MS = 10_000
+BEGAN_MS = 50_000
 EPOCH = LeaderEpoch(5)
 
 
@@ -23,7 +24,7 @@ class Leader:
         self, *, isr: tuple[int, ...] = (1, 2, 3), min_isr: int = 2, end: int = 100, committed: int = 100
     ) -> None:
         self.active = {BrokerId(number): BrokerEpoch(100 + number) for number in (1, 2, 3)}
-        self.now = 50_000
+        self.now = BEGAN_MS
         self.state = LeaderState(
             broker_id=BrokerId(1),
             leader_epoch=EPOCH,
@@ -47,8 +48,9 @@ class Leader:
         return list(self.state.appended(Offset(end), self.now))
 
     def tick(self, after_ms: int = 500, *, cut: tuple[int, ...] = ()) -> list[object]:
+        """Lets time pass. The probes of the brokers in `cut` have failed since this leader began."""
         self.now += after_ms
-        return list(self.state.ticked(self.now, [BrokerId(number) for number in cut]))
+        return list(self.state.ticked(self.now, {BrokerId(number): BEGAN_MS for number in cut}))
 
     def response(self, error: ErrorCode, isr: tuple[int, ...] = (), partition_epoch: int = 8) -> list[object]:
         proposal = self.state.isr.pending
@@ -545,6 +547,13 @@ def test_a_broker_and_its_worker_are_too_few_to_drop_a_cut_follower() -> None:
         workers={BrokerId(2): BrokerId(1)},
     )
     assert proposed(leader.tick(LAG_MS - 1, cut=(3,))) == []
+
+
+def test_a_follower_that_has_fetched_since_the_probes_began_to_fail_is_only_slow() -> None:
+    leader = _waiting_for(3)
+    leader.tick()
+    leader.fetched(3, 101)
+    assert proposed(leader.tick(5_000, cut=(3,))) == []
 
 
 def test_a_follower_that_keeps_fetching_is_neither_overdue_nor_dropped_early() -> None:

@@ -9,13 +9,16 @@ from typing import Any
 
 import pytest
 from harness.fake_clock import FakeClock
+from klamm.broker.detection.peer_links import PeerLinks
 from klamm.broker.replication.epoch_state import EpochState
 from klamm.broker.replication.streams.fetcher import REQUEST_PARTITIONS_MAX, ReplicaFetcher
 from klamm.broker.replication.streams.follower_session import CREDIT_BYTES
 from klamm.broker.replication.streams.lost_leaders import LostLeaders
 from klamm.cluster.broker import Endpoint
+from klamm.cluster.link_table import LinkTable
 from klamm.proto.errors import NetworkError
 from klamm.proto.identifiers import BrokerEpoch, BrokerId
+from klamm.proto.links import Node
 from klamm.proto.replication_pb2 import ReplicaFetchRequest, ReplicaFetchResponse
 from klamm.transport.channels import WINDOW_BYTES
 
@@ -81,6 +84,8 @@ def fetcher_of(
         random=Random(1),
         on_fatal=fail,
         lost_leaders=lost_leaders or LostLeaders(FakeClock()),
+        peer_links=PeerLinks(LinkTable(Node(False, 2)), lambda: 0),
+        clock=FakeClock(),
     )
 
 
