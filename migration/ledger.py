@@ -3,6 +3,9 @@
 The copier changes or deletes only those, so that it never undoes what somebody has done on Klamm. The ledger holds a
 short digest of each value. Like the notes, it is stored in committed offsets. If it is lost, the values that are equal
 on both sides are learned again, and the others are left alone.
+
+Committed offsets are deleted with their topic. So what belongs to no partition, such as ACLs, is stored with the
+cluster's own topic for offsets, which exists as long as any offset does.
 """
 
 from __future__ import annotations
@@ -16,9 +19,10 @@ from hashlib import blake2b
 from itertools import count
 from typing import Final, Generic, NamedTuple, TypeVar
 
-from ..client.structs import OffsetAndMetadata
+from ..client.structs import LATEST, OffsetAndMetadata
 from ..proto.copy_notes import NOTES
 from ..proto.identifiers import TopicPartition
+from .source import OFFSETS_TOPIC
 from .target import Target, now_ms
 
 K = TypeVar("K")
@@ -30,6 +34,7 @@ Section = str | TopicPartition
 _GROUP_PREFIX: Final = f"{NOTES}-ledger-"
 _PIECE_LENGTH: Final = 4000  # below the default of offset.metadata.max.bytes
 _OF_THE_PARTITION: Final = "offsets"
+_OF_THE_CLUSTER: Final = TopicPartition(OFFSETS_TOPIC, 0)
 
 
 class Differences(NamedTuple, Generic[K, V]):
@@ -78,7 +83,7 @@ class Ledger:
                 self._digests[section].add(self._digest(key, value))
 
     def load(self, target: Target) -> None:
-        """Reads what earlier copiers have stored."""
+        """Reads what earlier copiers have stored, with whichever partition. Version 0.1 used its first copy."""
         texts: defaultdict[TopicPartition, str] = defaultdict(str)
         for number in count():
             commits = target.admin.list_consumer_group_offsets(f"{_GROUP_PREFIX}{number}")
@@ -96,15 +101,15 @@ class Ledger:
                     self._digests[partition if name == _OF_THE_PARTITION else name] = set(digests.split())
 
     def store(self, target: Target, ends: Mapping[TopicPartition, int]) -> None:
-        """Stores each section with its partition, and the others with the first one.
+        """Stores each section with its partition, and the others with a partition that no deletion of a copy affects.
 
         :param ends: the end offset of each copy
         """
-        first = min(ends, default=None)
+        ends = {**ends, **target.offsets([_OF_THE_CLUSTER], LATEST)}  # so that monitors see no growing lag
         by_partition: defaultdict[TopicPartition, dict[str, str]] = defaultdict(dict)
         for section, digests in self._digests.items():
-            partition, name = (first, section) if isinstance(section, str) else (section, _OF_THE_PARTITION)
-            if partition is not None and partition in ends:
+            partition, name = (_OF_THE_CLUSTER, section) if isinstance(section, str) else (section, _OF_THE_PARTITION)
+            if partition in ends:
                 by_partition[partition][name] = " ".join(sorted(digests))
 
         by_group: defaultdict[str, dict[TopicPartition, OffsetAndMetadata]] = defaultdict(dict)

@@ -78,7 +78,7 @@ _GROUP_CONFIG: Final = 8
 _ANY: Final = 1
 _EARLIEST_LOCAL: Final = -4
 _ABOUT_SETTINGS: Final = (DescribeClientQuotasRequest, ListConfigResourcesRequest)
-_OFFSETS_TOPIC: Final = "__consumer_offsets"
+OFFSETS_TOPIC: Final = "__consumer_offsets"
 
 
 class SourceTopic(NamedTuple):
@@ -354,7 +354,7 @@ class Source:
         The `final` look before a promotion also finds those that are about to get some: it waits for transactions with
         offsets (KIP-447), and includes running groups that have never committed.
         """
-        if any(name.topic == _OFFSETS_TOPIC and leader.broker_id < 0 for name, leader in list(self._leaders.items())):
+        if any(name.topic == OFFSETS_TOPIC and leader.broker_id < 0 for name, leader in list(self._leaders.items())):
             raise LeaderNotAvailableError("some groups have no coordinator at the source")
         groups = []
         for broker_id in self._brokers:  # each lists the groups that it coordinates
