@@ -4,6 +4,8 @@ A budget has a limit for all users together, and a user may hold at most `factor
 lone user gets a fixed part of the limit (half, with the factor 1), shares shrink as more users compete, and some
 is left for a new user. Switches share their packet buffers in this way (Choudhury and Hahne, "Dynamic queue length
 thresholds", 1998). docs/security/memory.md lists the budgets.
+
+Do not refuse or pause a client because of a budget's total without asking the budget: one user could then stop all.
 """
 
 from __future__ import annotations
@@ -50,11 +52,14 @@ class Budget(Generic[Holder]):
         limit: int,
         *,
         factor: int = 1,
+        others_max: int | None = None,
         close: Callable[[Holder, str], object] | None = None,
         order: Callable[[Holder], Any] | None = None,
     ) -> None:
         """Creates an empty budget.
 
+        :param others_max: a user may take nothing while the other users together hold more than this. It keeps the
+            total well below a limit that is only so high because one user's share must hold the largest request.
         :param close: ends a holder, for the given reason. Without it, users are only paused or refused.
         :param order: the lowest of a user's holders is closed first; by default, the largest
         """
@@ -63,6 +68,7 @@ class Budget(Generic[Holder]):
         self.factor: Final = factor
         self.total = 0
         self.actions: Final[Counter[Action]] = Counter()
+        self._others_max = others_max
         self._close = close
         self._order = order
         self._user_of: dict[Holder, str] = {}
@@ -124,14 +130,17 @@ class Budget(Generic[Holder]):
 
         A user who holds nothing may take all that is free, so that one large request can always be served.
         """
-        while amount > self.available(user):
-            held = self.held_by(user)
-            if not held and amount <= self.limit - self.total:
-                break
-            largest = self.largest_user()
-            if self._close is None or self.held_by(largest) <= _UNFAIR_RATIO * (held + amount):
+        while not self._fits(user, amount):
+            if not self.make_room(user, amount):
                 return False
-            self._close_one_of(largest)
+        return True
+
+    def make_room(self, user: str, amount: int) -> bool:
+        """Closes one holder of a user who has far more than this one wants. Returns False if there is no such user."""
+        largest = self.largest_user()
+        if self._close is None or self.held_by(largest) <= _UNFAIR_RATIO * (self.held_by(user) + amount):
+            return False
+        self._close_one_of(largest)
         return True
 
     def take(self, holder: Holder, user: str, amount: int) -> bool:
@@ -173,6 +182,12 @@ class Budget(Generic[Holder]):
     def largest_user(self) -> str:
         """Returns the user who holds the most, or "" if nobody holds anything."""
         return max(self._held, key=self._held.__getitem__, default="")
+
+    def _fits(self, user: str, amount: int) -> bool:
+        held = self.held_by(user)
+        if self._others_max is not None and self.total - held > self._others_max:
+            return False
+        return amount <= self.available(user) or (not held and amount <= self.limit - self.total)
 
     def _close_one_of(self, user: str) -> None:
         holders = self._holders[user]

@@ -9,8 +9,10 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections import Counter
+import sys
+from collections import Counter, defaultdict
 from collections.abc import Callable
+from operator import attrgetter
 from typing import Final, Protocol
 
 from ...cluster.memory_scale import MEMORY_SCALE
@@ -76,14 +78,11 @@ class ConnectionLimits:
         self.requests: Final[Budget[LimitedConnection]] = Budget("kafka_requests", 0, close=_abort)
         paused_bytes_max = MEMORY_SCALE.of(PAUSED_BYTES_MAX, at_least=_PAUSED_BYTES_MIN)
         self.paused: Final[Budget[LimitedConnection]] = Budget("kafka_paused", paused_bytes_max, close=_abort)
-        self.places: Final[Budget[LimitedConnection]] = Budget(
-            "kafka_connections", 0, factor=9, close=_abort, order=lambda connection: connection.active_at
-        )
+        self.places: Final[Budget[LimitedConnection]] = _new_places()
         self.connections: Final[dict[LimitedConnection, str]] = {}  # each with its client's host
         self._per_ip: Counter[str] = Counter()
         self._listener_of: dict[LimitedConnection, str] = {}
-        self._per_listener: Counter[str] = Counter()
-        self._listeners_max: dict[str, int] = {}
+        self._places_of_listener: defaultdict[str, Budget[LimitedConnection]] = defaultdict(_new_places)
         self._rates_max: dict[str, int] = {}
         self._rates: dict[str, SampledRate] = {}  # of new connections; "": all listeners
         self.reconfigure(config)
@@ -97,11 +96,12 @@ class ConnectionLimits:
         self.long_requests = LongRequests(self.places)  # until `start` brings the shared one
 
     def reconfigure(self, config: KafkaConfig) -> None:
-        """Takes new limits for new connections. As in Kafka, those that are open stay."""
+        """Takes new limits for new connections. Those that are open stay, unless another user needs their place."""
         self._config = config
         self.requests.limit = MEMORY_SCALE.of_setting(config.queued_request_bytes_max, default=QUEUED_REQUEST_BYTES)
         self.places.limit = config.connections_max
-        self._listeners_max = {listener.name: listener.connections_max for listener in config.listeners}
+        for listener in config.listeners:
+            self._places_of_listener[listener.name].limit = listener.connections_max
         rates = {"": config.connection_rate_max} | {
             listener.name: listener.connection_rate_max for listener in config.listeners
         }
@@ -137,17 +137,20 @@ class ConnectionLimits:
         self.connections[connection] = host
         self._per_ip[host] += 1
         self._listener_of[connection] = listener
-        self._per_listener[listener] += 1
-        if self._per_listener[listener] > self._listeners_max.get(listener, len(self.connections)):
-            return f"max.connections of the listener {listener} is {self._listeners_max[listener]}"
         return self.refusal(host)
 
     def identified(self, connection: LimitedConnection) -> str | None:
         """Counts a connection for its user, again after a login. Returns the reason to close it, or None."""
+        user = connection.user
+        listener = self._listener_of[connection]
+        of_listener = self._places_of_listener[listener]
+        of_listener.release(connection)
         self.places.release(connection)
-        if self.places.take(connection, connection.user, 1):
-            return None
-        return f"{connection.user} has its share of max.connections, which is {self._config.connections_max}"
+        if not of_listener.take(connection, user, 1):
+            return f"{user} has its share of max.connections of the listener {listener}, which is {of_listener.limit}"
+        if not self.places.take(connection, user, 1):
+            return f"{user} has its share of max.connections, which is {self.places.limit}"
+        return None
 
     def refusal(self, host: str, more: int = 0) -> str | None:
         """Returns the reason to close a connection from this host.
@@ -158,7 +161,9 @@ class ConnectionLimits:
             return "the broker is shutting down"
         if self._is_cut_off():
             return CUT_OFF
-        if len(self.connections) + more > self._config.connections_max:
+        is_full = len(self.connections) + more > self._config.connections_max
+        # All that are on their way count for this host, so that a flood of handshakes closes few connections.
+        if is_full and not self.places.make_room(normal_host(host), max(more, 1)):
             return f"max.connections is {self._config.connections_max}"
         overrides = self._config.per_ip_overrides
         per_ip_max = self._config.connections_per_ip_max
@@ -180,7 +185,7 @@ class ConnectionLimits:
     def closed(self, connection: LimitedConnection) -> None:
         """Forgets a closed connection and the memory that it held."""
         host = self.connections.pop(connection)
-        self._per_listener[self._listener_of.pop(connection)] -= 1
+        self._places_of_listener[self._listener_of.pop(connection)].release(connection)
         self._per_ip[host] -= 1
         if not self._per_ip[host]:
             del self._per_ip[host]
@@ -270,6 +275,11 @@ class ConnectionLimits:
         if self._waiting:
             self._close_stalled()
         self._schedule_sweep()
+
+
+def _new_places() -> Budget[LimitedConnection]:
+    """Returns a budget of connections that has no limit yet. A user's least active connection is closed first."""
+    return Budget("kafka_connections", sys.maxsize, factor=9, close=_abort, order=attrgetter("active_at"))
 
 
 def _abort(connection: LimitedConnection, reason: str) -> None:

@@ -52,8 +52,12 @@ class GrpcMemory:
         self.large: Final = large
         self.responses: Final = responses or UnsentResponses()
         self.calls: Final = Budget("grpc_calls", CALLS_MAX, close=GrpcConnection.abort)
-        request_bytes_max = MEMORY_SCALE.of(REQUEST_BYTES_MAX, at_least=_REQUEST_BYTES_MIN)
-        self.requests: Final = Budget("grpc_requests", request_bytes_max, close=GrpcConnection.abort)
+        self.requests: Final = Budget(
+            "grpc_requests",
+            MEMORY_SCALE.of(REQUEST_BYTES_MAX, at_least=_REQUEST_BYTES_MIN),
+            others_max=MEMORY_SCALE.of(REQUEST_BYTES_MAX, at_least=_REQUEST_BYTES_MIN // 2),
+            close=GrpcConnection.abort,
+        )
         self.fetch_partitions: Final = Budget("grpc_fetch_partitions", FETCH_PARTITIONS_MAX, close=GrpcConnection.abort)
         self.unprepared: Final = Budget[object]("grpc_unprepared_batches", 2 * MEMORY_SCALE.of(UNPREPARED_BYTES_MAX))
         self.connections: Final[dict[str, GrpcConnection]] = {}  # by peer; `ConnectionWatch` removes them
@@ -73,14 +77,7 @@ class GrpcMemory:
         return responses + 2 * self.requests.total + self.unprepared.total + calls
 
     def take_request(self, connection: GrpcConnection, size_bytes: int) -> bool:
-        """Counts a request, or returns False if it must be refused.
-
-        Under a small memory limit, the budget is only as large as it is so that the largest message passes. Many users
-        together then get little more than one user's half.
-        """
-        if self.requests.total > MEMORY_SCALE.of(REQUEST_BYTES_MAX, at_least=_REQUEST_BYTES_MIN // 2):
-            self.requests.report("refused", connection.user)
-            return False
+        """Counts a request, or returns False if it must be refused."""
         return self.requests.take(connection, connection.user, size_bytes)
 
     @asynccontextmanager
@@ -99,9 +96,9 @@ class GrpcMemory:
         announced = self._announced
         # A user waits for its own share first, so that it cannot block the line of all users.
         async with self._waiting_producers_of.setdefault(user, asyncio.Lock()):
-            await self._pause_while(user, partial(self._has_used_its_share, user))
+            await self._pause_while(user, lambda: self._has_used_its_share(user) or self._has_backlog(user))
             async with self._waiting_producers:
-                await self._pause_while(user, lambda: announced.total >= announced.limit or self._has_backlog())
+                await self._pause_while(user, lambda: announced.total >= announced.limit)
 
         reservation = object()
         reserved_bytes_max = announced.limit // 3  # so one user cannot fill it
@@ -128,9 +125,12 @@ class GrpcMemory:
         """Shares shrink as users compete, so that some is left for the next one. Everybody may reserve once."""
         return self._announced.held_by(user) > 0 and self._announced.available(user) <= 0
 
-    def _has_backlog(self) -> bool:
-        """Returns True if requests pile up behind unchecked batches. Other requests may keep their memory for long."""
-        if not self.unprepared.total:
+    def _has_backlog(self, user: str) -> bool:
+        """Returns True if requests pile up while batches of this user wait to be checked.
+
+        A user without such batches does not wait, because other users may keep their memory for as long as they like.
+        """
+        if not self.unprepared.held_by(user):
             return False
         return self.requests.total > MEMORY_SCALE.of(REQUEST_BYTES_MAX) // 4
 

@@ -110,6 +110,16 @@ def test_grpc_requests_of_many_users_take_little_more_than_the_largest_one(size_
     assert 32 * MIB <= memory.requests.total <= 33 * MIB + size_bytes
 
 
+@pytest.mark.hole("68-unfinished-pieces")
+def test_unfinished_messages_do_not_get_another_users_request_refused() -> None:
+    for hoarded_mib in ([33], [28], [33, 16], [20, 13, 5]):
+        memory = GrpcMemory(Mock())
+        for number, size_mib in enumerate(hoarded_mib):
+            memory.take_request(memory.of(f"ipv4:10.0.0.{number}:1"), size_mib * MIB)
+        writer = memory.of("ipv4:10.0.1.1:1")
+        assert all(memory.take_request(writer, MIB // 16) for _ in range(10 * 16)), hoarded_mib  # 10 MiB in pieces
+
+
 async def arrive(memory: GrpcMemory, user: str) -> None:
     async with memory.reserve_arrival(user, MIB):
         pass
@@ -185,6 +195,23 @@ def test_a_produce_stream_waits_while_requests_pile_up_behind_unchecked_batches(
         assert not (await asyncio.wait([waiting], timeout=0.02))[0]
         memory.unprepared.release("batch")
         await soon(waiting.done)
+
+    run_as_a_broker_does(main())
+
+
+@pytest.mark.hole("68-backlog")
+def test_one_users_backlog_does_not_hold_up_the_others() -> None:
+    async def main() -> None:
+        memory = GrpcMemory(Mock())
+        memory.requests.set(memory.of("ipv4:10.0.0.1:1"), "ann", 8 * MIB)
+        memory.unprepared.set("batch", "ann", MIB)
+        of_ann = asyncio.create_task(arrive(memory, "ann"))
+        await soon(lambda: memory.requests.actions["paused"] == 1)
+        of_bob = asyncio.create_task(arrive(memory, "bob"))
+        await soon(of_bob.done)
+        assert not of_ann.done()
+        memory.unprepared.release("batch")
+        await of_ann
 
     run_as_a_broker_does(main())
 

@@ -651,6 +651,34 @@ def test_one_address_cannot_take_all_connections() -> None:
     run(test, connections_max=20)
 
 
+async def serve_newcomers_beside_a_crowd(served: Serving) -> None:
+    """One address opens 20 connections, which is the limit, and then four others each need one."""
+    async with AsyncExitStack() as stack:
+        for _ in range(20):
+            await stack.enter_async_context(served.client())
+        for number in range(2, 6):
+            reader, writer = await asyncio.open_connection(HOST, served.port, local_addr=(f"127.0.0.{number}", 0))
+            newcomer = KafkaClient(reader, writer, None)
+            stack.push_async_callback(newcomer.close)
+            await newcomer.call("api_versions", 0)
+        await soon(lambda: len(served.listener.limits.connections) == 20)
+
+
+@pytest.mark.hole("68-all-connections")
+def test_a_full_broker_makes_room_for_another_address() -> None:
+    run(serve_newcomers_beside_a_crowd, connections_max=20)
+
+
+@pytest.mark.hole("68-connections-of-a-listener")
+def test_one_address_cannot_take_all_connections_of_a_listener() -> None:
+    async def test(served: Serving) -> None:
+        [listener] = LISTEN.listeners
+        served.listener.limits.reconfigure(replace(LISTEN, listeners=(replace(listener, connections_max=20),)))
+        await serve_newcomers_beside_a_crowd(served)
+
+    run(test)
+
+
 def test_a_client_that_waits_while_begun_requests_hold_the_memory_is_not_closed() -> None:
     go_on = asyncio.Event()
 
