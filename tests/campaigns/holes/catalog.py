@@ -26,6 +26,7 @@ def without_check(name: str, file: str, condition: str) -> Hole:
 _SCRAM: Final = "broker/security/sasl/scram.py"
 _SASL_CONFIG: Final = "broker/security/sasl/config.py"
 _SASL_LOGIN: Final = "broker/kafka/sasl_login.py"
+_CONNECTION_LIMITS: Final = "broker/kafka/connection_limits.py"
 _PARTITIONS: Final = "broker/access/partitions.py"
 _NODES: Final = "transport/node_identity.py"
 _NODE_CONFIG: Final = "cluster/settings/node_config.py"
@@ -252,6 +253,21 @@ OF_KLAMM: Final = (
     ),
     Hole("65-queued-request", "broker/kafka/connection.py", "self._login.end_if_revoked()", "None"),
     Hole("65-console-visit", "console/watch/watcher.py", "self.on_login_ended()", "pass"),
+    Hole(
+        "68-unfinished-pieces",
+        "transport/budget.py",
+        "self.total - held > self._others_max",
+        "self.total > self._others_max",
+    ),
+    Hole("68-backlog", "broker/rpc/client_memory.py", "self.unprepared.held_by(user)", "self.unprepared.total"),
+    Hole("68-all-connections", _CONNECTION_LIMITS, "self.places.make_room(normal_host(host), max(more, 1))", "False"),
+    Hole(
+        "68-connections-of-a-listener",
+        _CONNECTION_LIMITS,
+        "not of_listener.take(",
+        "of_listener.total >= of_listener.limit or not of_listener.take(",
+    ),
+    Hole("69-deleted-copy", "migration/ledger.py", "(_OF_THE_CLUSTER, section)", "(max(ends), section)"),
 )
 
 HOLES: Final = (*OF_APACHE_KAFKA, *OF_KLAMM)
