@@ -23,6 +23,7 @@ security:
   # Without it, every pod can read and delete everything.
   adminSecretName: ""
 # Confirms that you want `external` without TLS, logins or ACLs, or that an upgrade may turn them off.
+# Without `security`, the nodes then start although the cluster has ACLs, and ignore them.
 allowInsecure: false
 
 # Settings of the nodes, by the names in docs/reference/configuration.md. They go into a ConfigMap, so passwords and

@@ -106,6 +106,9 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- $_ := set $own $key (min 3 (int $.Values.nodes)) -}}
 {{- end -}}
 {{- range $key, $value := .Values.settings -}}
+{{- if regexMatch `[\s=:\\]` $key -}}
+{{- fail (printf "settings: %q is not the name of a setting; write each as name: value" $key) -}}
+{{- end -}}
 {{- if has $key (list "node.id" "process.roles" "listeners" "advertised.listeners" "controller.quorum.voters") -}}
 {{- fail (printf "settings: the chart sets %s for each node; use nodes, controllers and external. For TLS and logins, set security.adminSecretName" $key) -}}
 {{- end -}}
@@ -126,6 +129,9 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- end -}}
 {{- if (.Values.security).adminSecretName -}}
 {{- include "klamm.addSecurity" $own -}}
+{{- else if and (include "klamm.allowsInsecure" .) (not (hasKey $own "authorizer.class.name")) -}}
+{{- /* Without this line, the nodes of a cluster that has ACLs refuse to start. */ -}}
+{{- $_ := set $own "authorizer.class.name" "" -}}
 {{- end -}}
 {{- if .Values.external.type -}}
 {{- $protocol := include "klamm.externalProtocol" . -}}

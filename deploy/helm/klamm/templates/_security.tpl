@@ -37,25 +37,56 @@
 {{- if regexMatch $pattern (keys .settings | join " ") }}true{{ end -}}
 {{- end }}
 
-{{- /* Not empty if clients outside need TLS and a login, and may do only what ACLs allow. */}}
-{{- define "klamm.isExternalSecure" -}}
+{{- define "klamm.allowsInsecure" -}}
+{{- if eq (toString .Values.allowInsecure) "true" }}true{{ end -}}
+{{- end }}
+
+{{- /* Says how clients outside could do more than ACLs allow them, although security.adminSecretName is set. It is empty
+if they cannot. A switch from a config provider or a variable is unknown here, so it counts as insecure. */}}
+{{- define "klamm.externalOpening" -}}
 {{- $settings := include "klamm.settings" . | fromYaml -}}
 {{- $protocol := include "klamm.externalProtocol" . -}}
-{{- $clientAuth := get $settings "listener.name.external.ssl.client.auth" | default (get $settings "ssl.client.auth") -}}
-{{- $hasLogin := or (eq $protocol "SASL_SSL") (and (eq $protocol "SSL") (eq (lower $clientAuth) "required")) -}}
-{{- if and (.Values.security).adminSecretName $hasLogin }}true{{ end -}}
+
+{{- $hasLogin := has $protocol (list "SASL_SSL" "SSL") -}}
+{{- if eq $protocol "SSL" -}}
+{{- range $listener := list "external" (ternary "external" "grpc_external" (empty (include "klamm.hasExternalGrpc" .))) -}}
+{{- $clientAuth := dig (printf "listener.name.%s.ssl.client.auth" $listener) (get $settings "ssl.client.auth") $settings -}}
+{{- if ne (lower $clientAuth) "required" }}{{ $hasLogin = false }}{{ end -}}
+{{- end -}}
+{{- end -}}
+
+{{- $decisive := list "ALLOW_EVERYONE_IF_NO_ACL_FOUND" "AUTHORIZER_CLASS_NAME" "SUPER_USERS" "LISTENERS" "LISTENER_SECURITY_PROTOCOL_MAP" -}}
+{{- if eq $protocol "SSL" -}}
+{{- $decisive = append $decisive "(LISTENER_NAME_(GRPC_+)?EXTERNAL_)?SSL_CLIENT_AUTH" -}}
+{{- end -}}
+{{- $variable := "" -}}
+{{- range .Values.extraEnv -}}
+{{- if regexMatch (printf "(?i)^KAFKA_(CFG_)?(%s)$" (join "|" $decisive)) (replace "." "_" .name) }}{{ $variable = .name }}{{ end -}}
+{{- end -}}
+
+{{- if not $hasLogin -}}
+with this external.protocol, clients outside would lack TLS or a login. Use SASL_SSL, or SSL with listener.name.external.ssl.client.auth=required in settings and no other value for grpc_external
+{{- else if not (has (get $settings "allow.everyone.if.no.acl.found" | lower) (list "" "false")) -}}
+with allow.everyone.if.no.acl.found, any user outside could change the password of admin. Take it out of settings
+{{- else if not (regexMatch `^[\w.]+$` (get $settings "authorizer.class.name")) -}}
+this authorizer.class.name may turn ACLs off for clients outside. Take it out of settings
+{{- else if regexMatch `User:ANONYMOUS\s*(;|$)` (get $settings "super.users") -}}
+with User:ANONYMOUS in super.users, a client without a name could do everything. Take it out of settings
+{{- else if $variable -}}
+the variable {{ $variable }} replaces a setting that protects the cluster from clients outside. Move it from extraEnv to settings
+{{- end -}}
 {{- end }}
 
 {{- define "klamm.refuseInsecure" -}}
 {{- $secret := (.Values.security).adminSecretName -}}
 {{- $wasSecure := lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-client" (include "klamm.name" .)) -}}
-{{- if eq (toString .Values.allowInsecure) "true" -}}
+{{- if include "klamm.allowsInsecure" . -}}
 {{- else if and $wasSecure (not $secret) -}}
 {{- fail "this cluster has TLS, logins and ACLs, and these values would turn them off. Set security.adminSecretName as before, or confirm with allowInsecure=true" -}}
 {{- else if and .Values.external.type (not $secret) -}}
 {{- fail "external.type opens the cluster to clients outside, and without ACLs each of them could delete everything. Set security.adminSecretName, as \"Secure the cluster\" in docs/operations/kubernetes.md shows, or accept that with allowInsecure=true" -}}
-{{- else if and .Values.external.type (not (include "klamm.isExternalSecure" .)) -}}
-{{- fail "with this external.protocol, clients outside would lack TLS or a login. Use SASL_SSL, or SSL with listener.name.external.ssl.client.auth=required in settings, or accept that with allowInsecure=true" -}}
+{{- else if and .Values.external.type (include "klamm.externalOpening" .) -}}
+{{- fail (printf "%s, or accept that with allowInsecure=true" (include "klamm.externalOpening" .)) -}}
 {{- end -}}
 {{- end }}
 

@@ -20,6 +20,7 @@ from harness.manifests import (
 from harness.samples import sample
 from harness.stored_object import StoredObject
 from klamm.broker.config import BrokerConfig
+from klamm.cluster.security.authorization import STANDARD_AUTHORIZER
 from klamm.cluster.settings.node_config import parse_properties
 from klamm.deploy.image import certificates
 from klamm.deploy.image.environment import node_settings
@@ -160,6 +161,68 @@ def test_an_insecure_port_for_clients_outside_must_be_confirmed(security: dict[s
     with pytest.raises(ValueError, match="allowInsecure=true"):
         chart_manifests(**values)
     assert "OUTSIDE" in chart_notes(allowInsecure=True, **values)
+
+
+@pytest.mark.hole("67-chart-settings")
+@pytest.mark.parametrize(
+    "opening",
+    [
+        {"settings": {"allow.everyone.if.no.acl.found": True}},
+        {"settings": {"allow.everyone.if.no.acl.found": " TRUE"}},
+        {"settings": {"allow.everyone.if.no.acl.found": "${env:IS_OPEN}"}},
+        {"settings": {"authorizer.class.name": "${env:AUTHORIZER}"}},
+        {"settings": {"super.users": ["User:ANONYMOUS", "User:ann"]}},
+        {"extraEnv": [{"name": "KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND", "value": "true"}]},
+        {"extraEnv": [{"name": "KAFKA_CFG_SUPER_USERS", "value": "User:ANONYMOUS"}]},
+        {"extraEnv": [{"name": "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP", "value": "EXTERNAL:PLAINTEXT"}]},
+        {
+            "external": EXTERNAL | {"protocol": "SSL"},
+            "settings": {"ssl.client.auth": "required"},
+            "extraEnv": [{"name": "KAFKA_LISTENER_NAME_EXTERNAL_SSL_CLIENT_AUTH", "value": "none"}],
+        },
+        {
+            "external": EXTERNAL | {"protocol": "SSL", "grpc": True},
+            "settings": {"ssl.client.auth": "required", "listener.name.grpc_external.ssl.client.auth": "none"},
+        },
+    ],
+)
+def test_settings_that_open_a_secure_cluster_to_clients_outside_must_be_confirmed(opening: dict[str, object]) -> None:
+    values = {"nodes": 4, "security": SECURITY, "external": EXTERNAL} | opening
+    with pytest.raises(ValueError, match="allowInsecure=true"):
+        chart_manifests(**values)
+    assert "OUTSIDE" in chart_notes(allowInsecure=True, **values)
+
+
+def test_settings_that_open_nothing_to_clients_outside_need_no_confirmation() -> None:
+    assert chart_manifests(security=SECURITY, settings={"allow.everyone.if.no.acl.found": True})
+    settings = {"allow.everyone.if.no.acl.found": False, "super.users": "User:ann"}
+    variables = [{"name": "KAFKA_NUM_PARTITIONS", "value": "3"}]
+    assert "OUTSIDE" not in chart_notes(
+        nodes=4, security=SECURITY, external=EXTERNAL, settings=settings, extraEnv=variables
+    )
+
+
+@pytest.mark.parametrize("name", [" allow.everyone.if.no.acl.found", "a=b\nallow.everyone.if.no.acl.found"])
+def test_a_setting_cannot_hide_from_the_checks_behind_another_spelling(name: str) -> None:
+    with pytest.raises(ValueError, match="settings: "):
+        chart_manifests(nodes=4, security=SECURITY, external=EXTERNAL, settings={name: True})
+
+
+@pytest.mark.parametrize(
+    ("values", "authorizer"),
+    [
+        ({}, None),
+        ({"allowInsecure": True}, ""),
+        ({"allowInsecure": True, "security": SECURITY}, STANDARD_AUTHORIZER),
+        ({"allowInsecure": True, "settings": {"authorizer.class.name": STANDARD_AUTHORIZER}}, STANDARD_AUTHORIZER),
+    ],
+)
+def test_only_a_confirmation_lets_the_nodes_ignore_stored_acls(
+    values: dict[str, object], authorizer: str | None, start: Start
+) -> None:
+    config = start(chart_manifests(nodes=4, **values), "events-3")
+    assert isinstance(config, BrokerConfig)
+    assert config.properties.get("authorizer.class.name") == authorizer
 
 
 def test_clients_outside_may_log_in_with_certificates() -> None:
