@@ -448,6 +448,7 @@ class BrokerConfig:
             advertised_for_nodes=None if nodes is None else nodes.advertised,
             topic_defaults=topic_defaults,
             cluster_wide=given_texts(OF_A_BROKER, values),
+            authorization=Authorization.from_values(values),
             properties=properties,
             written=translation.written,
             has_default_lag_time=not values.is_given(key_of(cls, "replica_lag_time_max_ms")),

@@ -17,6 +17,7 @@ if sys.platform == "win32":  # before the other imports, which fail there
 from ..cluster.process.memory_limit import fit_into_memory_limit
 from ..cluster.process.node_main import FAILED, NEEDS_A_HUMAN, argument_parser, run_process, serve
 from ..cluster.process.system_clock import SystemClock
+from ..proto.errors import KafkaConfigurationError
 from .config import ControllerConfig
 from .first_users import add_option, parse_users
 from .raft.contract import DataFolderError
@@ -44,10 +45,10 @@ def main() -> int:
 def exit_code_of(error: Exception) -> int | None:
     """Returns the exit code for an expected error.
 
-    A restart does not help a data folder that cannot be trusted. A host name may be known, and a port free, by the next
-    start.
+    A restart does not help a data folder that cannot be trusted, or wrong settings. A host name may be known, and a
+    port free, by the next start.
     """
-    if isinstance(error, DataFolderError):
+    if isinstance(error, (DataFolderError, KafkaConfigurationError)):
         return NEEDS_A_HUMAN
     return FAILED if isinstance(error, OSError) else None
 

@@ -289,6 +289,7 @@ class ControllerConfig:
             cls,
             values,
             raft=raft,
+            authorization=Authorization.from_values(values),
             cluster_wide=given_texts(OF_A_CONTROLLER, values),
             network=network,
             monitoring=monitoring,

@@ -25,6 +25,7 @@ from ..cluster.settings.node_network_keys import open_to_nodes
 from ..proto import controller_pb2, links_pb2, raft_pb2
 from ..proto.controller_pb2 import QuorumNode
 from ..proto.controller_pb2_grpc import add_ControllerServicer_to_server
+from ..proto.errors import KafkaConfigurationError
 from ..proto.identifiers import NONE_ID, NodeId
 from ..proto.links import Node
 from ..proto.links_pb2_grpc import add_LinksServicer_to_server
@@ -48,7 +49,7 @@ from .metadata_log import MetadataLog
 from .monitoring import ControllerMetrics
 from .node_clocks import NodeClocks
 from .problems import damaged_replicas, report_disk, report_single_controller
-from .raft.contract import RaftConfig
+from .raft.contract import RaftConfig, RaftRole
 from .raft.durable_files import DiskFiles, DurableFiles, SpareSpace
 from .raft.node import RaftNode
 from .raft.quorum_folder import MARKER, check_unformatted, format_new, joins_later
@@ -110,6 +111,7 @@ class ControllerServer:
         self._clock = clock
         self._on_failure = on_failure
         self._with_broker = with_broker
+        self._is_refused_for_acls = False
         self._tasks: list[asyncio.Task[None]] = []
         self._problems = Problems(clock, controller_id=config.node_id)
         if (opening := open_to_nodes(config.network, NodeRole.CONTROLLER, config.listen)) is not None:
@@ -142,13 +144,15 @@ class ControllerServer:
             transport=self._transport,
             clock=clock,
             config=_raft_config(config),
-            on_role_change=lambda role, term: self._controller.role_changed(role, term),
+            on_role_change=self._role_changed,
             on_failure=on_failure,
             file_system=file_system or DiskFiles(self._spare),
             decision_version=METADATA_VERSION,
             on_file_repaired=self._file_repaired,
             allowance_ms=allowance.current_ms if config.has_default_raft_timeouts else no_allowance,
         )
+        if not with_broker:  # a broker checks the file that they share, and needs this controller to learn of the ACLs
+            self._raft.on_caught_up = self._check_authorizer
         self._recovery = UncleanRecovery(
             self._problems, grace_ms=config.recovery_grace_ms, timeout_ms=config.recovery_timeout_ms
         )
@@ -325,6 +329,18 @@ class ControllerServer:
             image=lambda: self._machine.image,
             reached_controllers=lambda: filter(self._raft.is_reachable, self.voters),
         )
+
+    def _check_authorizer(self) -> None:
+        """Ends the start if the file has lost its authorizer. Only the quorum can tell whether there are ACLs."""
+        try:
+            self._config.authorization.check_start(self._machine.image.access_rules)
+        except KafkaConfigurationError as error:
+            self._is_refused_for_acls = True
+            self._on_failure(error)
+
+    def _role_changed(self, role: RaftRole, term: int) -> None:
+        if not self._is_refused_for_acls:
+            self._controller.role_changed(role, term)
 
     def _became_active(self) -> None:
         # Where the roles run in processes of their own, a broker and a controller may have the same id by chance.

@@ -157,9 +157,11 @@ class Authorizer:
         if not (self.enabled or self._has_warned) and image.access_rules.entries:
             self._has_warned = True
             logger.warning(
-                "acls_not_checked acls=%d reason=at this broker everybody may do everything, because its file lacks "
-                "authorizer.class.name; set it as at the other nodes, or remove the ACLs",
+                "acls_not_checked acls=%d reason=this broker ignores them, because %s",
                 len(image.access_rules.entries),
+                "its file lacks authorizer.class.name; set it as at the other nodes, or it cannot start again"
+                if self._authorization.lacks_line
+                else "authorizer.class.name is empty",
             )
 
     def log_denial(self, question: Question) -> None:

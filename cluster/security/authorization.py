@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from itertools import filterfalse
 from typing import Final
 
+from ...proto.errors import KafkaConfigurationError
 from ..settings.node_config import ConfigValues
 from ..settings.setting import build, key_of, setting
 from .access_rules import AccessRules
@@ -44,7 +45,8 @@ class Authorization:
         "",
         _parse_authorizer,
         f"Set it to {STANDARD_AUTHORIZER} to check access control lists (ACLs). Without it, every client may do "
-        "everything. All brokers and controllers must have the same value.",
+        "everything. While the cluster has ACLs, a node starts only if its file has this line; an empty value turns "
+        "them off. All brokers and controllers must have the same value.",
         convert=bool,
     )
     super_users: frozenset[str] = setting(
@@ -61,6 +63,25 @@ class Authorization:
         "Whether everybody may use a resource that has no ACL. Once it has one, only the ACLs decide.",
         convert=lambda text: text == "true",  # as in Kafka, anything else is false
     )
+    lacks_line: bool = False
+    """True if the file has no `authorizer.class.name`, not even an empty one."""
+
+    @classmethod
+    def from_values(cls, values: ConfigValues) -> Authorization:
+        """Returns the settings of a node's file."""
+        return build(cls, values, lacks_line=not values.is_given(key_of(cls, "enabled")))
+
+    def check_start(self, rules: AccessRules) -> None:
+        """Refuses the start of a node that would ignore the cluster's ACLs although its file does not ask for that.
+
+        :raises KafkaConfigurationError: the message says what to write
+        """
+        if self.lacks_line and rules.entries:
+            raise KafkaConfigurationError(
+                "the cluster has ACLs, but this node's settings lack authorizer.class.name, so it would let every "
+                f"client do everything. To check the ACLs, write authorizer.class.name={STANDARD_AUTHORIZER}. To "
+                "turn them off on purpose, write authorizer.class.name= with an empty value"
+            )
 
     def allows(
         self,

@@ -89,6 +89,7 @@ class RaftCore:
         self._config = config
         self._pending: dict[int, Completion] = {}  # by index; all from this node's current term as leader
         self._announced_term: int | None = None  # the term in which it leads, once its no-op was applied
+        self._heard_commit_index = 0  # the highest one that a leader has sent
         self._events: list[tuple[RaftRole, int]] = []
         self._entries_since_snapshot = 0
         self._bytes_since_snapshot = 0
@@ -148,6 +149,16 @@ class RaftCore:
     def last_applied(self) -> int:
         """Index of the last entry that the state machine has seen."""
         return int(self._library.last_applied)
+
+    @property
+    def is_caught_up(self) -> bool:
+        """True if this node has applied everything that its leader is known to have committed.
+
+        That must include an entry of this term, because until then a new leader does not know what is committed.
+        """
+        if self.leader_id is None or self.last_applied < self._heard_commit_index:
+            return False
+        return self._folder.journal.term_at(self.last_applied) == self.term
 
     @property
     def quorum_id(self) -> str:
@@ -213,6 +224,7 @@ class RaftCore:
     def receive(self, sender: NodeId, message: RaftMessage) -> None:
         """Processes a message from another controller of this quorum."""
         self._folder.note_heard(sender)
+        self._heard_commit_index = max(self._heard_commit_index, message.append_entries.commit_index)
         self._library.receive(sender, message)
 
     def connection_changed(self, node_id: NodeId, connected: bool) -> None:

@@ -121,6 +121,8 @@ class RaftNode:
         self._clock = clock
         self._config = config
         self._on_role_change = on_role_change
+        self.on_caught_up: Callable[[], None] | None = None
+        """Called once, when the state machine is current for the first time, and before this node is told to lead."""
         self._on_failure = on_failure
         self._on_file_repaired = on_file_repaired
         self._allowance_ms = allowance_ms
@@ -438,6 +440,9 @@ class RaftNode:
             if self._reached != (self._core.voters, self._core.met):
                 self._reach()
             self._arm_timer(self._loop, self._core)
+            if self.on_caught_up is not None and self._core.is_caught_up:
+                on_caught_up, self.on_caught_up = self.on_caught_up, None
+                on_caught_up()
             for role, term in self._core.take_role_changes():
                 self._on_role_change(role, term)
             if self._core is not None and self._core.is_file_check_due:

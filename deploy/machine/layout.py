@@ -31,7 +31,7 @@ from . import security_files
 from .errors import ClusterStateError
 from .folder_trust import check_owner
 from .properties import properties_text
-from .settings import BUCKET_ENABLE, BUCKET_URL, REHEARSAL_DIR
+from .settings import AUTHORIZER, BUCKET_ENABLE, BUCKET_URL, REHEARSAL_DIR
 
 Role = Literal["controller", "broker", "registry"]
 CONTROLLER: Final = "controller"
@@ -127,6 +127,7 @@ class ClusterLayout:
     is_testing: bool = False  # the brokers take faults and commands from a control server
     registries: tuple[NodeSpec, ...] = ()  # the instances of the schema registry, which are not among `nodes`
     cluster_config: Mapping[str, str] = field(default_factory=dict)  # what `klamm up` sets in the running cluster
+    has_stored_settings: bool = False  # they are kept in the folder, as by `klamm up`, and not given at each start
 
     @property
     def members(self) -> tuple[NodeSpec, ...]:
@@ -256,6 +257,9 @@ class ClusterLayout:
             config["process.roles"] = f"{BROKER},{CONTROLLER}"
         if self.broker_config or self.controller_config:  # a misspelt setting would make a test check something else
             config.setdefault("config.strict.enable", "true")
+        # Nobody can have forgotten the authorizer in these cases, so the node may start although there are ACLs.
+        if self.has_stored_settings or AUTHORIZER in {**self.broker_config, **self.controller_config}:
+            config.setdefault(AUTHORIZER, "")
         return properties_text(config)
 
     def _registry_config(self, node: NodeSpec) -> dict[str, str]:

@@ -68,6 +68,7 @@ OF_CLUSTER: Final = frozenset(
     }
 )
 """These are set in the running cluster, as dynamic defaults."""
+AUTHORIZER: Final = "authorizer.class.name"
 BUCKET_URL: Final = "remote.log.storage.url"
 REHEARSAL_DIR: Final = "remote.log.storage.rehearsal.dir"
 BUCKET_ENABLE: Final = "remote.log.storage.system.enable"

@@ -133,7 +133,7 @@ class ClusterPlan:
             secure=self.secure,
             testing=self.testing,
         ).with_registries(() if self.registry_port is None else (self.registry_port,))
-        return replace(layout, cluster_config=self.settings.cluster)
+        return replace(layout, cluster_config=self.settings.cluster, has_stored_settings=True)
 
 
 class StandingCluster:
@@ -196,7 +196,7 @@ class StandingCluster:
                 testing=state["testing"],
                 first_broker_id=state["first_broker_id"],
             ).with_registries(state["registry_ports"])
-            layout = replace(layout, cluster_config=state["cluster_config"])
+            layout = replace(layout, cluster_config=state["cluster_config"], has_stored_settings=True)
             identities = recorded_processes(state, folder)
         except FileNotFoundError as error:
             raise no_cluster(folder) from error

@@ -23,6 +23,7 @@ from ...cluster.image import MetadataImage
 from ...cluster.process.file_system import RealFileSystem
 from ...cluster.process.system_clock import SystemClock
 from ...cluster.records import CONFIG_RESOURCE_BROKER
+from ...cluster.security.authorization import Authorization
 from ...cluster.settings.node_config import ConfigDefinition
 from ...cluster.settings.setting import build, key_of, keys_of
 from ...controller.first_users import credentials_from
@@ -84,6 +85,7 @@ def run_restore(options: RestoreOptions) -> int:
     try:
         roles = [load_roles(file) for file in dict.fromkeys(options.config_files)]
         brokers = [config for config, _ in roles if config is not None]
+        authorizations = [config.authorization for of_file in roles for config in of_file if config is not None]
         bucket_config = _bucket_config(options.url, brokers, options.bucket_settings)
         _check_rehearsal(options, bucket_config)
         machine = Machine(
@@ -92,8 +94,9 @@ def run_restore(options: RestoreOptions) -> int:
             [(config, DiskFiles()) for _, config in roles if config is not None],
             options.is_testing,
             credentials_from(options.users),
-            partial(_check_protection, options, brokers),
+            partial(_check_protection, options, brokers, authorizations),
             options.other_worker_count,
+            leaves_out_acls=options.allows_open and _know_nothing_of_acls(authorizations),
         )
         asyncio.run(_run(machine, options))
     except (KafkaError, RecoveryError, RaftError, LogDirectoryError, OSError) as error:
@@ -113,10 +116,25 @@ def _check_rehearsal(options: RestoreOptions, config: BucketConfig) -> None:
         raise KafkaConfigurationError(f"these nodes have {REHEARSAL_DIR}; remove that, or add --rehearse")
 
 
-def _check_protection(options: RestoreOptions, brokers: Sequence[BrokerConfig], old: MetadataImage) -> None:
-    """Refuses to restore a protected cluster into nodes that would serve its records to everyone."""
-    if options.allows_open:
-        return
+def _know_nothing_of_acls(authorizations: Sequence[Authorization]) -> bool:
+    """Returns True if none of these nodes checks ACLs, and one of them would not start in a cluster that has some."""
+    return any(node.lacks_line for node in authorizations) and not any(node.enabled for node in authorizations)
+
+
+def _check_protection(
+    options: RestoreOptions,
+    brokers: Sequence[BrokerConfig],
+    authorizations: Sequence[Authorization],
+    old: MetadataImage,
+) -> None:
+    """Refuses to restore a protected cluster into nodes that would serve its records to everyone, or not start."""
+    if not options.allows_open:
+        _refuse_open_nodes(options, brokers, old)
+    for authorization in authorizations:
+        authorization.check_start(old.access_rules)
+
+
+def _refuse_open_nodes(options: RestoreOptions, brokers: Sequence[BrokerConfig], old: MetadataImage) -> None:
     if options.is_open_local_cluster and (old.access_rules.entries or old.scram_credentials):
         raise LoginsNeededError
     for config in brokers:
@@ -201,7 +219,13 @@ async def _restore(machine: Machine, options: RestoreOptions) -> Restored:
         racks=options.other_brokers,
         left_out=options.left_out_topics,
         on_skipped=skipped,
+        on_acls_left_out=_say_acls_left_out,
     )
+
+
+def _say_acls_left_out(count: int) -> None:
+    print(f"The new cluster has no ACLs, because a file lacks authorizer.class.name. The old one had {count}.")
+    print("To keep them, set that line, even to an empty value, and restore again into empty folders.")
 
 
 async def _take_over_after_restore(store: Store, cluster_id: str, options: RestoreOptions) -> None:

@@ -81,6 +81,7 @@ class Machine:
     # It raises to refuse a restore point before that is written.
     check_metadata: Callable[[MetadataImage], None] = lambda _: None
     other_worker_count: int | None = None  # num.workers on other machines; None: as on this one
+    leaves_out_acls: bool = False  # only the first restore decides this
 
     async def restore(
         self,
@@ -90,6 +91,7 @@ class Machine:
         racks: Mapping[int, str] | None = None,
         left_out: Collection[str] = (),
         on_skipped: Callable[[RestorePointName, Exception], None] = lambda *_: None,
+        on_acls_left_out: Callable[[int], None] = lambda _: None,
     ) -> Restored:
         """Restores the newest complete restore point up to `at_ms`. `racks` has the brokers of other machines, by id.
         The topics `left_out` come back without their records.
@@ -119,7 +121,11 @@ class Machine:
                 plan.workers.update(workers)
                 plan.newest_number = newest_number(names, cluster_id)
                 self._adjust(plan.round, left_out)
-                return await self._carry_out(plan, is_first=True)
+                acl_count = _remove_acls(plan.round) if self.leaves_out_acls else 0
+                restored = await self._carry_out(plan, is_first=True)
+                if acl_count:
+                    on_acls_left_out(acl_count)
+                return restored
             except UnreadableObjectError as error:
                 on_skipped(name, error)
 
@@ -282,6 +288,15 @@ class Machine:
         voters |= {folder.voter.node_id: folder.voter for folder in folders}
         if folders:
             write_recovered(recovery, folders, secrets.token_hex(8), voters.values())
+
+
+def _remove_acls(state: Round) -> int:
+    """Takes the ACLs out of a restore point, and returns their number."""
+    count = len(image_of(state).access_rules.entries)
+    kept = [record for record in state.records if not record.HasField("access_control_entry")]
+    del state.records[:]
+    state.records.extend(kept)
+    return count
 
 
 def _empty_if_begun(files: FileSystem, folder: str) -> None:

@@ -27,9 +27,9 @@ def test_one_file_lacks_the_retention() -> None:
         assert len(ledger.records()) == 1
 
 
-def test_one_file_lacks_the_authorizer() -> None:
+def test_one_file_turns_off_the_authorizer() -> None:
     with Drill(brokers=2, secure=True) as drill:
-        drill.restart_with(2, {"authorizer.class.name": None})
+        drill.restart_with(2, {"authorizer.class.name": ""})
         drill.expect_problem("security_weakened", "critical", status="broker-2", page="checks no ACLs")
 
 

@@ -253,6 +253,15 @@ OF_KLAMM: Final = (
     ),
     Hole("65-queued-request", "broker/kafka/connection.py", "self._login.end_if_revoked()", "None"),
     Hole("65-console-visit", "console/watch/watcher.py", "self.on_login_ended()", "pass"),
+    without_check("66-broker", "cluster/security/authorization.py", "self.lacks_line and rules.entries"),
+    Hole("66-controller", "controller/server.py", "self._raft.on_caught_up = self._check_authorizer", "pass"),
+    Hole("66-empty-variable", "deploy/image/environment.py", "del of_variables[AUTHORIZER]", "pass"),
+    Hole(
+        "67-chart-settings",
+        "deploy/helm/klamm/templates/_security.tpl",
+        '(list "" "false")',
+        '(list "" "false" "true")',
+    ),
     Hole(
         "68-unfinished-pieces",
         "transport/budget.py",

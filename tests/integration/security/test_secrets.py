@@ -26,12 +26,14 @@ from klamm.broker.security.login_token import LoginTokens
 from klamm.client import Admin, ConfigResource, Consumer, NewTopic, Producer
 from klamm.cluster.dynamic_keys import is_dynamic
 from klamm.cluster.image import MetadataImage
+from klamm.cluster.security.authorization import STANDARD_AUTHORIZER
 from klamm.console.visitors import Visitors
 from klamm.controller.decisions.state import ControllerState
 from klamm.controller.raft.durable_files import DiskFiles
 from klamm.controller.recovery.folders import survey_controller
 from klamm.deploy.local import LocalCluster
 from klamm.deploy.machine import security_files
+from klamm.deploy.machine.restoring import prepare_restore
 from klamm.deploy.machine.security_files import broker_config
 from klamm.deploy.machine.standing_cluster import StandingCluster
 from klamm.deploy.node.survey import controller_folder, load_roles
@@ -263,3 +265,33 @@ def test_a_cluster_with_acls_is_restored_into_open_nodes_only_on_request(cluster
         done = run_klamm("restore", url, *target, folder=tmp_path)
         assert done.returncode == 1
         assert "--no-secure" in done.stderr
+
+
+def test_a_local_cluster_that_is_restored_without_security_starts(cluster: LocalCluster, tmp_path: Path) -> None:
+    url = bucket_with_metadata(cluster, tmp_path)
+    klamm("restore", url, "--folder=copy", "--brokers=1", "--no-secure", folder=tmp_path)
+    try:
+        klamm("up", "--folder=copy", folder=tmp_path)
+    finally:
+        klamm("down", "--folder=copy", folder=tmp_path)
+
+
+def test_nodes_whose_files_lack_the_authorizer_are_restored_without_acls(cluster: LocalCluster, tmp_path: Path) -> None:
+    url = bucket_with_metadata(cluster, tmp_path)
+    with closing(LocalCluster(1, 1, bucket=url, spare=False)) as copy:
+        prepare_restore(copy.layout, copy._processes)
+        files = [tmp_path / f"{number}.properties" for number in range(2)]
+        restore = ("restore", url, "--no-secure", *(f"--config={file}" for file in files))
+        controller, broker = (copy.layout.config_text(node) for node in copy.layout.nodes)
+
+        files[0].write_text(controller)
+        files[1].write_text(f"{broker}authorizer.class.name={STANDARD_AUTHORIZER}\n")
+        refused = run_klamm(*restore, folder=tmp_path)  # this broker would check the ACLs, so they must not be lost
+        assert refused.returncode == 2
+        assert "authorizer.class.name" in refused.stderr
+
+        files[1].write_text(broker)
+        assert "no ACLs" in klamm(*restore, folder=tmp_path)
+        copy.start()
+        assert image_in_nodes(copy).scram_credentials
+        assert not image_in_nodes(copy).access_rules.entries

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 
 import pytest
 from klamm.broker.config import BrokerConfig
+from klamm.cluster.security.authorization import STANDARD_AUTHORIZER
 from klamm.cluster.settings.node_config import parse_properties
 from klamm.controller.config import ControllerConfig
 from klamm.deploy.image.environment import NodeSettings, node_settings
@@ -58,6 +59,20 @@ def test_names_of_settings_are_translated_as_in_both_images() -> None:
     assert "log.dirs=/a\n" in text
     assert "a_b-c.d=1\n" in text
     assert "empty" not in text
+
+
+@pytest.mark.parametrize("variable", ["KAFKA_AUTHORIZER_CLASS_NAME", "KAFKA_CFG_AUTHORIZER_CLASS_NAME"])
+def test_an_empty_authorizer_turns_acls_off_on_purpose(variable: str) -> None:
+    for variables, lacks_line in (({variable: ""}, False), ({}, True)):
+        config = combined(node_settings(variables))
+        for authorization in (config.broker.authorization, config.controller.authorization):
+            assert (authorization.enabled, authorization.lacks_line) == (False, lacks_line)
+
+
+@pytest.mark.hole("66-empty-variable")
+def test_an_empty_variable_does_not_turn_off_the_acls_of_a_mounted_file() -> None:
+    mounted = f"authorizer.class.name={STANDARD_AUTHORIZER}"
+    assert combined(node_settings({"KAFKA_AUTHORIZER_CLASS_NAME": ""}, mounted=mounted)).broker.authorization.enabled
 
 
 @pytest.mark.parametrize("variable", ["KAFKA_LOG_CLEANUP_POLICY", "KAFKA_CFG_LOG_CLEANUP_POLICY"])

@@ -1,0 +1,32 @@
+"""Real processes refuse to ignore stored ACLs by mistake. The simulator has the cases that depend on timing."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from klamm.client import AccessControlEntry, Admin, Operation, PatternType, Permission, ResourceType
+from klamm.cluster.security.authorization import STANDARD_AUTHORIZER
+from klamm.deploy.local import LocalCluster
+from klamm.deploy.machine.errors import DeployError
+
+LINE = "authorizer.class.name"
+CHECKED = {LINE: STANDARD_AUTHORIZER, "super.users": "User:ANONYMOUS"}
+ACL = AccessControlEntry(
+    ResourceType.TOPIC, PatternType.LITERAL, "orders", "User:shop", "*", Operation.READ, Permission.ALLOW
+)
+
+
+@pytest.mark.parametrize("combined", [True, False])
+def test_a_cluster_with_acls_starts_only_if_its_files_say_what_to_do_with_them(combined: bool, tmp_path: Path) -> None:
+    def cluster_with(settings: dict[str, str]) -> LocalCluster:
+        return LocalCluster(1, 1, combined=combined, data_folder=tmp_path, settings=settings, spare=False)
+
+    with cluster_with(CHECKED) as cluster, Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
+        admin.create_acls([ACL])
+    with pytest.raises(DeployError, match=LINE), cluster_with({}):
+        pass
+    with cluster_with({LINE: ""}) as cluster:
+        assert cluster.describe().healthy
+    with cluster_with(CHECKED) as cluster, Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
+        assert admin.describe_acls() == [ACL]
