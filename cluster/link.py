@@ -80,6 +80,11 @@ class Link:
         self._attempt_counts = True  # False if the count has begun again during the latest attempt
         self._restarted_by: set[Node] = set()
 
+    @property
+    def is_fast(self) -> bool:
+        """True if the last small probe was answered within the shortest patience, so the link has no long queue."""
+        return self.took_ms[Size.SMALL] < self.patience_ms_min
+
     def patience_ms(self) -> float:
         """Returns how long the current attempt may go without an answer before it is a miss."""
         patience_ms = self.patience_ms_min + _SMALL_PROBE_FACTOR * self.took_ms[Size.SMALL]
@@ -155,8 +160,7 @@ class Link:
         """
         if self.failure is None:
             return
-        is_fast = self.took_ms[Size.SMALL] < self.patience_ms_min
-        if not (self.failure.only_large and is_fast):
+        if not (self.failure.only_large and self.is_fast):
             self.state = LinkState.SILENT
             self.cut_ms = None
             self._count_again()

@@ -106,8 +106,11 @@ class PeerLinks:
             self._on_reach_changed(reach)
 
     def connection_replaced(self, link: Link, silent_since_ms: int) -> None:
-        """Passes on that a firewall may have forgotten the connections to a broker."""
-        if not link.node.is_controller:
+        """Passes on that a firewall may have forgotten the connections to a broker.
+
+        On a slow link, the old connection has more likely lost a packet, and a new stream would take long to open.
+        """
+        if link.is_fast and not link.node.is_controller:
             self._on_new_connection(BrokerId(link.node.node_id), silent_since_ms)
 
     def _follow_up(self, link: Link) -> None:

@@ -94,3 +94,14 @@ def test_a_leader_whose_records_arrive_is_not_cut() -> None:
         broker.lose(2, MISSES_BEFORE_CUT - 1)
         broker.peers.records_arrived(BrokerId(2))
     assert not broker.changes
+
+
+@pytest.mark.parametrize(("took_ms", "is_replaced"), [(2, True), (3_000, False)])
+def test_streams_are_replaced_only_if_the_new_connection_is_fast(took_ms: int, is_replaced: bool) -> None:
+    """On a full link, the old connection has more likely lost a packet, and a new stream would take long to open."""
+    broker = Broker()
+    replaced: list[int] = []
+    broker.peers.watch_new_connections(lambda broker_id, _: replaced.append(broker_id))
+    broker.answer(2, took_ms=took_ms)
+    broker.peers.connection_replaced(broker.link(2), silent_since_ms=0)
+    assert replaced == ([2] if is_replaced else [])
