@@ -23,7 +23,6 @@ from ..cluster.records import CLUSTER_RESOURCE_NAME, CONFIG_RESOURCE_BROKER
 from ..cluster.settings.deleting import PRODUCER_ID_EXPIRATION
 from ..cluster.topic_config import CLUSTER_CONFIG_KEYS
 from ..proto.errors import KafkaConfigurationError
-from ..proto.identifiers import NONE_ID
 from ..proto.problems_pb2 import ProblemKind
 from ..transport.tls.certificates import look_at_all
 from .config import BROKER_DEFINITION, BrokerConfig
@@ -162,14 +161,14 @@ class DynamicConfig:
         """
         note = config.openings.get(ProblemKind.OPEN_TO_CLIENTS)
         if note is None:
-            self._problems.clear("", NONE_ID, ProblemKind.OPEN_TO_CLIENTS)
+            self._problems.clear(ProblemKind.OPEN_TO_CLIENTS)
         elif self._static.worker_of is None:
-            self._problems.report("", NONE_ID, ProblemKind.OPEN_TO_CLIENTS, note)
+            self._problems.report(ProblemKind.OPEN_TO_CLIENTS, note)
 
     def _report(self, wanted: Mapping[str, str], errors: list[str]) -> None:
         self.rejected = frozenset(_differing(wanted, self._applied))
         if not self.rejected:
-            self._problems.clear("", NONE_ID, ProblemKind.SETTINGS_REJECTED)
+            self._problems.clear(ProblemKind.SETTINGS_REJECTED)
             return
         names = ", ".join(sorted(self.rejected))
         logger.error("settings_rejected names=%s errors=%s", names, "; ".join(errors))
@@ -177,7 +176,7 @@ class DynamicConfig:
             f"It cannot use the new values of {names}, and goes on with earlier ones or those of its file. Its log "
             "says why. Set or delete them with: klamm configs alter"
         )
-        self._problems.report("", NONE_ID, ProblemKind.SETTINGS_REJECTED, message)
+        self._problems.report(ProblemKind.SETTINGS_REJECTED, message)
 
 
 def with_settings(static: BrokerConfig, settings: Mapping[str, str]) -> BrokerConfig:

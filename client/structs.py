@@ -394,6 +394,8 @@ class Problem:
     time_ms: int = 0  # since when, by the clock of the node
     severity: Severity = Severity.WARNING  # how soon a person must act
     page: str = ""  # the section of the documentation that says what to do
+    group_id: str | None = None  # the group or queue that the message names
+    is_of_cluster: bool = False  # any controller may report it, so it is not about the one that has
 
 
 @dataclass(frozen=True, slots=True)

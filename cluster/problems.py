@@ -1,18 +1,20 @@
 """The list of a node's problems. Code that finds damage, or has to wait, reports that here and nowhere else. Pure.
 
+A check returns what is wrong now, and `update` makes that its part of the list. Code that meets an event, or the start
+of a problem, calls `report`.
+
 The status, the console, the metrics and the alerts all read this list (rule 44). It is kept in memory only: a problem
 that outlasts a restart must be reported again.
 """
 
 from __future__ import annotations
 
-import heapq
-from collections import Counter, deque
-from collections.abc import Callable, Iterable, Sequence
+from collections import Counter
+from collections.abc import Hashable, Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from ..proto.identifiers import NONE_ID
-from ..proto.problems import is_fault, urgency_of
+from ..proto.problems import EVENT_KINDS, by_importance, declared_traits, traits_of
 from ..proto.problems_pb2 import Problem, ProblemKind, ProblemReport
 from ..proto.severity import EVENT_IS_RECENT_MS
 from .clock import Clock
@@ -26,27 +28,43 @@ GROUP_ID_LENGTH_MAX: Final = 256
 
 
 class Finding(NamedTuple):
-    """One of the problems that `Problems.replace_all` reports. The fields are those of `Problems.report`."""
+    """One thing that is wrong. Without a topic or a broker, it is about the node that has found it."""
 
-    topic: str
-    partition: int
+    kind: ProblemKind.ValueType
     message: str
+    """Complete sentences that say what is wrong and what to do. The partition and the broker are shown in front of
+    them. Keep the text the same while nothing changes, because each new text is sent to the controllers."""
+    topic: str = ""
+    partition: int = NONE_ID
     group_id: str = ""
+    """The group that the message names. Users who may not describe it do not get the message."""
+    broker_id: int = NONE_ID
+    """The broker that a controller speaks of."""
+    first_offset: int = NONE_ID
+    end_offset: int = NONE_ID
+    """The first offset after those concerned."""
+    detail: str = ""
+    """Tells apart the findings of a check that differ only in their message. It is not shown."""
+
+    @property
+    def key(self) -> _Key:
+        """What stays the same while the problem lasts."""
+        return _Key(self.kind, self.topic, self.partition, self.broker_id, self.group_id, self.detail)
 
 
 class _Key(NamedTuple):
+    kind: ProblemKind.ValueType
     topic: str
     partition: int
-    kind: ProblemKind.ValueType
     broker_id: int
-    finding: Finding | None = None
+    group_id: str = ""
+    detail: str = ""
 
 
 class Problems:
     """The problems of one broker or one controller. Lives on one event loop.
 
-    `report` keeps at most one problem of each kind for a partition and a broker. A problem of the node itself has the
-    topic "" and the partition -1. Nothing is logged here: that is the caller's business.
+    A problem keeps its time when its text changes. Nothing is logged here: that is the caller's business.
     """
 
     def __init__(self, clock: Clock, *, broker_id: int = NONE_ID, controller_id: int = NONE_ID) -> None:
@@ -54,105 +72,60 @@ class Problems:
         self._broker_id = broker_id
         self._controller_id = controller_id
         self._problems: dict[_Key, Problem] = {}
-        self._events: deque[Problem] = deque(maxlen=EVENTS_MAX)
-        self._last_events: dict[ProblemKind.ValueType, Problem] = {}  # of each kind, oldest first
+        self._found: dict[Hashable, set[_Key]] = {}  # by check
+        self._events: list[Problem] = []  # oldest first
         self._summary: ProblemReport | None = None
         self.event_counts: Final[Counter[ProblemKind.ValueType]] = Counter()
-        """How many events of each kind were noted since the start."""
+        """How many events of each kind were reported since the start."""
         self.event_bytes: Final[Counter[ProblemKind.ValueType]] = Counter()
+
+    def update(self, check: Hashable, findings: Iterable[Finding]) -> None:
+        """Takes all that a check finds now. The problems that it found before, and no longer finds, end.
+
+        :param check: a name or an object that is the same in each call of one check.
+        """
+        by_key = {finding.key: finding for finding in findings}
+        for key in self._found.get(check, set()) - by_key.keys():
+            self._end(key)
+        for key, finding in by_key.items():
+            self._keep(key, finding)
+        self._found[check] = set(by_key)
 
     def report(
         self,
-        topic: str,
-        partition: int,
         kind: ProblemKind.ValueType,
         message: str,
+        topic: str = "",
+        partition: int = NONE_ID,
         *,
-        first_offset: int = NONE_ID,
-        end_offset: int = NONE_ID,
-        broker_id: int | None = None,
         group_id: str = "",
-    ) -> None:
-        """Reports a problem that lasts until `clear` is called. A repeated report replaces the earlier one.
-
-        :param message: complete sentences that say what is wrong and what to do. The partition and the broker are shown
-            in front of them. Keep it the same while nothing changes: each new text is sent to the controllers.
-        :param end_offset: the first offset after those concerned.
-        :param broker_id: the broker that a controller speaks of.
-        :param group_id: the group that the message names. Users who may not describe it do not get the message.
-        """
-        problem = self._problem(topic, partition, kind, message, first_offset, end_offset, broker_id)
-        problem.group_id = group_id[:GROUP_ID_LENGTH_MAX]
-        key = _Key(topic, partition, kind, problem.broker_id)
-        earlier = self._problems.get(key)
-        if earlier is not None:
-            problem.time_ms = earlier.time_ms
-        if problem != earlier:
-            self._problems[key] = problem
-            self._changed()
-
-    def replace_all(self, kind: ProblemKind.ValueType, findings: Iterable[Finding]) -> None:
-        """Makes these the only problems of their kind. Several of them may concern the same partition."""
-        wanted = {
-            _Key(finding.topic, finding.partition, kind, self._broker_id, finding): finding for finding in findings
-        }
-        for key in [key for key in self._problems if key.kind == kind and key not in wanted]:
-            del self._problems[key]
-            self._changed()
-        for key, finding in wanted.items():
-            if key not in self._problems:
-                problem = self._problem(key.topic, key.partition, kind, finding.message, NONE_ID, NONE_ID, None)
-                problem.group_id = finding.group_id[:GROUP_ID_LENGTH_MAX]
-                self._problems[key] = problem
-                self._changed()
-
-    def clear(self, topic: str, partition: int, kind: ProblemKind.ValueType, *, broker_id: int | None = None) -> None:
-        """Ends a problem. Does nothing if there is none."""
-        key = _Key(topic, partition, kind, self._broker_id if broker_id is None else broker_id)
-        if self._problems.pop(key, None) is not None:
-            self._changed()
-
-    def clear_where(self, is_over: Callable[[Problem], bool]) -> None:
-        """Ends all problems for which `is_over` is true."""
-        for key in [key for key, problem in self._problems.items() if is_over(problem)]:
-            del self._problems[key]
-            self._changed()
-
-    def note(
-        self,
-        topic: str,
-        partition: int,
-        kind: ProblemKind.ValueType,
-        message: str,
-        *,
+        broker_id: int = NONE_ID,
         first_offset: int = NONE_ID,
         end_offset: int = NONE_ID,
-        broker_id: int | None = None,
         size_bytes: int = 0,
     ) -> None:
-        """Records an event that is over, such as a repair that copied `size_bytes`. See `report`."""
-        event = self._problem(topic, partition, kind, message, first_offset, end_offset, broker_id)
-        self._events.append(event)
-        self._last_events.pop(kind, None)
-        self._last_events[kind] = event
+        """Reports an event, such as a repair that copied `size_bytes`. `Finding` explains the other arguments.
+
+        If the kind is no event, the problem lasts until `clear`, and replaces the one of its kind in the same place.
+        """
+        finding = Finding(kind, message, topic, partition, group_id, broker_id, first_offset, end_offset)
+        if kind not in EVENT_KINDS:
+            self._keep(_Key(kind, topic, partition, broker_id), finding)
+            return
+        self._events = latest_events([*self._events, self._problem(finding)], EVENTS_MAX)
         self.event_counts[kind] += 1
         self.event_bytes[kind] += size_bytes
-        self._changed()
+        self._summary = None
 
-    def show_failed_tasks(self, names: Sequence[str]) -> None:
-        """Reports the background tasks of this node that have failed lately. Without any, the problem ends."""
-        if not names:
-            self.clear("", NONE_ID, ProblemKind.TASK_FAILED)
-            return
-        message = (
-            "Background work has failed with an unexpected error. Look for `task_failed` in the node's log, and report "
-            f"it as a bug. If this lasts, restart the node. Tasks: {', '.join(names)}."
-        )
-        self.report("", NONE_ID, ProblemKind.TASK_FAILED, message)
+    def clear(
+        self, kind: ProblemKind.ValueType, topic: str = "", partition: int = NONE_ID, *, broker_id: int = NONE_ID
+    ) -> None:
+        """Ends a problem. Does nothing if there is none."""
+        self._end(_Key(kind, topic, partition, broker_id))
 
-    def has(self, topic: str, partition: int, kind: ProblemKind.ValueType) -> bool:
-        """Returns True if this node has reported such a problem of its own."""
-        return _Key(topic, partition, kind, self._broker_id) in self._problems
+    def has(self, kind: ProblemKind.ValueType, topic: str = "", partition: int = NONE_ID) -> bool:
+        """Returns True if this node has such a problem of its own."""
+        return _Key(kind, topic, partition, NONE_ID) in self._problems
 
     def current(self) -> list[Problem]:
         """Returns all problems that last, in the order in which they were first reported."""
@@ -161,54 +134,63 @@ class Problems:
     def recent_events(self) -> list[Problem]:
         """Returns the events that still count like notices, oldest first."""
         since_ms = self._clock.wall_ms() - EVENT_IS_RECENT_MS
-        return [event for event in self._kept_events() if event.time_ms > since_ms]
+        return [event for event in self._events if event.time_ms > since_ms]
 
     def summary(self) -> ProblemReport:
         """Returns the report for other nodes, bounded in size. It is the same object until something changes."""
         if self._summary is None:
-            problems = self._problems.values()
-            shown = heapq.nsmallest(PROBLEMS_MAX, problems, key=_importance)
-            faults = sum(is_fault(problem.kind) for problem in problems)
-            faults_left_out = max(0, faults - PROBLEMS_MAX)
-            self._summary = ProblemReport(
-                problems=shown,
-                events=self._kept_events(),
-                faults_left_out=faults_left_out,
-                notices_left_out=len(problems) - len(shown) - faults_left_out,
-            )
+            self._summary = bounded_report(self.current(), PROBLEMS_MAX)
+            self._summary.events.extend(self._events)
         return self._summary
 
-    def _kept_events(self) -> list[Problem]:
-        """Returns the latest events, and the last one of each other kind, so that no flood hides an urgent one."""
-        kinds = {event.kind for event in self._events}
-        return [*(event for kind, event in self._last_events.items() if kind not in kinds), *self._events]
+    def _keep(self, key: _Key, finding: Finding) -> None:
+        problem = self._problem(finding)
+        earlier = self._problems.get(key)
+        if earlier is not None:
+            problem.time_ms = earlier.time_ms
+        if problem != earlier:
+            self._problems[key] = problem
+            self._summary = None
 
-    def _problem(
-        self,
-        topic: str,
-        partition: int,
-        kind: ProblemKind.ValueType,
-        message: str,
-        first_offset: int,
-        end_offset: int,
-        broker_id: int | None,
-    ) -> Problem:
+    def _end(self, key: _Key) -> None:
+        if self._problems.pop(key, None) is not None:
+            self._summary = None
+
+    def _problem(self, finding: Finding) -> Problem:
         return Problem(
-            kind=kind,
-            topic=topic,
-            partition=partition,
-            broker_id=self._broker_id if broker_id is None else broker_id,
+            kind=finding.kind,
+            traits=declared_traits(finding.kind),
+            topic=finding.topic,
+            partition=finding.partition,
+            group_id=finding.group_id[:GROUP_ID_LENGTH_MAX],
+            broker_id=self._broker_id if finding.broker_id == NONE_ID else finding.broker_id,
             controller_id=self._controller_id,
-            message=message[:MESSAGE_LENGTH_MAX],
-            first_offset=first_offset,
-            end_offset=end_offset,
+            message=finding.message[:MESSAGE_LENGTH_MAX],
+            first_offset=finding.first_offset,
+            end_offset=finding.end_offset,
             time_ms=self._clock.wall_ms(),
         )
 
-    def _changed(self) -> None:
-        self._summary = None
+
+def bounded_report(problems: Iterable[Problem], count_max: int) -> ProblemReport:
+    """Returns a report with the most important problems, which counts the others."""
+    ordered = by_importance(problems)
+    left_out = Counter(traits_of(problem).is_fault for problem in ordered[count_max:])
+    return ProblemReport(problems=ordered[:count_max], faults_left_out=left_out[True], notices_left_out=left_out[False])
 
 
-def _importance(problem: Problem) -> tuple[bool, int]:
-    """Sorts faults before notices, and the most urgent of each first."""
-    return not is_fault(problem.kind), urgency_of(problem.kind).severity.rank
+def latest_events(events: Iterable[Problem], count_max: int) -> list[Problem]:
+    """Returns the latest events of each kind and group, so that no flood hides another one. The oldest is first."""
+    oldest_first = list(events)
+    kept = {id(event) for event in by_importance(reversed(oldest_first))[:count_max]}
+    return [event for event in oldest_first if id(event) in kept]
+
+
+def check_tasks(failed_names: Sequence[str]) -> Iterator[Finding]:
+    """Names the background tasks of this node that have failed lately."""
+    if failed_names:
+        yield Finding(
+            ProblemKind.TASK_FAILED,
+            "Background work has failed with an unexpected error. Look for `task_failed` in the node's log, and report "
+            f"it as a bug. If this lasts, restart the node. Tasks: {', '.join(failed_names)}.",
+        )

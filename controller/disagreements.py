@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 from ..cluster.image import MetadataImage
-from ..cluster.problems import Problems
+from ..cluster.problems import Finding, Problems
 from ..cluster.records import CONTROLLER_FILE_NAME, PROTECTIONS_NAME
 from ..cluster.settings.cluster_wide import DELETE_TOPIC_ENABLE, MIN_INSYNC_REPLICAS, UNCLEAN_ELECTION_ENABLE
 from ..cluster.settings.compared import (
@@ -71,7 +71,6 @@ class Disagreements:
         self._own_access = own_access
         self._seen = MetadataImage.empty()
         self._was_active = False
-        self._reported: set[tuple[ProblemKind.ValueType, int]] = set()
 
     def update(self, image: MetadataImage, *, is_active: bool) -> None:
         """Reports what disagrees in these metadata, and ends the problems that are over."""
@@ -89,12 +88,11 @@ class Disagreements:
         for kind, broker_id, phrase in findings:
             phrases[kind, broker_id].append(phrase)
 
-        for kind, broker_id in self._reported - phrases.keys():
-            self._problems.clear("", NONE_ID, kind, broker_id=broker_id)
-        for (kind, broker_id), of_node in phrases.items():
-            message = _MESSAGES[kind].format(phrases=_some_of(of_node))
-            self._problems.report("", NONE_ID, kind, message, broker_id=broker_id)
-        self._reported = set(phrases)
+        disagreements = [
+            Finding(kind, _MESSAGES[kind].format(phrases=_some_of(of_node)), broker_id=broker_id)
+            for (kind, broker_id), of_node in phrases.items()
+        ]
+        self._problems.update(self, disagreements)
 
     def _of_this_controller(
         self, image: MetadataImage, files: Mapping[BrokerId, Mapping[str, str]], is_active: bool

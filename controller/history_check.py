@@ -16,9 +16,8 @@ from collections.abc import Awaitable, Callable
 from typing import Final
 
 from ..cluster.image import MetadataImage
-from ..cluster.problems import Problems
+from ..cluster.problems import Finding, Problems
 from ..cluster.recovery import DENY_EVERYTHING, Recovery
-from ..proto.identifiers import NONE_ID
 from ..proto.metadata_pb2 import MetadataPosition
 from ..proto.problems_pb2 import ProblemKind
 from ..transport.background import start_task
@@ -99,7 +98,7 @@ class HistoryCheck:
             self._state().image.end_offset,
             BEHIND,
         )
-        self._problems.report("", NONE_ID, ProblemKind.CONTROLLERS_BEHIND, BEHIND, broker_id=broker_id)
+        self._problems.report(ProblemKind.CONTROLLERS_BEHIND, BEHIND, broker_id=broker_id)
         self._on_behind()
 
 
@@ -108,18 +107,13 @@ class RecoveryNotices:
 
     def __init__(self, problems: Problems) -> None:
         self._problems = problems
-        self._reported = Recovery()
+        self._seen = Recovery()
 
     def image_changed(self, image: MetadataImage) -> None:
         recovery = image.recovery
-        reported = self._reported
-        if recovery is not reported:
-            for topic in reported.unset_topics - recovery.unset_topics:
-                self._problems.clear(topic, NONE_ID, ProblemKind.SETTINGS_LOST)
-            for topic in sorted(recovery.unset_topics - reported.unset_topics):
-                self._problems.report(topic, NONE_ID, ProblemKind.SETTINGS_LOST, SETTINGS_LOST)
-            self._reported = recovery
-        if recovery.closed_access and any(entry in image.access_rules.entries for entry in DENY_EVERYTHING):
-            self._problems.report("", NONE_ID, ProblemKind.ACCESS_CLOSED, ACCESS_CLOSED)
-        else:
-            self._problems.clear("", NONE_ID, ProblemKind.ACCESS_CLOSED)
+        if recovery is not self._seen:
+            self._seen = recovery
+            lost = [Finding(ProblemKind.SETTINGS_LOST, SETTINGS_LOST, topic) for topic in sorted(recovery.unset_topics)]
+            self._problems.update("lost settings", lost)
+        is_closed = recovery.closed_access and any(entry in image.access_rules.entries for entry in DENY_EVERYTHING)
+        self._problems.update("access", [Finding(ProblemKind.ACCESS_CLOSED, ACCESS_CLOSED)] if is_closed else [])

@@ -60,7 +60,7 @@ class ControllerMetrics:
             "An unclean election has chosen leaders that may lack acknowledged records. Check what your programs have "
             f"lost, and look for records that were set aside. Partitions: {partitions}."
         )
-        self._controller.problems.note("", NONE_ID, ProblemKind.UNCLEAN_ELECTION, message)
+        self._controller.problems.report(ProblemKind.UNCLEAN_ELECTION, message)
 
     def families(self) -> Iterator[Family]:
         yield gauge(

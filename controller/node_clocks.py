@@ -15,7 +15,7 @@ from typing import Final, Literal, NamedTuple
 from ..cluster.clock import Clock
 from ..cluster.clock_comparison import ClockExchange, Majority, describe_offset, find_majority
 from ..cluster.image import MetadataImage
-from ..cluster.problems import Problems
+from ..cluster.problems import Finding, Problems
 from ..proto.clock_pb2 import ClockStamp, ClockVerdict
 from ..proto.identifiers import NONE_ID
 from ..proto.problems_pb2 import ProblemKind
@@ -69,7 +69,7 @@ class NodeClocks:
         self._image = image
         self._voters = voters
         self._peers: dict[Node, _Peer] = {}
-        self._reported: dict[int, str] = {}  # by broker id; NONE_ID for everything else
+        self._logged: dict[int, str] = {}  # by broker id; NONE_ID for everything else
 
     def received(self, role: Role, node_id: int, stamp: ClockStamp) -> None:
         """Takes the stamp of a message that has just arrived."""
@@ -149,14 +149,14 @@ class NodeClocks:
         return " ".join(f"The clock of {node} is {describe_offset(offset)} {others}." for node, offset in shown)
 
     def _report(self, messages: dict[int, str]) -> None:
-        for broker_id in self._reported.keys() - messages.keys():
+        for broker_id in self._logged.keys() - messages.keys():
             logger.info("clock_no_longer_off broker=%d", broker_id)
-            self._problems.clear("", NONE_ID, ProblemKind.CLOCK_OFF, broker_id=broker_id)
         for broker_id, message in messages.items():
-            if broker_id not in self._reported:
+            if broker_id not in self._logged:
                 logger.warning("clock_off broker=%d message=%r", broker_id, message)
-            self._problems.report("", NONE_ID, ProblemKind.CLOCK_OFF, message, broker_id=broker_id)
-        self._reported = messages
+        findings = [Finding(ProblemKind.CLOCK_OFF, text, broker_id=broker_id) for broker_id, text in messages.items()]
+        self._problems.update(self, findings)
+        self._logged = messages
 
 
 def _about_broker(offset_ms: int) -> str:

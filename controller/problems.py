@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import Final
 
 from ..cluster.image import MetadataImage
-from ..cluster.problems import Problems
-from ..proto.identifiers import NONE_ID, BrokerId
-from ..proto.problems import is_fault
+from ..cluster.problems import Finding, Problems, bounded_report, latest_events
+from ..proto.identifiers import BrokerId
 from ..proto.problems_pb2 import Problem, ProblemKind, ProblemReport
 
 _FULL_BELOW_BYTES: Final = 16 << 20
@@ -30,38 +29,31 @@ def forget_removed(own: Problems, image: MetadataImage) -> None:
             return True
         return problem.broker_id >= 0 and BrokerId(problem.broker_id) not in image.brokers
 
-    own.clear_where(is_removed)
+    for problem in filter(is_removed, own.current()):
+        own.clear(problem.kind, problem.topic, problem.partition, broker_id=problem.broker_id)
 
 
-def report_single_controller(own: Problems, image: MetadataImage, *, is_only_voter: bool) -> None:
-    """Reports if several brokers depend on this controller alone. A broker and its workers count as one."""
+def check_quorum_size(image: MetadataImage, *, is_only_voter: bool) -> Iterator[Finding]:
+    """Finds whether several brokers depend on this controller alone. A broker and its workers count as one."""
     if is_only_voter and len(image.brokers) - len(image.workers) > 1:
         message = (
             "It is the only controller of several brokers. While it is down, no failed leader is replaced, and if its "
             "disk is lost, the cluster must be recovered. Add two more controllers."
         )
-        own.report("", NONE_ID, ProblemKind.SINGLE_CONTROLLER, message)
-    else:
-        own.clear("", NONE_ID, ProblemKind.SINGLE_CONTROLLER)
+        yield Finding(ProblemKind.SINGLE_CONTROLLER, message)
 
 
-def report_disk(own: Problems, folder: str, *, total_bytes: int, free_bytes: int) -> None:
-    """Reports if the disk with this controller's folder is full or nearly full."""
-    is_full = free_bytes < _FULL_BELOW_BYTES
-    percent = 11 if own.has("", NONE_ID, ProblemKind.DISK_FILLS_UP) else 10  # so that the notice does not flicker
-    is_nearly_full = not is_full and free_bytes * 100 < total_bytes * percent
-    for kind, applies, state in (
-        (ProblemKind.DISK_IS_FULL, is_full, "is full"),
-        (ProblemKind.DISK_FILLS_UP, is_nearly_full, "has only about a tenth of its space left, or less"),
-    ):
-        if applies:
-            message = (
-                f"The disk of {folder} {state}. A controller that cannot write leaves the quorum. Enlarge the disk, "
-                "or remove the files of other programs."
-            )
-            own.report("", NONE_ID, kind, message)
-        else:
-            own.clear("", NONE_ID, kind)
+def check_disk(folder: str, *, total_bytes: int, free_bytes: int, was_nearly_full: bool) -> Iterator[Finding]:
+    """Finds whether the disk with this controller's folder is full or nearly full."""
+    advice = (
+        "A controller that cannot write leaves the quorum. Enlarge the disk, or remove the files of other programs."
+    )
+    percent = 11 if was_nearly_full else 10  # so that the notice does not flicker
+    if free_bytes < _FULL_BELOW_BYTES:
+        yield Finding(ProblemKind.DISK_IS_FULL, f"The disk of {folder} is full. {advice}")
+    elif free_bytes * 100 < total_bytes * percent:
+        message = f"The disk of {folder} has only about a tenth of its space left, or less. {advice}"
+        yield Finding(ProblemKind.DISK_FILLS_UP, message)
 
 
 def damaged_replicas(brokers: Mapping[BrokerId, ProblemReport]) -> set[tuple[str, int, int]]:
@@ -85,12 +77,11 @@ def cluster_report(own: Problems, brokers: Mapping[BrokerId, ProblemReport], ima
     for broker_id, sent in sorted(brokers.items()):
         if broker_id not in image.brokers:
             continue
-        share = max(1, BROKERS_PROBLEMS_MAX // len(brokers))
-        faults_left_out = sum(is_fault(problem.kind) for problem in sent.problems[share:])
-        report.problems.extend(sent.problems[:share])
-        report.events.extend(sent.events[-max(1, BROKERS_EVENTS_MAX // len(brokers)) :])
-        report.faults_left_out += sent.faults_left_out + faults_left_out
-        report.notices_left_out += sent.notices_left_out + len(sent.problems[share:]) - faults_left_out
+        share = bounded_report(sent.problems, max(1, BROKERS_PROBLEMS_MAX // len(brokers)))
+        report.problems.extend(share.problems)
+        report.events.extend(latest_events(sent.events, max(1, BROKERS_EVENTS_MAX // len(brokers))))
+        report.faults_left_out += sent.faults_left_out + share.faults_left_out
+        report.notices_left_out += sent.notices_left_out + share.notices_left_out
     report.unheard_brokers.extend(
         broker_id
         for broker_id, broker in sorted(image.brokers.items())

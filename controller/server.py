@@ -26,7 +26,7 @@ from ..proto import controller_pb2, links_pb2, raft_pb2
 from ..proto.controller_pb2 import QuorumNode
 from ..proto.controller_pb2_grpc import add_ControllerServicer_to_server
 from ..proto.errors import KafkaConfigurationError
-from ..proto.identifiers import NONE_ID, NodeId
+from ..proto.identifiers import NodeId
 from ..proto.links import Node
 from ..proto.links_pb2_grpc import add_LinksServicer_to_server
 from ..proto.problems_pb2 import ProblemKind
@@ -48,7 +48,7 @@ from .leader_balance import keep_balanced
 from .metadata_log import MetadataLog
 from .monitoring import ControllerMetrics
 from .node_clocks import NodeClocks
-from .problems import damaged_replicas, report_disk, report_single_controller
+from .problems import check_disk, check_quorum_size, damaged_replicas
 from .raft.contract import RaftConfig, RaftRole
 from .raft.durable_files import DiskFiles, DurableFiles, SpareSpace
 from .raft.node import RaftNode
@@ -115,7 +115,7 @@ class ControllerServer:
         self._tasks: list[asyncio.Task[None]] = []
         self._problems = Problems(clock, controller_id=config.node_id)
         if (opening := open_to_nodes(config.network, NodeRole.CONTROLLER, config.listen)) is not None:
-            self._problems.report("", NONE_ID, ProblemKind.OPEN_TO_NODES, opening)
+            self._problems.report(ProblemKind.OPEN_TO_NODES, opening)
         self._spare = None if file_system is not None else SpareSpace(config.metadata_log_dir)
         self._spare_filler: asyncio.TimerHandle | None = None
         self._address = config.listen
@@ -364,7 +364,7 @@ class ControllerServer:
     def _report_quorum_size(self) -> None:
         if self._config.network.socket_dir is None:  # a local cluster has only one machine anyway
             is_only_voter = set(self.voters) == {self._config.node_id}
-            report_single_controller(self._problems, self._machine.image, is_only_voter=is_only_voter)
+            self._problems.update("quorum size", check_quorum_size(self._machine.image, is_only_voter=is_only_voter))
 
     async def _check_files(self) -> None:
         while True:
@@ -373,7 +373,7 @@ class ControllerServer:
 
     def _file_repaired(self, name: str) -> None:
         message = f"The file {name} of this controller was damaged, and is written again. Check its disk."
-        self._problems.note("", NONE_ID, ProblemKind.FILE_REBUILT, message)
+        self._problems.report(ProblemKind.FILE_REBUILT, message)
 
     def _fill_spare_space(self) -> None:
         if self._spare is not None and self._raft.is_formatted:
@@ -386,8 +386,13 @@ class ControllerServer:
         if self._with_broker or is_local:  # a broker on this machine reports its disks
             return
         if (space := spare.disk_space()) is not None:
-            folder = str(self._config.metadata_log_dir)
-            report_disk(self._problems, folder, total_bytes=space.total_bytes, free_bytes=space.free_bytes)
+            findings = check_disk(
+                str(self._config.metadata_log_dir),
+                total_bytes=space.total_bytes,
+                free_bytes=space.free_bytes,
+                was_nearly_full=self._problems.has(ProblemKind.DISK_FILLS_UP),
+            )
+            self._problems.update("disk", findings)
 
     def _fill_spare_space_after(self, seconds: float) -> None:
         if self._spare is not None:

@@ -1,19 +1,20 @@
 """The kinds of problems (problems.proto): their public names, how urgent they are, and which ones are faults.
 
 Severity is not health. A fault makes `klamm status` fail, which forbids the next restart. The severity says how soon a
-person must act, and the status, the console and the alerts all take it from the table here.
+person must act. A node sends both with each problem, so only the node that reports a kind has to know it.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Final, NamedTuple
 
-from .problems_pb2 import ProblemKind
+from .problems_pb2 import Problem, ProblemKind, ProblemTraits
 from .severity import Severity as Severity
+from .turns import in_turns
 
-FIRST_NOTICE: Final = 32
-"""Kinds with a lower number are faults, also those that only a newer version of Klamm knows."""
-FIRST_EVENT: Final = 64
+_FIRST_NOTICE: Final = 32
+"""If a kind is neither declared here nor described by its node, a lower number makes it a fault."""
 
 CRITICAL: Final = Severity.CRITICAL
 WARNING: Final = Severity.WARNING
@@ -26,6 +27,8 @@ class Urgency(NamedTuple):
     severity: Severity
     section: str
     """The section that says what to do, as a path below docs/."""
+    is_of_cluster: bool = False
+    """True if any controller may report it, so that it is not about the controller that does."""
 
     @property
     def page(self) -> str:
@@ -33,15 +36,14 @@ class Urgency(NamedTuple):
         return f"docs/{self.section}"
 
 
-URGENCIES: Final = {
-    ProblemKind.UNKNOWN_PROBLEM: Urgency(WARNING, "operations/troubleshooting.md#what-the-status-says"),
-    # Faults
+_UNKNOWN: Final = Urgency(WARNING, "operations/troubleshooting.md#what-the-status-says")
+_FAULTS: Final = {
     ProblemKind.DAMAGED: Urgency(WARNING, "internals/durability.md#damaged-records-are-repaired"),
     ProblemKind.UNREPAIRABLE: Urgency(CRITICAL, "internals/durability.md#damaged-records-are-repaired"),
     ProblemKind.CONFLICT: Urgency(CRITICAL, "internals/durability.md#records-that-were-set-aside"),
-    ProblemKind.ELECTION_WAITS: Urgency(CRITICAL, "internals/durability.md#the-best-log-leads"),
+    ProblemKind.ELECTION_WAITS: Urgency(CRITICAL, "internals/durability.md#the-best-log-leads", is_of_cluster=True),
     ProblemKind.LEADER_UNREACHABLE: Urgency(WARNING, "reference/problems.md#a-link-is-broken"),
-    ProblemKind.CLOCK_OFF: Urgency(WARNING, "internals/durability.md#wrong-clocks"),
+    ProblemKind.CLOCK_OFF: Urgency(WARNING, "internals/durability.md#wrong-clocks", is_of_cluster=True),
     ProblemKind.CONTROLLERS_BEHIND: Urgency(CRITICAL, "operations/lost-controllers.md#recover-lost-controllers"),
     ProblemKind.FILE_DAMAGED: Urgency(WARNING, "internals/durability.md#wrong-or-stale-files"),
     ProblemKind.LOG_FAILED: Urgency(WARNING, "operations/disks.md#a-broken-disk"),
@@ -62,9 +64,12 @@ URGENCIES: Final = {
     ProblemKind.RECORDS_LOST: Urgency(CRITICAL, "internals/durability.md#a-log-that-has-lost-its-end"),
     ProblemKind.SETTINGS_REJECTED: Urgency(WARNING, "operations/dynamic-settings.md"),
     ProblemKind.TASK_FAILED: Urgency(WARNING, "reference/problems.md#a-background-task-has-failed"),
-    # Notices
+}
+_NOTICES: Final = {
     ProblemKind.SET_ASIDE: Urgency(WARNING, "internals/durability.md#records-that-were-set-aside"),
-    ProblemKind.SETTINGS_LOST: Urgency(WARNING, "operations/lost-controllers.md#recover-lost-controllers"),
+    ProblemKind.SETTINGS_LOST: Urgency(
+        WARNING, "operations/lost-controllers.md#recover-lost-controllers", is_of_cluster=True
+    ),
     ProblemKind.RETENTION_DIFFERS: Urgency(WARNING, "reference/problems.md#the-nodes-disagree-about-deleting"),
     ProblemKind.SECURITY_DIFFERS: Urgency(WARNING, "reference/problems.md#the-nodes-disagree-about-access"),
     ProblemKind.CERTIFICATE_EXPIRES: Urgency(WARNING, "reference/problems.md#a-certificate-expires"),
@@ -74,8 +79,10 @@ URGENCIES: Final = {
     ProblemKind.LAG_GROWS: Urgency(WARNING, "reference/problems.md#a-group-or-a-queue-falls-behind"),
     ProblemKind.TRANSACTION_HANGS: Urgency(WARNING, "reference/problems.md#a-transaction-hangs"),
     ProblemKind.CLIENT_LIMIT_NEAR: Urgency(WARNING, "reference/problems.md#a-broker-is-near-a-limit"),
-    ProblemKind.ACCESS_CLOSED: Urgency(WARNING, "operations/lost-controllers.md#recover-lost-controllers"),
-    ProblemKind.RECORDS_IN_DOUBT: Urgency(WARNING, "internals/durability.md#the-best-log-leads"),
+    ProblemKind.ACCESS_CLOSED: Urgency(
+        WARNING, "operations/lost-controllers.md#recover-lost-controllers", is_of_cluster=True
+    ),
+    ProblemKind.RECORDS_IN_DOUBT: Urgency(WARNING, "internals/durability.md#the-best-log-leads", is_of_cluster=True),
     ProblemKind.DISK_FILLS_UP: Urgency(WARNING, "operations/disks.md#a-full-disk"),
     ProblemKind.NODE_STALLS: Urgency(WARNING, "operations/disks.md#a-slow-disk"),
     ProblemKind.FEW_DESCRIPTORS: Urgency(WARNING, "reference/problems.md#a-node-runs-out-of-file-descriptors"),
@@ -89,26 +96,57 @@ URGENCIES: Final = {
     ProblemKind.OPEN_TO_CLIENTS: Urgency(INFO, "security/client-logins.md#set-up-tls-and-passwords"),
     ProblemKind.OPEN_TO_NODES: Urgency(INFO, "security/index.md#nodes-with-certificates"),
     ProblemKind.MANY_PRODUCERS: Urgency(WARNING, "security/memory.md#remembered-producers"),
-    # Events
+}
+_EVENTS: Final = {
     ProblemKind.REPAIRED: Urgency(WARNING, "internals/durability.md#damaged-records-are-repaired"),
     ProblemKind.FILE_REBUILT: Urgency(INFO, "internals/durability.md#wrong-or-stale-files"),
     ProblemKind.LOG_SHORTENED: Urgency(INFO, "internals/durability.md#a-log-that-has-lost-its-end"),
-    ProblemKind.BEST_LOG_ELECTED: Urgency(INFO, "internals/durability.md#the-best-log-leads"),
-    ProblemKind.UNCLEAN_ELECTION: Urgency(CRITICAL, "internals/durability.md#the-best-log-leads"),
+    ProblemKind.BEST_LOG_ELECTED: Urgency(INFO, "internals/durability.md#the-best-log-leads", is_of_cluster=True),
+    ProblemKind.UNCLEAN_ELECTION: Urgency(CRITICAL, "internals/durability.md#the-best-log-leads", is_of_cluster=True),
     ProblemKind.JOBS_DELETED: Urgency(CRITICAL, "operations/queues.md#jobs-that-retention-deletes"),
     ProblemKind.SET_ASIDE_DROPPED: Urgency(INFO, "internals/durability.md#records-that-were-set-aside"),
     ProblemKind.RECORDS_GIVEN_UP: Urgency(INFO, "internals/durability.md#damaged-records-are-repaired"),
 }
+URGENCIES: Final = {ProblemKind.UNKNOWN_PROBLEM: _UNKNOWN, **_FAULTS, **_NOTICES, **_EVENTS}
+EVENT_KINDS: Final = frozenset({*_EVENTS, ProblemKind.SET_ASIDE})
+"""They are over when they are reported. Setting records aside is an event, and a check also finds them later."""
 
 
 def is_fault(kind: int) -> bool:
-    """Returns True if the cluster is not healthy while a problem of this kind is reported."""
-    return kind < FIRST_NOTICE
+    """Returns True if this version declares the kind as a fault. For another node's problem, use `traits_of`."""
+    return kind in _FAULTS if kind and kind in URGENCIES else kind < _FIRST_NOTICE
 
 
-def urgency_of(kind: ProblemKind.ValueType) -> Urgency:
-    """Returns the severity and the page of a kind, also of one that only a newer version of Klamm knows."""
-    return URGENCIES.get(kind, URGENCIES[ProblemKind.UNKNOWN_PROBLEM])
+def declared_traits(kind: ProblemKind.ValueType) -> ProblemTraits:
+    """Returns what a node sends with each problem of a kind."""
+    urgency = URGENCIES.get(kind, _UNKNOWN)
+    return ProblemTraits(
+        name=kind_name(kind),
+        is_fault=is_fault(kind),
+        severity=urgency.severity.value,
+        page=urgency.page,
+        is_of_cluster=urgency.is_of_cluster,
+    )
+
+
+def traits_of(problem: Problem) -> ProblemTraits:
+    """Returns how a problem describes itself. One from an older node does not, and is judged by its number."""
+    return problem.traits if problem.HasField("traits") else declared_traits(problem.kind)
+
+
+def severity_of(problem: Problem) -> Severity:
+    """Returns the severity of a problem. One that only a newer version knows counts as a warning."""
+    try:
+        return Severity(traits_of(problem).severity)
+    except ValueError:
+        return WARNING
+
+
+def by_importance(problems: Iterable[Problem]) -> list[Problem]:
+    """Orders problems for a bounded list: faults first, and then so that no kind, group or topic hides the others."""
+    by_severity = sorted(problems, key=lambda problem: severity_of(problem).rank)
+    in_order = in_turns(by_severity, "kind", "group_id", "topic")
+    return sorted(in_order, key=lambda problem: not traits_of(problem).is_fault)
 
 
 def kind_name(kind: ProblemKind.ValueType) -> str:

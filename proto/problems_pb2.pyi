@@ -154,8 +154,8 @@ class _ProblemKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ProblemKi
     """an operator has discarded damaged offsets that no replica had"""
 
 class ProblemKind(_ProblemKind, metaclass=_ProblemKindEnumTypeWrapper):
-    """problems.py gives each kind a severity.
-    A number belongs to one kind for good. A reader that does not know a kind takes it for a fault.
+    """problems.py declares what each kind is. A number belongs to one kind for good.
+    A reader of 0.1.0 takes the numbers below 32 for faults, so new faults take the free ones among those first.
     """
 
 UNKNOWN_PROBLEM: ProblemKind.ValueType  # 0
@@ -288,6 +288,44 @@ RECORDS_GIVEN_UP: ProblemKind.ValueType  # 96
 Global___ProblemKind: _TypeAlias = ProblemKind  # noqa: Y015
 
 @_typing.final
+class ProblemTraits(_message.Message):
+    """What a reader must know about a problem, so that it can show a kind that it does not know."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NAME_FIELD_NUMBER: _builtins.int
+    IS_FAULT_FIELD_NUMBER: _builtins.int
+    SEVERITY_FIELD_NUMBER: _builtins.int
+    PAGE_FIELD_NUMBER: _builtins.int
+    IS_OF_CLUSTER_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    """of the kind, such as "damaged" """
+    is_fault: _builtins.bool
+    """the cluster is not healthy while it is reported"""
+    severity: _builtins.str
+    """"critical", "warning" or "info" """
+    page: _builtins.str
+    """the section of the documentation that says what to do"""
+    is_of_cluster: _builtins.bool
+    """any controller may tell it; otherwise it is about broker_id, or else about controller_id"""
+    def __init__(
+        self,
+        *,
+        name: _builtins.str = ...,
+        is_fault: _builtins.bool = ...,
+        severity: _builtins.str = ...,
+        page: _builtins.str = ...,
+        is_of_cluster: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["is_fault", b"is_fault", "is_of_cluster", b"is_of_cluster", "name", b"name", "page", b"page", "severity", b"severity"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ProblemTraits: _TypeAlias = ProblemTraits  # noqa: Y015
+
+@_typing.final
 class Problem(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -300,6 +338,7 @@ class Problem(_message.Message):
     FIRST_OFFSET_FIELD_NUMBER: _builtins.int
     END_OFFSET_FIELD_NUMBER: _builtins.int
     TIME_MS_FIELD_NUMBER: _builtins.int
+    TRAITS_FIELD_NUMBER: _builtins.int
     GROUP_ID_FIELD_NUMBER: _builtins.int
     kind: Global___ProblemKind.ValueType
     topic: _builtins.str
@@ -320,6 +359,10 @@ class Problem(_message.Message):
     """when it was first told, by the wall clock of the node that tells it"""
     group_id: _builtins.str
     """the group that the message names, if any; a very long id is cut"""
+    @_builtins.property
+    def traits(self) -> Global___ProblemTraits:
+        """missing from a node of 0.1.0"""
+
     def __init__(
         self,
         *,
@@ -332,11 +375,12 @@ class Problem(_message.Message):
         first_offset: _builtins.int = ...,
         end_offset: _builtins.int = ...,
         time_ms: _builtins.int = ...,
+        traits: Global___ProblemTraits | None = ...,
         group_id: _builtins.str = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["traits", b"traits"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_id", b"broker_id", "controller_id", b"controller_id", "end_offset", b"end_offset", "first_offset", b"first_offset", "group_id", b"group_id", "kind", b"kind", "message", b"message", "partition", b"partition", "time_ms", b"time_ms", "topic", b"topic"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_id", b"broker_id", "controller_id", b"controller_id", "end_offset", b"end_offset", "first_offset", b"first_offset", "group_id", b"group_id", "kind", b"kind", "message", b"message", "partition", b"partition", "time_ms", b"time_ms", "topic", b"topic", "traits", b"traits"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -8,7 +8,7 @@ from ...cluster.image import MetadataImage, TopicImage
 from ...cluster.problems import GROUP_ID_LENGTH_MAX
 from ...proto.broker_pb2 import HiddenTopics
 from ...proto.identifiers import NONE_ID
-from ...proto.problems import kind_name
+from ...proto.problems import traits_of
 from ...proto.problems_pb2 import Problem, ProblemReport
 
 
@@ -30,7 +30,7 @@ def hide_groups(report: ProblemReport, sees_group: Callable[[str], bool] | None)
     """Removes all that tells of groups which the client may not describe, as `hide_topics` does for topics."""
     if sees_group is None:
         return
-    for problem in report.problems:
+    for problem in (*report.problems, *report.events):
         may_be_cut = len(problem.group_id) >= GROUP_ID_LENGTH_MAX  # then the permission cannot be checked
         if problem.group_id and (may_be_cut or not sees_group(problem.group_id)):
             problem.group_id = ""
@@ -39,7 +39,7 @@ def hide_groups(report: ProblemReport, sees_group: Callable[[str], bool] | None)
 
 def _hidden_message(problem: Problem, resource: str) -> str:
     """Names the kind of problem, which is all that a user for monitoring has to go by."""
-    return f"It reports {kind_name(problem.kind)} for a {resource} that you may not describe. Ask a user who may."
+    return f"It reports {traits_of(problem).name} for a {resource} that you may not describe. Ask a user who may."
 
 
 def count_hidden_topic(hidden: HiddenTopics, image: MetadataImage, topic: TopicImage) -> None:

@@ -390,9 +390,9 @@ class Mover:
         if problem:
             logger.warning("delayed_records_wait partition=%s-%d reason=%s", self.topic, self.name.partition, problem)
             message = f"Delayed records for {target_name(self.topic)!r} are not delivered. {problem.rstrip('.')}."
-            problems.report(self.topic, self.name.partition, ProblemKind.DELAYED_RECORDS_WAIT, message)
+            problems.report(ProblemKind.DELAYED_RECORDS_WAIT, message, self.topic, self.name.partition)
         else:
-            problems.clear(self.topic, self.name.partition, ProblemKind.DELAYED_RECORDS_WAIT)
+            problems.clear(ProblemKind.DELAYED_RECORDS_WAIT, self.topic, self.name.partition)
 
 
 def _working_partition(image: MetadataImage, topic: TopicImage, wanted: int) -> int:

@@ -15,6 +15,7 @@ from typing import Final, NamedTuple
 from ...cluster.clock import Clock
 from ...cluster.group_settings import STALL_WARNING
 from ...cluster.process.time_slice import TimeSlice
+from ...proto.turns import in_turns
 from .stalls import ABSENCE_MS_MAX, NAME_LENGTH_MAX, duration_text
 
 LAG_TOLERATED: Final = 1_000
@@ -71,7 +72,7 @@ class Backlogs:
         self._kept_max = kept_max
         self._known: dict[tuple[Subscription, int], _Backlog] = {}
         self.growing: Counter[Subscription] = Counter()
-        """The lags of the subscriptions that need a person, as of the last round: the largest `kept_max` of them."""
+        """The lags of the subscriptions that need a person, as of the last round: at most `kept_max` of them."""
 
     def observe(self, subscription: Subscription, partition: int, *, end_offset: int, lag: int, now_ms: int) -> None:
         """Notes that `lag` of the records before `end_offset` are not finished."""
@@ -98,8 +99,20 @@ class Backlogs:
             elif is_seen and backlog.rises >= _RISES_MIN:
                 lags[subscription] += backlog.lag
             await time_slice.pause()
-        largest = lags.most_common(self._kept_max)
-        self.growing = Counter({subscription: lag for subscription, lag in largest if lag > LAG_TOLERATED})
+        growing: Counter[Subscription] = Counter()
+        for subscription, lag in lags.items():
+            if lag > LAG_TOLERATED:
+                growing[subscription] = lag
+            if len(growing) > 2 * self._kept_max:  # so that no long list is ever sorted
+                growing = largest_lags(growing, self._kept_max)
+            await time_slice.pause()
+        self.growing = largest_lags(growing, self._kept_max)
+
+
+def largest_lags(lags: Counter[Subscription], count_max: int) -> Counter[Subscription]:
+    """Returns the largest lags. A group gets a second place only when all others have one."""
+    ordered = in_turns((subscription for subscription, _ in lags.most_common()), "group_id")
+    return Counter({subscription: lags[subscription] for subscription in ordered[:count_max]})
 
 
 def backlog_message(subscription: Subscription) -> str:

@@ -6,7 +6,6 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Sized
 from typing import Any, Final
 
-from ...cluster.process.memory_limit import node_memory_bytes
 from ...cluster.process.monitoring.budget_metrics import budget_families
 from ...cluster.process.monitoring.metrics import Family, Histogram, Kind, Sample, counter, gauge, label
 from ...cluster.process.monitoring.problem_metrics import problem_families
@@ -23,16 +22,11 @@ from ..replication.partitions import Partitions
 from ..security.authorizer import Authorizer
 from ..security.login_counts import LoginCounts
 from ..shares.partition_manager import SharePartitionManager
-from .compaction_watch import CompactionWatch
-from .copy_watch import CopyWatch
+from .checks import BrokerChecks
 from .group_metrics import group_families
-from .limit_watch import LimitWatch
 from .partition_metrics import partition_families, replica_families, traffic_families
-from .producer_watch import ProducerWatch
-from .reader_watch import ReaderWatch
 from .remote_offsets import RemoteOffsets
-from .share_metrics import QueueMetrics, share_families
-from .waiting_records import WaitingRecords
+from .share_metrics import share_families
 
 QUANTILES: Final = (0.5, 0.75, 0.95, 0.98, 0.99, 0.999)
 _BROKER_STATES: Final = {  # as numbers, from Apache Kafka's BrokerState
@@ -60,7 +54,7 @@ class BrokerMetrics:
         fetch_sessions: Sized,
         connections: Callable[[], Mapping[str, int]],
         remote_offsets: RemoteOffsets,
-        waiting_records: WaitingRecords,
+        checks: BrokerChecks,
         client_warnings: ClientWarnings,
         budgets: Sequence[Budget[Any]],
         per_partition: bool,
@@ -84,14 +78,7 @@ class BrokerMetrics:
         self.budgets = list(budgets)
         self._per_partition = per_partition
         self._security = security
-        self.queues = QueueMetrics(groups, partitions.problems, partitions.clock)
-        self.readers = ReaderWatch(
-            groups, self.queues, waiting_records.search, lambda: partitions.image, partitions.problems, partitions.clock
-        )
-        self.limits = LimitWatch(budgets, partitions.problems)
-        self.copies = CopyWatch(groups, partitions, lifecycle.clock)
-        self.compaction = CompactionWatch(lambda: log_dirs.managers, partitions.problems)
-        self.producers = ProducerWatch(lambda: log_dirs.managers, partitions.problems, self._memory_bytes)
+        self._checks = checks
         self.bucket_families: Callable[[], Iterable[Family]] = tuple
 
     def families(self) -> Iterator[Family]:
@@ -115,14 +102,14 @@ class BrokerMetrics:
         yield from traffic_families(self._partitions)
         yield from self._disk()
         yield from self.bucket_families()
-        yield from self.copies.families()
-        yield from self.compaction.families()
-        yield from self.producers.families()
-        yield from problem_families("broker", self._partitions.problems)
+        yield from self._checks.copies.families()
+        yield from self._checks.compaction.families()
+        yield from self._checks.producers.families()
+        yield from problem_families("broker", self._checks.problems)
         yield counter(
             "klamm_repaired_bytes_total",
             "Bytes that this broker has fetched from other replicas in place of damaged ones.",
-            self._partitions.problems.event_bytes[ProblemKind.REPAIRED],
+            self._checks.problems.event_bytes[ProblemKind.REPAIRED],
         )
         yield counter(
             "klamm_scrubbed_bytes_total",
@@ -155,15 +142,8 @@ class BrokerMetrics:
             yield from partition_families(self._partitions)
             yield from group_families(self._groups, self._end_offset_of)
             self._remote_offsets.refresh()
-            yield from self.queues.families()
-            yield from self.readers.families()
-
-    def _memory_bytes(self) -> int:
-        """Returns this process's part of the node's memory, which it shares with the node's other workers."""
-        image = self._partitions.image
-        node_id = image.node_of(self._partitions.broker_id)
-        worker_count = 1 + list(image.workers.values()).count(node_id)
-        return node_memory_bytes() // worker_count
+            yield from self._checks.queues.families()
+            yield from self._checks.readers.families()
 
     async def close(self) -> None:
         """Asks no other brokers any more."""

@@ -5,11 +5,10 @@ The cleaner cannot do that itself, because one compaction may keep it busy for h
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable, Iterable, Iterator
 from typing import Final, NamedTuple
 
-from ...cluster.problems import Problems
+from ...cluster.problems import Finding
 from ...cluster.process.monitoring.metrics import Family, gauge
 from ...cluster.process.time_slice import TimeSlice
 from ...proto.identifiers import TopicIdPartition
@@ -19,7 +18,6 @@ from ..log.folder.manager import LogManager
 from ..log.partition_log import PartitionLog
 
 DELAY_SECONDS_MAX: Final = 15 * 60
-_WATCH_SECONDS: Final = 10
 _BEHIND: Final = (
     f"Compaction has been due for more than {DELAY_SECONDS_MAX // 60} minutes, so the log keeps growing. Check the "
     "broker's log for errors, raise log.cleaner.io.max.bytes.per.second or log.cleaner.dedupe.buffer.size, or move "
@@ -43,20 +41,13 @@ class CompactionWatch:
     :param managers: returns the log directories that work
     """
 
-    def __init__(self, managers: Callable[[], Iterable[LogManager]], problems: Problems) -> None:
+    def __init__(self, managers: Callable[[], Iterable[LogManager]]) -> None:
         self._managers = managers
-        self._problems = problems
         self._backlogs: dict[PartitionLog, _Backlog] = {}
         self._delay_s = 0.0
         self._uncleanable_count = 0
 
-    async def watch(self) -> None:
-        """Keeps the problems and the metrics current."""
-        while True:
-            await asyncio.sleep(_WATCH_SECONDS)
-            await self.check(asyncio.get_running_loop().time())
-
-    async def check(self, now_s: float) -> None:
+    async def check(self, now_s: float) -> list[Finding]:
         """Judges each log once."""
         backlogs = {}
         messages = {}
@@ -76,10 +67,7 @@ class CompactionWatch:
         self._backlogs = backlogs
         self._delay_s = max((now_s - backlog.due_since_s for backlog in backlogs.values()), default=0.0)
         self._uncleanable_count = list(messages.values()).count(_GIVEN_UP)
-        kind = ProblemKind.COMPACTION_BEHIND
-        self._problems.clear_where(lambda old: old.kind == kind and (old.topic, old.partition) not in messages)
-        for (topic, partition), message in messages.items():
-            self._problems.report(topic, partition, kind, message)
+        return [Finding(ProblemKind.COMPACTION_BEHIND, text, *name) for name, text in messages.items()]
 
     def families(self) -> Iterator[Family]:
         yield gauge(

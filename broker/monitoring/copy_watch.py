@@ -2,21 +2,20 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Iterator
 from typing import Final
 
 from ...cluster.clock import Clock
+from ...cluster.problems import Finding
 from ...cluster.process.monitoring.metrics import Family, Sample, gauge, label
 from ...cluster.process.time_slice import TimeSlice
 from ...proto.copies import COPY_OF, source_of
 from ...proto.copy_notes import LAG_MS_MAX, NOTES, Note, lag_ms, state_and_problem
-from ...proto.identifiers import NONE_ID, TopicPartition
+from ...proto.identifiers import TopicPartition
 from ...proto.problems_pb2 import ProblemKind
 from ..groups.coordinator import GroupCoordinator
 from ..replication.partitions import Partitions
 
-_WATCH_SECONDS: Final = 2
 # The copier's own texts may name topics and users that the reader of a problem must not see.
 _MESSAGES: Final = {
     "stopped": "The copy has stopped. Run `klamm migrate status`.",
@@ -36,29 +35,25 @@ class CopyWatch:
         self._first_seen_ms: dict[str, int] = {}  # by topic
         self._lags_ms: dict[str, int] = {}
 
-    async def watch(self) -> None:
-        """Keeps the problems and the lags current."""
-        while True:
-            await asyncio.sleep(_WATCH_SECONDS)
-            await self.check()
-
-    async def check(self) -> None:
+    async def check(self) -> list[Finding]:
         """Judges each copy once."""
         self.forget_former_copies()
         if self._groups.offsets_of(NOTES) is None:
-            return
+            return []
+        findings: list[Finding] = []
         time_slice = TimeSlice()
         for topic in tuple(self._partitions.image.topics):
             if self._is_watched(topic):
-                self._check(topic)
+                findings += self._check(topic)
                 await time_slice.pause()
+        return [finding for finding in findings if self._is_watched(finding.topic)]  # one may be promoted by now
 
     def forget_former_copies(self) -> None:
         """Ends the reports on topics that were promoted or deleted, or that another broker watches now."""
         for topic in [topic for topic in self._first_seen_ms if not self._is_watched(topic)]:
             del self._first_seen_ms[topic]
             self._lags_ms.pop(topic, None)
-            self._partitions.problems.clear(topic, NONE_ID, ProblemKind.COPY_BEHIND)
+            self._partitions.problems.clear(ProblemKind.COPY_BEHIND, topic)
 
     def families(self) -> Iterator[Family]:
         if samples := [Sample(lag / 1000, label("topic", topic)) for topic, lag in self._lags_ms.items()]:
@@ -68,7 +63,7 @@ class CopyWatch:
         copy_of = self._partitions.image.topic_overrides(topic).get(COPY_OF, "")
         return source_of(copy_of) is not None and self._groups.offsets_of(NOTES) is not None
 
-    def _check(self, topic: str) -> None:
+    def _check(self, topic: str) -> Iterator[Finding]:
         now_ms = self._clock.wall_ms()
         first_seen_ms = self._first_seen_ms.setdefault(topic, now_ms)
         commits = self._groups.offsets_of(NOTES) or {}
@@ -83,7 +78,4 @@ class CopyWatch:
         self._lags_ms[topic] = max(0, now_ms - (notes[0].began_ms or first_seen_ms)) if lag is None else lag
         state, problem = state_and_problem(notes, now_ms)
         if problem or notes[0].copier_problems:
-            message = _MESSAGES[state if problem else "failing"]
-            self._partitions.problems.report(topic, NONE_ID, ProblemKind.COPY_BEHIND, message)
-        else:
-            self._partitions.problems.clear(topic, NONE_ID, ProblemKind.COPY_BEHIND)
+            yield Finding(ProblemKind.COPY_BEHIND, _MESSAGES[state if problem else "failing"], topic)

@@ -5,12 +5,10 @@ Buffers are left out: they fill and drain in normal operation, and a client that
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from typing import Any, Final, NamedTuple
 
-from ...cluster.problems import Finding, Problems
-from ...proto.identifiers import NONE_ID
+from ...cluster.problems import Finding
 from ...proto.problems_pb2 import ProblemKind
 from ...transport.budget import Budget
 
@@ -18,7 +16,6 @@ _NEARLY_FULL: Final = 0.8
 _NEARLY_WHOLE_SHARE: Final = 0.9
 """Where one user may have only half of a limit, it is refused long before the limit is nearly full."""
 _NAME_LENGTH_MAX: Final = 100
-_WATCH_SECONDS: Final = 2
 
 
 class _Limit(NamedTuple):
@@ -47,23 +44,11 @@ LIMITS: Final = {
 """By the name of the budget."""
 
 
-class LimitWatch:
-    """Lives on the broker's event loop."""
-
-    def __init__(self, budgets: Iterable[Budget[Any]], problems: Problems) -> None:
-        self._budgets = [budget for budget in budgets if budget.name in LIMITS]
-        self._problems = problems
-
-    async def watch(self) -> None:
-        """Keeps the notices current."""
-        while True:
-            await asyncio.sleep(_WATCH_SECONDS)
-            self.check()
-
-    def check(self) -> None:
-        """Reports each limit that is nearly reached, and ends the other notices."""
-        findings = [Finding("", NONE_ID, message) for budget in self._budgets if (message := _message(budget))]
-        self._problems.replace_all(ProblemKind.CLIENT_LIMIT_NEAR, findings)
+def check_limits(budgets: Iterable[Budget[Any]]) -> Iterator[Finding]:
+    """Finds the limits that are nearly reached."""
+    for budget in budgets:
+        if budget.name in LIMITS and (message := _message(budget)):
+            yield Finding(ProblemKind.CLIENT_LIMIT_NEAR, message, detail=budget.name)
 
 
 def _message(budget: Budget[Any]) -> str:

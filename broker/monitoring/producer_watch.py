@@ -5,21 +5,18 @@ Nothing is forgotten to make room, because a retry of a forgotten producer could
 
 from __future__ import annotations
 
-import asyncio
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 
-from ...cluster.problems import Problems
+from ...cluster.problems import Finding
 from ...cluster.process.monitoring.metrics import Family, gauge
-from ...proto.identifiers import NONE_ID
 from ...proto.problems_pb2 import ProblemKind
 from ..log.folder.manager import LogManager
 
 PRODUCER_BYTES: Final = 600
 """The approximate memory of a producer that has sent one batch to one partition."""
 _TOPICS_MAX: Final = 3
-_WATCH_SECONDS: Final = 10
 
 
 class ProducerWatch:
@@ -29,31 +26,19 @@ class ProducerWatch:
     :param memory_bytes: returns the memory that this broker may use
     """
 
-    def __init__(
-        self, managers: Callable[[], Iterable[LogManager]], problems: Problems, memory_bytes: Callable[[], int]
-    ) -> None:
+    def __init__(self, managers: Callable[[], Iterable[LogManager]], memory_bytes: Callable[[], int]) -> None:
         self._managers = managers
-        self._problems = problems
         self._memory_bytes = memory_bytes
 
-    async def watch(self) -> None:
-        """Keeps the notices current."""
-        while True:
-            await asyncio.sleep(_WATCH_SECONDS)
-            self.check()
-
-    def check(self) -> None:
-        """Reports the topics with the most producers, or ends those notices.
+    def check(self) -> Iterator[Finding]:
+        """Finds the topics with the most producers, if those are too many.
 
         Each topic gets a notice of its own, so that a client sees only the names of topics that it may describe.
         """
         counts = self._counts_by_topic()
-        are_many = counts.total() * PRODUCER_BYTES > self._memory_bytes() // 4
-        largest = dict(counts.most_common(_TOPICS_MAX)) if are_many else {}
-        kind = ProblemKind.MANY_PRODUCERS
-        self._problems.clear_where(lambda old: old.kind == kind and old.topic not in largest)
-        for topic, count in largest.items():
-            self._problems.report(topic, NONE_ID, kind, _message(topic, count))
+        if counts.total() * PRODUCER_BYTES > self._memory_bytes() // 4:
+            for topic, count in counts.most_common(_TOPICS_MAX):
+                yield Finding(ProblemKind.MANY_PRODUCERS, _message(topic, count), topic)
 
     def families(self) -> Iterator[Family]:
         yield gauge(

@@ -7,7 +7,7 @@ the other's partitions. The check of a queue includes its dead-letter topic.
 from __future__ import annotations
 
 import asyncio
-import heapq
+import math
 from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from typing import Final
@@ -15,7 +15,7 @@ from typing import Final
 from ...cluster.clock import Clock
 from ...cluster.dead_letter_topic import dead_letter_problem
 from ...cluster.image import MetadataImage
-from ...cluster.problems import Finding, Problems
+from ...cluster.problems import Finding
 from ...cluster.process.monitoring.metrics import Family, Sample, gauge, label
 from ...cluster.process.time_slice import TimeSlice
 from ...proto.copies import COPY_OF
@@ -23,11 +23,12 @@ from ...proto.copy_notes import NOTES
 from ...proto.dead_letter_headers import PROGRESS_PREFIX
 from ...proto.identifiers import NONE_ID, TopicPartition
 from ...proto.problems_pb2 import ProblemKind
+from ...proto.turns import in_turns
 from ..groups.committed_offsets import OffsetsOfGroup
 from ..groups.coordinator import GroupCoordinator
 from ..groups.group import Group
 from ..groups.group_request import GroupType
-from .backlogs import MARKS_PER_LIMIT, Backlogs, Subscription, backlog_message
+from .backlogs import MARKS_PER_LIMIT, Backlogs, Subscription, backlog_message, largest_lags
 from .partition_metrics import labels_of
 from .share_metrics import QueueMetrics
 from .stalls import NOTHING_COMMITTED, OTHERS_COMMITTED, Reader, Reason, Stall, message_of
@@ -36,7 +37,9 @@ from .waiting_records import LOG_END, STABLE_END, Place
 STALLS_SHOWN_MAX: Final = 20
 """Clients can invent any number of groups, and those must not push other notices out of the status."""
 UNCOMMITTED_MAX: Final = 10_000
-"""How many partitions without an offset are watched. A client pays nothing for subscribing to thousands of them."""
+"""How many partitions without an offset are watched. A client pays nothing for subscribing to thousands of them.
+Once they are used up, each further group still gets an equal share of this number.
+"""
 _PAUSE_SECONDS_MIN: Final = 2
 _PAUSE_SECONDS_MAX: Final = 60
 _PAUSE_SECONDS_PER_OFFSET: Final = 0.002
@@ -63,7 +66,7 @@ class _Stalls:
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self.known: dict[Reader, Stall] = {}
-        self.longest: list[tuple[Reader, Stall]] = []  # at most one more than is shown
+        self.longest: dict[Reader, Stall] = {}  # at most one more than is shown
         self._to_search: dict[Place, list[Stall]] = defaultdict(list)
 
     def observe(self, reader: Reader, position: int, offset: int, now_ms: int, limit_ms: int) -> None:
@@ -90,34 +93,30 @@ class _Stalls:
                 stall.searched(end.offset, is_record=end.is_record)
             await time_slice.pause()
 
-        longest: list[tuple[float, Reader]] = []
+        longest: dict[Reader, Stall] = {}
         for reader in tuple(self.known):
             stall = self.known[reader]
             if not is_current(reader, stall):
                 del self.known[reader]
             elif stall.duration_ms:
-                _keep_longest(longest, reader, stall)
+                longest[reader] = stall
+                if len(longest) > 4 * STALLS_SHOWN_MAX:  # so that no long list is ever sorted
+                    longest = _longest(longest)
             await time_slice.pause()
-        self.longest = [(reader, self.known[reader]) for _, reader in longest]
+        self.longest = _longest(longest)
 
 
-def _keep_longest(longest: list[tuple[float, Reader]], reader: Reader, stall: Stall) -> None:
-    """Adds a stall to a short heap, which has one partition of each group and topic at most."""
-    entry = (_urgency(stall), reader)
-    if len(longest) > STALLS_SHOWN_MAX and entry <= longest[0]:
-        return
-    for index, other in enumerate(longest):
-        if other[1]._replace(partition=reader.partition) == reader:
-            longest[index] = max(entry, other)
-            heapq.heapify(longest)
-            return
-    heapq.heappush(longest, entry)
-    if len(longest) > STALLS_SHOWN_MAX + 1:
-        heapq.heappop(longest)
+def _longest(stalls: dict[Reader, Stall]) -> dict[Reader, Stall]:
+    """Returns one more stall than is shown, with overdue ones first, and one partition of each group and topic.
 
-
-def _urgency(stall: Stall) -> float:
-    return stall.duration_ms / stall.limit_ms
+    A group gets a second place only when all others have one.
+    """
+    of_topics: dict[tuple[str, str, Reason], Reader] = {}
+    urgencies = [(stall.duration_ms / stall.limit_ms, reader) for reader, stall in stalls.items()]
+    for _, reader in sorted(urgencies, reverse=True):
+        of_topics.setdefault((reader.group_id, reader.topic, reader.reason), reader)
+    ordered = sorted(in_turns(of_topics.values(), "group_id"), key=lambda reader: not stalls[reader].is_overdue)
+    return {reader: stalls[reader] for reader in ordered[: STALLS_SHOWN_MAX + 1]}
 
 
 class ReaderWatch:
@@ -129,14 +128,14 @@ class ReaderWatch:
         queues: QueueMetrics,
         search: Search,
         image: Callable[[], MetadataImage],
-        problems: Problems,
         clock: Clock,
     ) -> None:
         self._groups = groups
         self._queues = queues
         self._search = search
         self._image = image
-        self._problems = problems
+        self._group_count = 1  # of those with members, in the last round
+        self._unfit_topics: list[Finding] = []
         self._clock = clock
         self._of_groups = _Stalls(clock)
         self._of_queues = _Stalls(clock)
@@ -144,17 +143,17 @@ class ReaderWatch:
         self._queue_backlogs = Backlogs(clock, _BACKLOGS_KEPT_MAX)
 
     async def watch_groups(self) -> None:
-        """Keeps the notices of consumer groups and streams groups current. The more there are, the less often."""
+        """Keeps observing consumer groups and streams groups. The more there are, the less often."""
         while True:
             await _pause(await self.check_groups() * _PAUSE_SECONDS_PER_OFFSET)
 
     async def watch_queues(self) -> None:
-        """Keeps the notices of queues current, including those of `QueueMetrics`."""
+        """Keeps observing queues, which also refreshes `QueueMetrics`."""
         while True:
             await _pause(await self.check_queues() * _PAUSE_SECONDS_PER_QUEUE_PARTITION)
 
     async def watch_backlogs(self) -> None:
-        """Keeps the notices of groups that fall behind current. This asks the leaders, so it is done rarely."""
+        """Keeps observing the lags of groups. This asks the leaders, so it is done rarely."""
         while True:
             count, shortest_limit_ms = await self.check_backlogs()
             await _pause(count * _PAUSE_SECONDS_PER_OFFSET + shortest_limit_ms / 1000 / MARKS_PER_LIMIT)
@@ -169,10 +168,11 @@ class ReaderWatch:
         for group, offsets in self._groups.groups_with_members():
             with_members.add(group.group_id)
             limit_ms = self._groups.settings.of(group.group_id).stall_warning_ms
+            count_max = max(UNCOMMITTED_MAX, uncommitted_count + math.ceil(UNCOMMITTED_MAX / self._group_count))
             for name in self._partitions_of(group, offsets) if limit_ms else ():
                 if name not in offsets:
                     uncommitted_count += 1
-                    if uncommitted_count > UNCOMMITTED_MAX:
+                    if uncommitted_count > count_max:
                         break
                 if group.is_subscribed_to(name.topic):
                     reader = Reader(group.group_id, name.topic, name.partition, Reason.OFFSET)
@@ -194,7 +194,7 @@ class ReaderWatch:
             return stall.seen_ms == now_ms or (stall.survives_absence(now_ms) and self._has_not_moved(reader, stall))
 
         await self._of_groups.finish(self._search, is_current)
-        self._report()
+        self._group_count = max(1, len(with_members))
         return count
 
     async def check_queues(self) -> int:
@@ -229,7 +229,6 @@ class ReaderWatch:
 
         await self._of_queues.finish(self._search, is_current)
         await self._queue_backlogs.finish(now_ms)
-        self._report()
         await self._check_dead_letter_topics()
         return len(seen)
 
@@ -253,10 +252,30 @@ class ReaderWatch:
                 limits_ms.add(limit_ms)
                 await time_slice.pause()
         await self._group_backlogs.finish(now_ms)
-        self._report()
         if not count:
             return 0, self._groups.settings.of(_ANY_GROUP).stall_warning_ms
         return count, min(limits_ms, default=0)
+
+    def check(self) -> Iterator[Finding]:
+        """Finds what the latest observations show."""
+        overdue = [(reader, stall) for reader, stall in self._longest() if stall.is_overdue]
+        for reader, stall in overdue[:STALLS_SHOWN_MAX]:
+            partition = NONE_ID if reader.reason is Reason.QUEUE else reader.partition
+            yield Finding(
+                ProblemKind.GROUP_STALLED, message_of(reader, stall), reader.topic, partition, reader.group_id
+            )
+        if len(overdue) > STALLS_SHOWN_MAX:
+            yield Finding(ProblemKind.GROUP_STALLED, _MORE.format("stand still"))
+
+        # Groups that stand still in a topic are left out, so that one incident has one notice.
+        stalled = {(reader.group_id, reader.topic) for reader, _ in overdue if reader.reason is not Reason.JOB}
+        lags = self._group_backlogs.growing + self._queue_backlogs.growing
+        growing = Counter({group: lag for group, lag in lags.items() if (group.group_id, group.topic) not in stalled})
+        for group in largest_lags(growing, STALLS_SHOWN_MAX):
+            yield Finding(ProblemKind.LAG_GROWS, backlog_message(group), group.topic, group_id=group.group_id)
+        if len(growing) > STALLS_SHOWN_MAX:
+            yield Finding(ProblemKind.LAG_GROWS, _MORE.format("fall behind"))
+        yield from self._unfit_topics
 
     def families(self) -> Iterator[Family]:
         stalls = [
@@ -277,7 +296,7 @@ class ReaderWatch:
         )
 
     async def _check_dead_letter_topics(self) -> None:
-        """Reports the topics that were changed after a queue had named them, before a dead letter has to wait."""
+        """Finds the topics that were changed after a queue had named them, before a dead letter has to wait."""
         findings: dict[str, Finding] = {}
         time_slice = TimeSlice(self._clock)
         for group in self._groups.groups():
@@ -286,9 +305,10 @@ class ReaderWatch:
                 topic = settings.errors_deadletterqueue_topic_name
                 if topic in self._image().topics and (reason := dead_letter_problem(settings, self._image())):
                     message = f"The queue {group.group_id[:100]!r} cannot write dead letters. {reason}."
-                    findings.setdefault(topic, Finding(topic, NONE_ID, message, group.group_id))
+                    finding = Finding(ProblemKind.DEAD_LETTER_TOPIC_UNFIT, message, topic, group_id=group.group_id)
+                    findings.setdefault(topic, finding)
             await time_slice.pause()
-        self._problems.replace_all(ProblemKind.DEAD_LETTER_TOPIC_UNFIT, findings.values())
+        self._unfit_topics = list(findings.values())
 
     async def _committed_positions(self) -> tuple[_Positions, int]:
         """Returns the offsets that are watched, and the number of all offsets."""
@@ -338,40 +358,7 @@ class ReaderWatch:
         return OTHERS_COMMITTED if offsets else NOTHING_COMMITTED
 
     def _longest(self) -> list[tuple[Reader, Stall]]:
-        return sorted([*self._of_groups.longest, *self._of_queues.longest], key=lambda entry: -_urgency(entry[1]))
-
-    def _report(self) -> None:
-        overdue = [(reader, stall) for reader, stall in self._longest() if stall.is_overdue]
-        findings = [
-            Finding(
-                reader.topic,
-                NONE_ID if reader.reason is Reason.QUEUE else reader.partition,
-                message_of(reader, stall),
-                reader.group_id,
-            )
-            for reader, stall in overdue[:STALLS_SHOWN_MAX]
-        ]
-        if len(overdue) > STALLS_SHOWN_MAX:
-            findings.append(Finding("", NONE_ID, _MORE.format("stand still")))
-        self._problems.replace_all(ProblemKind.GROUP_STALLED, findings)
-        stalled = {(reader.group_id, reader.topic) for reader, _ in overdue if reader.reason is not Reason.JOB}
-        self._report_backlogs(stalled)
-
-    def _report_backlogs(self, stalled: set[tuple[str, str]]) -> None:
-        """Leaves out the groups that stand still in a topic, so that one incident has one notice."""
-        lags = self._group_backlogs.growing + self._queue_backlogs.growing
-        growing = [
-            subscription
-            for subscription, _ in lags.most_common()
-            if (subscription.group_id, subscription.topic) not in stalled
-        ]
-        findings = [
-            Finding(subscription.topic, NONE_ID, backlog_message(subscription), subscription.group_id)
-            for subscription in growing[:STALLS_SHOWN_MAX]
-        ]
-        if len(growing) > STALLS_SHOWN_MAX:
-            findings.append(Finding("", NONE_ID, _MORE.format("fall behind")))
-        self._problems.replace_all(ProblemKind.LAG_GROWS, findings)
+        return list(_longest(self._of_groups.longest | self._of_queues.longest).items())
 
 
 async def _pause(extra_seconds: float) -> None:

@@ -181,8 +181,8 @@ class QueueMetrics:
             if is_recent or progress.is_expiring:
                 group_id, topic, partition = key
                 texts = retention_warnings(group_id[:100], progress.deleted, is_expiring=progress.is_expiring)
-                findings.append(Finding(topic, partition, " ".join(texts), group_id))
-        self._problems.replace_all(ProblemKind.JOBS_EXPIRE, findings)
+                findings.append(Finding(ProblemKind.JOBS_EXPIRE, " ".join(texts), topic, partition, group_id))
+        self._problems.update(self, findings)
 
     def _note_deletions(self, seen: Mapping[QueuePartition, Progress]) -> None:
         """Notes an event if a count of deleted jobs has grown.
@@ -192,8 +192,11 @@ class QueueMetrics:
         counts = {key: count for key, count in self._last_counts.items() if key[0] in self._known}
         for key, progress in seen.items():
             if progress.deleted > counts.get(key, progress.deleted):
-                _, topic, partition = key
-                message = f"Jobs of a queue were deleted before they were done: {progress.deleted} so far."
-                self._problems.note(topic, partition, ProblemKind.JOBS_DELETED, message)
+                group_id, topic, partition = key
+                message = (
+                    f"Jobs of the queue {group_id[:100]!r} were deleted before they were done: {progress.deleted} so "
+                    "far. If nobody uses this queue any more, deleting its group ends this: klamm queues delete"
+                )
+                self._problems.report(ProblemKind.JOBS_DELETED, message, topic, partition, group_id=group_id)
             counts[key] = progress.deleted
         self._last_counts = counts

@@ -6,19 +6,17 @@ timestamps of records are of no use here, because producers choose them.
 
 from __future__ import annotations
 
-import asyncio
 from typing import Final
 
 from ...cluster.problems import Finding
 from ...cluster.process.time_slice import TimeSlice
 from ...proto.identifiers import TopicIdPartition
 from ...proto.problems_pb2 import ProblemKind
+from ...proto.turns import in_turns
 from ..replication.partitions import Partitions
 from .stalls import duration_text
 
 HANGING_SHOWN_MAX: Final = 20
-_PAUSE_SECONDS_MIN: Final = 1
-_PAUSE_SECONDS_PER_REPLICA: Final = 0.001
 
 
 class TransactionWatch:
@@ -33,13 +31,7 @@ class TransactionWatch:
         # When each partition's oldest open transaction was first seen, by the partition and its first offset.
         self._since_ms: dict[tuple[TopicIdPartition, int], int] = {}
 
-    async def watch(self) -> None:
-        """Keeps the notices current."""
-        while True:
-            await self.check(self._partitions.clock.monotonic_ms())
-            await asyncio.sleep(_PAUSE_SECONDS_MIN + _PAUSE_SECONDS_PER_REPLICA * len(self._partitions.by_key))
-
-    async def check(self, now_ms: int) -> None:
+    async def check(self, now_ms: int) -> list[Finding]:
         """Looks at each replica once."""
         message = (
             f"A transaction has been open for over {duration_text(self._timeout_ms_max)}, which is longer than "
@@ -55,7 +47,7 @@ class TransactionWatch:
                 key = (partition.topic_id_partition, first_offset)
                 since_ms[key] = self._since_ms.get(key, now_ms)
                 if partition.leader is not None and now_ms - since_ms[key] > self._timeout_ms_max:
-                    findings.append(Finding(partition.topic, partition.topic_id_partition.partition, message))
+                    findings.append(Finding(ProblemKind.TRANSACTION_HANGS, message, *partition.log.topic_partition))
             await time_slice.pause()
         self._since_ms = since_ms
-        self._partitions.problems.replace_all(ProblemKind.TRANSACTION_HANGS, findings[:HANGING_SHOWN_MAX])
+        return in_turns(findings, "topic")[:HANGING_SHOWN_MAX]

@@ -108,7 +108,7 @@ class AbsentReplicas:
             self._tell_controllers(replica._replace(is_lost=is_lost, even_if_last=self._are_lost))
         if not is_lost:
             message = self._why_it_waits(has_failed=has_failed)
-            self._problems.report(local.topic.name, key.partition, ProblemKind.LOG_FAILED, message)
+            self._problems.report(ProblemKind.LOG_FAILED, message, local.topic.name, key.partition)
         return True
 
     def _why_it_waits(self, *, has_failed: bool) -> str:

@@ -12,6 +12,7 @@ from collections.abc import Callable, Sequence
 from random import Random
 from typing import Final
 
+from ...cluster.problems import Finding
 from ...proto.command_pb2 import Command, CommandResponse, ReplicaConflictCommand
 from ...proto.errors import KafkaStorageError
 from ...proto.identifiers import BrokerEpoch, BrokerId, TopicPartition
@@ -129,10 +130,10 @@ class Conflicts:
         logger.log(
             level, "records_set_aside partition=%s from=%d to=%d folder=%s", guard.replica, first, end, entry.name
         )
-        self._problems.note(
-            *entry.topic_partition,
+        self._problems.report(
             ProblemKind.SET_ASIDE,
             f"It has set the records {first} to {end - 1} aside ({reason}): klamm set-aside list",
+            *entry.topic_partition,
             first_offset=first,
             end_offset=end,
             size_bytes=entry.size_bytes,
@@ -146,9 +147,9 @@ class Conflicts:
         first, end = wanted.first_offset, wanted.end_offset
         before = self._problems.summary()
         self._problems.report(
-            *guard.replica.log.topic_partition,
             ProblemKind.CONFLICT,
             f"It follows again when it has set its records {first} to {end - 1} aside, but {error}",
+            *guard.replica.log.topic_partition,
             first_offset=first,
             end_offset=end,
         )
@@ -158,11 +159,11 @@ class Conflicts:
 
     def _dropped(self, entry: SetAside, makes_room: bool) -> None:
         if makes_room:
-            self._problems.note(
-                *entry.topic_partition,
+            self._problems.report(
                 ProblemKind.SET_ASIDE_DROPPED,
                 f"Records from offset {entry.first_offset} on, which were set aside as a precaution, were dropped to "
                 "stay within log.set.aside.bytes.",
+                *entry.topic_partition,
                 size_bytes=entry.size_bytes,
             )
         elif entry.topic_partition in self._noticed:
@@ -181,12 +182,12 @@ class Conflicts:
             logger.error("set_aside_not_listed error=%s", error)
             return
         newest = {entry.topic_partition: entry for entry in entries if entry.reason is not SetAsideReason.PRECAUTION}
-        for name in sorted(self._noticed - newest.keys()):
-            self._problems.clear(*name, ProblemKind.SET_ASIDE)
         self._noticed = set(newest)
+        findings = []
         for name, entry in newest.items():
             message = f"It has records set aside ({entry.reason}). To export or drop them: klamm set-aside list"
-            self._problems.report(*name, ProblemKind.SET_ASIDE, message)
+            findings.append(Finding(ProblemKind.SET_ASIDE, message, name.topic, name.partition))
+        self._problems.update(self, findings)
 
 
 class _ConflictCommands:

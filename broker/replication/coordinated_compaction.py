@@ -205,11 +205,11 @@ class CoordinatedCompaction:
             logger.warning("compaction_waits partition=%s for=%s from=%d", partition, laggards, held_at)
             message = _WAITS.format(brokers=", ".join(f"broker {broker_id}" for broker_id in laggards))
             topic, number = partition.log.topic_partition
-            partition.host.problems.report(topic, number, ProblemKind.COMPACTION_WAITS, message, first_offset=held_at)
+            partition.host.problems.report(ProblemKind.COMPACTION_WAITS, message, topic, number, first_offset=held_at)
 
     def _end_waiting(self) -> None:
         self._withheld_below = self._held_count = 0
-        self._partition.host.problems.clear(*self._partition.log.topic_partition, ProblemKind.COMPACTION_WAITS)
+        self._partition.host.problems.clear(ProblemKind.COMPACTION_WAITS, *self._partition.log.topic_partition)
 
     # --- the follower ----------------------------------------------------------------------------------------
 
@@ -296,14 +296,14 @@ class CoordinatedCompaction:
             self.recopy_reason = reason
             logger.warning("recopy_started partition=%s end=%d why=%s", partition, log.log_end_offset, reason.name)
             message = _PRESUMED if reason is RecopyReason.PRESUMED_ID else _OUTDATED
-            partition.host.problems.report(*log.topic_partition, ProblemKind.LOG_OUTDATED, message)
+            partition.host.problems.report(ProblemKind.LOG_OUTDATED, message, *log.topic_partition)
 
     def stop_recopying(self) -> None:
         """Ends the recopying, because the log is empty now or must be checked again."""
         if self.recopy_reason is not None:
             self.recopy_reason = None
             self._checked_below = 0
-            self._partition.host.problems.clear(*self._partition.log.topic_partition, ProblemKind.LOG_OUTDATED)
+            self._partition.host.problems.clear(ProblemKind.LOG_OUTDATED, *self._partition.log.topic_partition)
 
 
 def _crc_before(log: PartitionLog, end_offset: Offset) -> int | None:

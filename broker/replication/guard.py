@@ -183,7 +183,7 @@ class ReplicaGuard:
         if self.waits_for is not None or self.keeps is not None or self._is_reported:
             replica = self.replica
             for kind in (ProblemKind.CONFLICT, ProblemKind.RECORDS_KEPT):
-                replica.host.problems.clear(*replica.log.topic_partition, kind)
+                replica.host.problems.clear(kind, *replica.log.topic_partition)
         self.waits_for = self.keeps = self.diverging_offset = None
         self.heard_log_start = Offset(0)
         self._is_reported = False
@@ -328,7 +328,7 @@ class ReplicaGuard:
         replica = self.replica
         topic, number = replica.log.topic_partition
         text = message.format(first=first, last=end - 1, end=end, leader=replica.leader_id, topic=topic, n=number)
-        replica.host.problems.report(topic, number, kind, text, first_offset=first, end_offset=end)
+        replica.host.problems.report(kind, text, topic, number, first_offset=first, end_offset=end)
 
     # --- what `Conflicts` calls ------------------------------------------------------------------------------
 
@@ -350,7 +350,7 @@ class ReplicaGuard:
                 "committed_records_set_aside partition=%s from=%d to=%d", replica, first, replica.high_watermark
             )
         self._set_aside = range(first, wanted.end_offset)
-        replica.host.problems.clear(*replica.log.topic_partition, ProblemKind.CONFLICT)
+        replica.host.problems.clear(ProblemKind.CONFLICT, *replica.log.topic_partition)
         self.waits_for = None
 
 

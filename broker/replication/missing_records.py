@@ -59,13 +59,13 @@ class MissingRecords:
             return
         end = log.log_end_offset
         message = f"At the start, the log was found to be short: {short.reason}."
-        self._problems.note(*log.topic_partition, ProblemKind.LOG_SHORTENED, message, first_offset=end)
+        self._problems.report(ProblemKind.LOG_SHORTENED, message, *log.topic_partition, first_offset=end)
         if log.missing_up_to:
             self._problems.report(
-                *log.topic_partition,
                 ProblemKind.RECORDS_MISSING,
                 f"Committed records are missing on this replica: {short.reason}. It copies them as soon as a replica "
                 "that has them leads. If one is stopped, start it.",
+                *log.topic_partition,
                 first_offset=end,
                 end_offset=log.missing_up_to,
             )
@@ -87,7 +87,7 @@ class MissingRecords:
     def tick(self) -> None:
         """Reports rebuilt files, and checks the watched replicas. Call this every second or so."""
         for name, message in self._log_dirs.rebuilt.take():
-            self._problems.note(*(name or ("", NONE_ID)), ProblemKind.FILE_REBUILT, message)
+            self._problems.report(ProblemKind.FILE_REBUILT, message, *(name or ()))
         for partition in tuple(self._watched):
             self.check(partition)
 
@@ -112,13 +112,13 @@ class MissingRecords:
             are_back = epoch is not None and epoch < watched.lost_in_epoch and replaced_from is None
             if self._clock.monotonic_ms() < watched.until_ms and not are_back:
                 return True
-            self._problems.clear(*log.topic_partition, ProblemKind.RECORDS_LOST)
+            self._problems.clear(ProblemKind.RECORDS_LOST, *log.topic_partition)
             return False
         is_intact = is_filled and replaced_from is None
         if not is_filled and not (partition.in_isr and partition.leader_id is not None):
             return True
         log.stop_missing_records()
-        self._problems.clear(*log.topic_partition, ProblemKind.RECORDS_MISSING)
+        self._problems.clear(ProblemKind.RECORDS_MISSING, *log.topic_partition)
         # Records of which nobody knows that they were committed count only if no other replica could have them.
         is_best_log = partition.leader is not None and log.log_end_offset == watched.end_offset
         was_last_copy = watched.short.is_end_unknown and (watched.was_last_holder or is_best_log)
@@ -138,11 +138,11 @@ class MissingRecords:
             "Committed records were lost" if short.missing_up_to else "Records were lost that may have been committed"
         )
         self._problems.report(
-            *log.topic_partition,
             ProblemKind.RECORDS_LOST,
             f"{what}: the log was damaged ({short.reason}), and the leader has no copy. New records get their offsets, "
             f"so reset consumers that are past offset {first}. See klamm set-aside list and your backups for the lost "
             "ones. This is shown for a day, or until the broker is restarted.",
+            *log.topic_partition,
             first_offset=first,
             end_offset=short.missing_up_to or NONE_ID,
         )

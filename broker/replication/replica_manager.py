@@ -30,6 +30,7 @@ from .offset_lookup import OffsetLookup, epoch_end_offset, known_offset, needs_s
 from .partition import Partition
 from .partition_request import EpochEndOffsetOutcome, ListOffsetOutcome, OffsetQuery
 from .partitions import Partitions
+from .problems import ReplicaProblems
 from .produce import Appender
 from .record_deletion import RecordDeletion, RecordDeletionOutcome, delete_records
 from .streams.command_sender import Submit
@@ -84,6 +85,7 @@ class ReplicaManager:
         send_heartbeat: Callable[[], None] = lambda: None,
         verifier: TransactionVerifier | None = None,
         peer_links: PeerLinks | None = None,
+        problems: ReplicaProblems | None = None,
     ) -> None:
         """Creates the manager.
 
@@ -94,6 +96,7 @@ class ReplicaManager:
         when an invariant is broken: the process must end. `verifier` asks the coordinators of transactions; without
         it, batches of transactions are refused. `send_heartbeat` is called when the controllers should hear from this
         broker at once. Without `peer_links`, no link is ever probed or known to be cut.
+        `problems` is the broker's list, to which the replicas report.
         """
         config = config or ReplicaConfig()
         self._clock = clock
@@ -108,6 +111,7 @@ class ReplicaManager:
             replica_lag_time_max_ms=config.replica_lag_time_max_ms,
             drops_cut_followers=config.drops_cut_followers,
             peer_links=peer_links or PeerLinks(LinkTable(Node(False, broker_id)), clock.monotonic_ms),
+            problems=problems or ReplicaProblems(broker_id, clock),
             validates_records=config.validates_records,
             timeout_factor=config.timeout_factor,
             topic_defaults=config.topic_defaults,

@@ -68,22 +68,22 @@ def check_topic_id_conflict(
     may_lead = partition.leader is None or broker_id in (*partition.isr, *partition.eligible_leader_replicas)
     if may_lead and own is not None and own.size_bytes:
         problems.report(
-            *name,
             ProblemKind.CONFLICT,
             f"The folder {own.directory} has the topic id of this partition, but another name. The replica waits until "
             "another one leads, and then copies the log again. If none can, stop the broker, and rename the folder to "
             f"{name}.",
+            *name,
         )
         raise WrongTopicIdError(f"{name}: its log is in {own.directory}")
     if may_lead and key is not None and has_wrong_topic_id(logs, key, image, broker_id):
         path = f"{logs.logs[key].directory}/{PARTITION_METADATA}"
         problems.report(
-            *name,
             ProblemKind.CONFLICT,
             f"The topic id in {path} is not that of the topic. The replica waits until another one leads, and then "
             "copies the log again. If none can, stop the broker. Then either move the folder away, or, if the "
             f"records are this topic's, write the id {encode_uuid(partition.topic_id)} into that file.",
+            *name,
         )
         raise WrongTopicIdError(f"{name}: the topic id in {path} is not that of the topic")
-    problems.clear(*name, ProblemKind.CONFLICT)
+    problems.clear(ProblemKind.CONFLICT, *name)
     return True

@@ -1,4 +1,4 @@
-"""Finds followers that leave the ISRs and come back again and again, and reports them. Pure.
+"""Finds followers that leave the ISRs and come back again and again. Pure.
 
 A broker that fails leaves thousands of ISRs at once, so the changes are not counted by partition. A follower has
 *dropped out* when it leaves an ISR for the first time since it last joined one. A clean stop does not count, and
@@ -8,11 +8,12 @@ neither does a replica that is moved away.
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Iterator
 from typing import Final
 
 from ...cluster.image import MetadataImage, PartitionImage
-from ...cluster.problems import Problems
-from ...proto.identifiers import NONE_ID, BrokerId
+from ...cluster.problems import Finding
+from ...proto.identifiers import BrokerId
 from ...proto.problems_pb2 import ProblemKind
 
 DROPOUTS_MIN: Final = 5
@@ -22,8 +23,7 @@ WINDOW_MS: Final = 15 * 60_000
 class UnstableFollowers:
     """One per broker, for the partitions that it leads."""
 
-    def __init__(self, problems: Problems) -> None:
-        self._problems = problems
+    def __init__(self) -> None:
         self._dropouts_ms: dict[BrokerId, deque[int]] = {}  # the latest ones of each follower
         self._outside: set[BrokerId] = set()  # they have joined no ISR since they dropped out
 
@@ -38,18 +38,16 @@ class UnstableFollowers:
                 self._outside.add(follower)
                 self._dropouts_ms.setdefault(follower, deque(maxlen=DROPOUTS_MIN)).append(now_ms)
 
-    def tick(self, now_ms: int) -> None:
-        """Reports or ends the problem. Call this regularly."""
+    def check(self, now_ms: int) -> Iterator[Finding]:
+        """Finds the followers that have dropped out often of late."""
         unstable = [
             f"broker-{follower}"
             for follower, times_ms in sorted(self._dropouts_ms.items())
             if len(times_ms) == DROPOUTS_MIN and now_ms - times_ms[0] < WINDOW_MS
         ]
-        if not unstable:
-            self._problems.clear("", NONE_ID, ProblemKind.ISR_UNSTABLE)
-            return
-        message = (
-            f"Some of its followers fall out of sync again and again: {', '.join(unstable)}. Check whether they "
-            "restart or are overloaded, and whether their disks or the network are slow."
-        )
-        self._problems.report("", NONE_ID, ProblemKind.ISR_UNSTABLE, message)
+        if unstable:
+            yield Finding(
+                ProblemKind.ISR_UNSTABLE,
+                f"Some of its followers fall out of sync again and again: {', '.join(unstable)}. Check whether they "
+                "restart or are overloaded, and whether their disks or the network are slow.",
+            )

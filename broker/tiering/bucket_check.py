@@ -18,7 +18,7 @@ from contextlib import suppress
 from typing import Final, TypeVar
 
 from ...proto.command_pb2 import Command, SetBucketMarkerCommand
-from ...proto.identifiers import NONE_ID, BrokerEpoch
+from ...proto.identifiers import BrokerEpoch
 from ...proto.problems_pb2 import ProblemKind
 from ..bucket.bucket import WAS_REPLACED, Bucket
 from ..bucket.round_objects import MARKERS
@@ -175,7 +175,7 @@ class BucketCheck:
             message = f"The broker cannot use its bucket ({reason}). Its disks keep what it cannot upload."
             if is_replaced:
                 message = _REPLACED_MESSAGE
-            self._problems.report("", NONE_ID, ProblemKind.BUCKET_UNAVAILABLE, message)
+            self._problems.report(ProblemKind.BUCKET_UNAVAILABLE, message)
         else:
             logger.info("bucket_available")
-            self._problems.clear("", NONE_ID, ProblemKind.BUCKET_UNAVAILABLE)
+            self._problems.clear(ProblemKind.BUCKET_UNAVAILABLE)

@@ -30,11 +30,12 @@ from textwrap import shorten
 from typing import Final, NamedTuple
 
 from ...cluster.image import MetadataImage
+from ...cluster.problems import Finding
 from ...cluster.process.time_slice import TimeSlice
 from ...proto.command_pb2 import ClaimRoundCommand, Command
 from ...proto.errors import ErrorCode, KafkaError
 from ...proto.forwarding_pb2 import ForwardedRequest, ForwardedResponse
-from ...proto.identifiers import NONE_ID, BrokerEpoch, BrokerId
+from ...proto.identifiers import BrokerEpoch, BrokerId
 from ...proto.rounds_pb2 import Round, RoundPartition, RoundRequest, RoundResponse, TiedPartitions
 from ...transport.background import start_awaited
 from ...transport.backoff import Backoff
@@ -277,8 +278,10 @@ class RestorePoints:
             self.current_ms = None
 
     def report(self) -> None:
+        self._partitions.problems.update(self, self._check())
+
+    def _check(self) -> Iterator[Finding]:
         now_ms = self._clock.monotonic_ms()
-        problems = self._partitions.problems
         self._note_damage(self._inventory.damage)
         if not self.is_in_charge or self._bucket.is_replaced:
             self._current_since_ms = now_ms
@@ -289,10 +292,9 @@ class RestorePoints:
             message = f"The bucket has no complete backup of the current state ({reason})."
             if self._error:
                 message += f" The last attempt to make one has failed ({self._error[:200]})."
-            problems.report("", NONE_ID, ProblemKind.BACKUP_BEHIND, message)
+            yield Finding(ProblemKind.BACKUP_BEHIND, message)
             return
         if now_ms - self._current_since_ms < self._config.backup_interval_ms + BEHIND_MS:
-            problems.clear("", NONE_ID, ProblemKind.BACKUP_BEHIND)
             return
         reason = self._error[:250] or "the bucket is slow"
         message = f"The cluster is not being backed up ({reason}). A restore would lose all that was written since."
@@ -303,7 +305,7 @@ class RestorePoints:
                 f"The backup of {len(names)} partitions is held back ({reasons[:200]}). All others are backed up. "
                 f"A restore would lose the newest records of {shorten(', '.join(names), 150)}."
             )
-        problems.report("", NONE_ID, ProblemKind.BACKUP_BEHIND, message)
+        yield Finding(ProblemKind.BACKUP_BEHIND, message)
 
     # --- one restore point -----------------------------------------------------------------------------------
 

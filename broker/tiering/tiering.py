@@ -9,7 +9,7 @@ import asyncio
 import logging
 import os
 from collections import Counter
-from collections.abc import Callable, Coroutine, Hashable
+from collections.abc import Callable, Coroutine, Hashable, Iterator
 from contextlib import suppress
 from functools import partial
 from random import Random
@@ -17,13 +17,14 @@ from textwrap import shorten
 from typing import Any, Final
 
 from ...cluster.clock import Clock
+from ...cluster.problems import Finding
 from ...cluster.recovery import Recovery
 from ...cluster.remote_log import starting_at
 from ...cluster.settings.deleting import BACKUP_RETENTION
 from ...proto.bucket_pb2 import RemoteLogRecord
 from ...proto.command_pb2 import Command, CommitRemoteLogCommand
 from ...proto.errors import ErrorCode, KafkaError, KafkaStorageError
-from ...proto.identifiers import NONE_ID, BrokerEpoch, Offset
+from ...proto.identifiers import BrokerEpoch, Offset
 from ...transport.background import keep_running
 from ...transport.cancellation import end_tasks
 from ...transport.node_network import NodeNetwork
@@ -203,8 +204,8 @@ class Tiering:
             if partition.leader is not None:
                 self._lead(partition, partition.leader, partition.bucket.history, is_review)
         self._watch_objects()
-        self._report_backlog(now_ms)
-        self._report_pins()
+        self._partitions.problems.update("uploads", self._check_backlog(now_ms))
+        self._partitions.problems.update("pins", self._check_pins())
         self.restore_points.report()
         self.downloads.forget_unused()
 
@@ -346,25 +347,23 @@ class Tiering:
             first_offset = record.end_offset
             reason = "No object has these records"
         else:
-            problems.clear(*name, ProblemKind.BUCKET_DAMAGED)
+            problems.clear(ProblemKind.BUCKET_DAMAGED, *name)
             return
         message = (
             f"{reason}. The leader uploads the records again if its disk has them. If this lasts, put the object back "
             f"from a copy of the bucket, or give up everything before offset {end_offset} with klamm topics trim."
         )
-        problems.report(*name, ProblemKind.BUCKET_DAMAGED, message, first_offset=first_offset, end_offset=end_offset)
+        problems.report(ProblemKind.BUCKET_DAMAGED, message, *name, first_offset=first_offset, end_offset=end_offset)
 
-    def _report_pins(self) -> None:
-        problems = self._partitions.problems
+    def _check_pins(self) -> Iterator[Finding]:
         if not (self._sweeper.pinned_by and self.restore_points.is_in_charge):
-            problems.clear("", NONE_ID, ProblemKind.HISTORY_PINNED)
             return
         cluster_ids = shorten(", ".join(sorted(self._sweeper.pinned_by)), 250)
         message = (
             "The bucket keeps old records of tiered topics, even deleted ones, for clusters that were restored from "
             f"this one: {cluster_ids}. If such a cluster is gone for good, delete the objects under its id."
         )
-        problems.report("", NONE_ID, ProblemKind.HISTORY_PINNED, message)
+        yield Finding(ProblemKind.HISTORY_PINNED, message)
 
     def _is_filling_a_disk(self) -> bool:
         """Returns True if records that wait for their upload are filling a disk.
@@ -383,7 +382,7 @@ class Tiering:
                     waiting[log.disk] += size_bytes
         return any(size_bytes > _BACKLOG_SHARE_MAX * disk.free_bytes for disk, size_bytes in waiting.items())
 
-    def _report_backlog(self, now_ms: int) -> None:
+    def _check_backlog(self, now_ms: int) -> Iterator[Finding]:
         behind = [
             uploader
             for uploader in self.uploaders.values()
@@ -397,10 +396,9 @@ class Tiering:
         elif self._is_filling_a_disk():
             finding = "Records that wait for their upload take more than a tenth of a disk's free space."
         else:
-            self._partitions.problems.clear("", NONE_ID, ProblemKind.UPLOADS_BEHIND)
             return
         message = (
             f"{finding} The disks keep these records beyond their local retention, and refuse writes when they are "
             "full. Check the bucket and the network to it, or add space."
         )
-        self._partitions.problems.report("", NONE_ID, ProblemKind.UPLOADS_BEHIND, message)
+        yield Finding(ProblemKind.UPLOADS_BEHIND, message)

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from ...proto import problems_pb2 as pb
 from ...proto.identifiers import NONE_ID
 from ...proto.links import LinkMap, broken_links_message
-from ...proto.problems import is_fault, kind_name, urgency_of
+from ...proto.problems import severity_of, traits_of
 from ..structs import HiddenTopics, Problem, ProblemList
 
 if TYPE_CHECKING:
@@ -49,8 +49,8 @@ def problem_list(
     problems += _link_problems(link_map((*brokers, *controllers, *filter(None, [quorum]))))
     problems.sort(key=lambda problem: (problem.topic, problem.partition, problem.broker_id, problem.kind))
     return ProblemList(
-        faults=tuple(_problem(problem) for problem in problems if is_fault(problem.kind)),
-        notices=tuple(_problem(problem) for problem in problems if not is_fault(problem.kind)),
+        faults=tuple(_problem(problem) for problem in problems if traits_of(problem).is_fault),
+        notices=tuple(_problem(problem) for problem in problems if not traits_of(problem).is_fault),
         events=tuple(map(_problem, sorted(joined("events"), key=lambda event: event.time_ms))),
         faults_left_out=max(collected.faults_left_out, sum(report.faults_left_out for report in direct.values())),
         notices_left_out=max(collected.notices_left_out, sum(report.notices_left_out for report in direct.values())),
@@ -83,9 +83,9 @@ def _link_problems(links: LinkMap) -> list[pb.Problem]:
 
 
 def _problem(problem: pb.Problem) -> Problem:
-    urgency = urgency_of(problem.kind)
+    traits = traits_of(problem)
     return Problem(
-        kind=kind_name(problem.kind),
+        kind=traits.name,
         message=problem.message,
         topic=problem.topic or None,
         partition=_known(problem.partition),
@@ -94,8 +94,10 @@ def _problem(problem: pb.Problem) -> Problem:
         first_offset=_known(problem.first_offset),
         end_offset=_known(problem.end_offset),
         time_ms=problem.time_ms,
-        severity=urgency.severity,
-        page=urgency.page,
+        severity=severity_of(problem),
+        page=traits.page,
+        group_id=problem.group_id or None,
+        is_of_cluster=traits.is_of_cluster,
     )
 
 

@@ -2,24 +2,26 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
 from textwrap import shorten
 from typing import Final
 
-from ...proto.identifiers import NONE_ID
 from ...proto.problems_pb2 import ProblemKind
 from ...transport.tls.certificates import Expiry
-from ..problems import Problems
+from ..problems import Finding
 
 NOTICE_BEFORE_S: Final = 14 * 86_400
 """This is later than the warning in the log, because tools such as cert-manager renew about 30 days before the end."""
 _DETAILS_LENGTH_MAX: Final = 350
 """This leaves room for the advice in a problem's message."""
+_EXPIRED: Final = "New connections fail until you replace the file. The node needs no restart."
+_EXPIRES: Final = "Replace the file before then. No restart is needed."
+_NOT_RENEWED: Final = "It keeps the old certificates, and may not start again like this. Check the file and its owner."
 
 
-def report_certificates(problems: Problems, expiries: Sequence[Expiry], errors: Sequence[str], now_s: float) -> None:
-    """Reports what is wrong with the certificates of a process, and ends the problems that are over.
+def check_certificates(expiries: Sequence[Expiry], errors: Sequence[str], now_s: float) -> Iterator[Finding]:
+    """Finds what is wrong with the certificates of a process.
 
     :param errors: why files of certificates cannot be used
     """
@@ -28,28 +30,15 @@ def report_certificates(problems: Problems, expiries: Sequence[Expiry], errors: 
         _sentence(expiry, "expires") for expiry in expiries if now_s < expiry.expires_at_s < now_s + NOTICE_BEFORE_S
     ]
     refused = [f"Its files of certificates cannot be used ({error})." for error in errors]
-    _show(
-        problems,
-        ProblemKind.CERTIFICATE_EXPIRED,
-        expired,
-        "New connections fail until you replace the file. The node needs no restart.",
-    )
-    _show(problems, ProblemKind.CERTIFICATE_EXPIRES, expiring, "Replace the file before then. No restart is needed.")
-    _show(
-        problems,
-        ProblemKind.CERTIFICATE_NOT_RENEWED,
-        refused,
-        "It keeps the old certificates, and may not start again like this. Check the file and its owner.",
-    )
+    for kind, details, advice in (
+        (ProblemKind.CERTIFICATE_EXPIRED, expired, _EXPIRED),
+        (ProblemKind.CERTIFICATE_EXPIRES, expiring, _EXPIRES),
+        (ProblemKind.CERTIFICATE_NOT_RENEWED, refused, _NOT_RENEWED),
+    ):
+        if details:
+            yield Finding(kind, f"{shorten(' '.join(details), _DETAILS_LENGTH_MAX)} {advice}")
 
 
 def _sentence(expiry: Expiry, verb: str) -> str:
     what = "The certificate of the authority (CA)" if expiry.is_authority else "The certificate"
     return f"{what} in {expiry.source} {verb} on {datetime.fromtimestamp(expiry.expires_at_s, UTC):%Y-%m-%d %H:%M} UTC."
-
-
-def _show(problems: Problems, kind: ProblemKind.ValueType, details: Sequence[str], advice: str) -> None:
-    if details:
-        problems.report("", NONE_ID, kind, f"{shorten(' '.join(details), _DETAILS_LENGTH_MAX)} {advice}")
-    else:
-        problems.clear("", NONE_ID, kind)

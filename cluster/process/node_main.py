@@ -35,7 +35,7 @@ from ..settings.config_errors import PROTECTS_NOTHING
 from ..settings.node_config import Address
 from .allocator import return_freed_memory
 from .census import log_census
-from .certificate_problems import report_certificates
+from .certificate_problems import check_certificates
 from .failed_tasks import FailedTasks
 from .grpc_threads import read_without_pool
 from .log_format import log_to_stderr, print_error, report_to_starter
@@ -224,7 +224,7 @@ async def _serve(
         addresses = await node.start_or_stop()
         if addresses is not None:
             node.show_failed_tasks(failed_tasks.names)  # early in its start, a node has no list of problems yet
-            tasks.append(keep_running(ProcessWatch(lambda: node.problems).run, name="process-watch"))
+            tasks.append(keep_running(partial(ProcessWatch().run, lambda: node.problems), name="process-watch"))
             _report_certificates(node)
             http = f" http={monitor.address}" if monitor.address else ""
             report_to_starter(f"READY node={role}-{node_id} pid={os.getpid()} {addresses}{http} {_VERSION_FIELDS}")
@@ -250,7 +250,8 @@ async def _serve(
 
 def _report_certificates(node: Node) -> None:
     if node.problems is not None:
-        report_certificates(node.problems, expiries(), renewal_errors(), time.time())  # TLS goes by the real clock
+        now_s = time.time()  # TLS goes by the real clock
+        node.problems.update("certificates", check_certificates(expiries(), renewal_errors(), now_s))
 
 
 async def _call_when_ready(node: Node, on_ready: Callable[[], None]) -> None:

@@ -11,13 +11,12 @@ import errno
 import logging
 import resource
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple
 
-from ...proto.identifiers import NONE_ID
 from ...proto.problems_pb2 import ProblemKind
 from ...transport.local_sockets import open_descriptors
-from ..problems import Problems
+from ..problems import Finding, Problems
 
 logger = logging.getLogger(__name__)
 
@@ -43,59 +42,57 @@ class _Stall(NamedTuple):
 
 
 class ProcessWatch:
-    """One for each process. Lives on its event loop.
+    """One for each process. Lives on its event loop."""
 
-    :param problems: returns the node's list of problems, or None if it has none
-    """
-
-    def __init__(self, problems: Callable[[], Problems | None]) -> None:
-        self._problems = problems
+    def __init__(self) -> None:
+        self._descriptors_max = 0
         self._stalls: deque[_Stall] = deque()
         self._lacks_descriptors_until_s = float("-inf")
 
-    async def run(self) -> None:
-        """Measures the process until it is cancelled."""
+    async def run(self, list_of_node: Callable[[], Problems | None]) -> None:
+        """Measures the process until it is cancelled. `list_of_node` returns None while the node has no list."""
         loop = asyncio.get_running_loop()
         while True:
             for _ in range(_LOOKS_PER_COUNT):
                 due_s = loop.time() + _LOOK_S
                 await asyncio.sleep(_LOOK_S)
                 self.woke_up(loop.time(), late_s=loop.time() - due_s)
+                if (problems := list_of_node()) is not None:
+                    findings = list(self.check(loop.time()))
+                    for finding in findings:
+                        if not problems.has(finding.kind):
+                            logger.warning("process_in_trouble problem=%r", finding.message)
+                    problems.update(self, findings)
             limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
             if limit != resource.RLIM_INFINITY:
                 used = await asyncio.to_thread(count_descriptors)
                 self.counted_descriptors(loop.time(), used=used, limit=limit)
 
     def woke_up(self, now_s: float, *, late_s: float) -> None:
-        """Takes how late the event loop has run a timer, and reports or ends NODE_STALLS."""
+        """Takes how late the event loop has run a timer."""
         stalls = self._stalls
         if late_s >= STALL_S_MIN:
             stalls.append(_Stall(now_s, late_s))
         while stalls and stalls[0].ended_s < now_s - WINDOW_S:
             stalls.popleft()
-        is_stalling = len(stalls) >= STALLS_MIN and sum(stall.length_s for stall in stalls) >= STALLED_S_MIN
-        self._show(ProblemKind.NODE_STALLS, _STALLS if is_stalling else None)
 
     def counted_descriptors(self, now_s: float, *, used: int, limit: int) -> None:
-        """Takes the number of open file descriptors, and reports or ends FEW_DESCRIPTORS."""
+        """Takes the number of open file descriptors."""
         if used >= limit * DESCRIPTORS_SHARE_MAX:
             self._lacks_descriptors_until_s = now_s + WINDOW_S
-        message = (
-            f"It has used all or nearly all of its {limit} file descriptors. Without any, it accepts no connection "
-            "and opens no file. Raise its limit of open files, or find the clients that leave connections open."
-        )
-        self._show(ProblemKind.FEW_DESCRIPTORS, message if now_s < self._lacks_descriptors_until_s else None)
+        self._descriptors_max = limit
 
-    def _show(self, kind: ProblemKind.ValueType, message: str | None) -> None:
-        problems = self._problems()
-        if problems is None:
-            return
-        if message is None:
-            problems.clear("", NONE_ID, kind)
-            return
-        if not problems.has("", NONE_ID, kind):
-            logger.warning("process_in_trouble problem=%r", message)
-        problems.report("", NONE_ID, kind, message)
+    def check(self, now_s: float) -> Iterator[Finding]:
+        """Finds what the measurements of the last minute show."""
+        if len(self._stalls) >= STALLS_MIN and sum(stall.length_s for stall in self._stalls) >= STALLED_S_MIN:
+            yield Finding(ProblemKind.NODE_STALLS, _STALLS)
+        if now_s < self._lacks_descriptors_until_s:
+            yield Finding(
+                ProblemKind.FEW_DESCRIPTORS,
+                f"It has used all or nearly all of its {self._descriptors_max} file descriptors. Without any, it "
+                "accepts no connection and opens no file. Raise its limit of open files, or find the clients that "
+                "leave connections open.",
+            )
 
 
 def count_descriptors() -> int:

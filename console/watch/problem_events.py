@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 from ...client.operations.status.problems import subject_of
 from ...client.operations.wording import partition_list
 from ...client.structs import Problem, ProblemList
+from ...proto.severity import Severity
 from .view import Event
 
 
@@ -306,8 +307,6 @@ _STORIES: Final = {
         "the controllers are no longer behind",
     ),
 }
-_OF_ONE_CONTROLLER: Final = {"link_broken", "node_stalls", "few_descriptors"}
-_OTHER: Final = _Story("info", "{who} has reported something", "", "damage")
 
 
 def problem_events(old: ProblemList, new: ProblemList) -> Iterator[Event]:
@@ -317,7 +316,7 @@ def problem_events(old: ProblemList, new: ProblemList) -> Iterator[Event]:
     known = set(old.events)
     happened = [problem for problem in new.events if problem not in known]
     for group in _grouped((*begun, *happened)):
-        story = _STORIES.get(group[0].kind, _OTHER)
+        story = _story_of(group[0], is_fault=group[0] in new.faults)
         yield Event(story.kind, _title(story.title, group), f"{story.why} {group[0].message}".strip(), story.lesson)
     if new.faults_left_out:  # a fault that is no longer listed may only have been left out
         return
@@ -329,7 +328,7 @@ def problem_events(old: ProblemList, new: ProblemList) -> Iterator[Event]:
         if _identity(problem) not in lasting and _identity(problem)[1:] not in superseded
     ]
     for group in _grouped(ended):
-        if (story := _STORIES.get(group[0].kind, _OTHER)).over:
+        if (story := _story_of(group[0], is_fault=True)).over:
             yield Event("good", _title(story.over, group), "The problem is no longer reported.", story.lesson)
 
 
@@ -353,29 +352,35 @@ def with_last_known(old: ProblemList, new: ProblemList, is_silent: Callable[[int
     )
 
 
-def _identity(problem: Problem) -> tuple[str, str | None, int | None, str]:
-    return problem.kind, problem.topic, problem.partition, _node_of(problem)
+def _story_of(problem: Problem, *, is_fault: bool) -> _Story:
+    """Returns the story of a kind. One that has none is told from what the problem says about itself."""
+    mood = "bad" if is_fault or problem.severity is Severity.CRITICAL else "info"
+    plain = _Story(mood, "{who} reports {kind}", "", "words", "{who} no longer reports {kind}")
+    return _STORIES.get(problem.kind, plain)
+
+
+def _identity(problem: Problem) -> tuple[str, str | None, int | None, str | None, str]:
+    return problem.kind, problem.topic, problem.partition, problem.group_id, _node_of(problem)
 
 
 def _node_of(problem: Problem) -> str:
     """Returns the node that a problem is about, or "" if any controller may report it."""
     if problem.broker_id is not None:
         return f"broker {problem.broker_id}"
-    return f"controller {problem.controller_id}" if problem.kind in _OF_ONE_CONTROLLER else ""
+    return "" if problem.is_of_cluster or problem.topic else f"controller {problem.controller_id}"
 
 
 def _grouped(problems: Iterable[Problem]) -> Iterable[list[Problem]]:
-    groups: dict[tuple[str, str, bool], list[Problem]] = defaultdict(list)
+    groups: dict[tuple[str, str, str | None, bool], list[Problem]] = defaultdict(list)
     for problem in problems:
-        groups[problem.kind, _node_of(problem), problem.topic is None].append(problem)
+        groups[problem.kind, _node_of(problem), problem.group_id, problem.topic is None].append(problem)
     return groups.values()
 
 
 def _title(template: str, group: Sequence[Problem]) -> str:
     first = group[0]
-    title = template.format(
-        who=f"controller {first.controller_id}" if first.broker_id is None else f"broker {first.broker_id}"
-    )
+    who = f"controller {first.controller_id}" if first.broker_id is None else f"broker {first.broker_id}"
+    title = template.format(who=who, kind=first.kind)
     if first.topic is None:
         return title[0].upper() + title[1:]
     names = dict.fromkeys(subject_of(replace(problem, broker_id=None)) for problem in group)

@@ -16,10 +16,10 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from ...cluster.image import MetadataImage, PartitionImage, TopicImage
-from ...cluster.problems import Problems
+from ...cluster.problems import Finding, Problems
 from ...proto.command_pb2 import Command, DeposeLeadersCommand, ElectByLogsCommand, ElectLeadersCommand
 from ...proto.controller_pb2 import BrokerHeartbeat
-from ...proto.identifiers import NONE_ID, BrokerId
+from ...proto.identifiers import BrokerId
 from ...proto.problems_pb2 import ProblemKind
 from ..decisions.election import LiveBrokers, TopicRules
 from ..decisions.limits import ENTRIES_PER_COMMAND_MAX
@@ -97,8 +97,10 @@ class UncleanRecovery:
 
     def resigned(self) -> None:
         """Forgets all elections, because another controller is or will be active."""
-        kinds = (ProblemKind.ELECTION_WAITS, ProblemKind.LEADER_UNREACHABLE, ProblemKind.RECORDS_IN_DOUBT)
-        self._problems.clear_where(lambda problem: problem.kind in kinds)
+        for problem in self._problems.current():
+            if problem.kind in (ProblemKind.ELECTION_WAITS, ProblemKind.RECORDS_IN_DOUBT):
+                self._problems.clear(problem.kind, problem.topic, problem.partition)
+        self._show_unreachable(())
         self._begin()
 
     def image_changed(self, image: MetadataImage) -> None:
@@ -217,10 +219,10 @@ class UncleanRecovery:
     def _show_doubt(self, topic: str, number: int, replicas: Sequence[BrokerId]) -> None:
         if replicas:
             self._in_doubt.add((topic, number))
-            self._problems.report(topic, number, ProblemKind.RECORDS_IN_DOUBT, what_may_be_lost(replicas))
+            self._problems.report(ProblemKind.RECORDS_IN_DOUBT, what_may_be_lost(replicas), topic, number)
         else:
             self._in_doubt.discard((topic, number))
-            self._problems.clear(topic, number, ProblemKind.RECORDS_IN_DOUBT)
+            self._problems.clear(ProblemKind.RECORDS_IN_DOUBT, topic, number)
 
     def _close(self, key: _Key, leader: BrokerId | None) -> None:
         vacancy = self._vacancies.pop(key, None)
@@ -229,7 +231,7 @@ class UncleanRecovery:
         self._end_wait(vacancy)
         if vacancy.result is not None and vacancy.result[0] == leader:
             logger.warning("best_log_elected partition=%s-%d result=%r", vacancy.topic, key[1], vacancy.result[1])
-            self._problems.note(vacancy.topic, key[1], ProblemKind.BEST_LOG_ELECTED, vacancy.result[1])
+            self._problems.report(ProblemKind.BEST_LOG_ELECTED, vacancy.result[1], vacancy.topic, key[1])
 
     def _elections(self, now_ms: int, alive: frozenset[BrokerId]) -> tuple[ElectByLogsCommand, list[_Vacancy]]:
         elections = self._new_elections()
@@ -267,14 +269,14 @@ class UncleanRecovery:
             topic = vacancy.topic
             number = vacancy.partition.partition
             message = why_it_waits(topic, number, wait, leaderless.logs)
-            self._problems.report(topic, number, ProblemKind.ELECTION_WAITS, message)
+            self._problems.report(ProblemKind.ELECTION_WAITS, message, topic, number)
         # The grace is among the limits, because it is the first to apply once an awaited broker has died.
         limits = (QUIET_MS, self._grace_ms, wait.limit_ms or 0)
         vacancy.due_ms = min((now_ms - waited_ms + limit for limit in limits if limit > waited_ms), default=_NEVER)
 
     def _end_wait(self, vacancy: _Vacancy) -> None:
         if vacancy.is_shown:
-            self._problems.clear(vacancy.topic, vacancy.partition.partition, ProblemKind.ELECTION_WAITS)
+            self._problems.clear(ProblemKind.ELECTION_WAITS, vacancy.topic, vacancy.partition.partition)
         vacancy.wait = None
         vacancy.is_shown = False
 
@@ -385,8 +387,8 @@ class UncleanRecovery:
         return deposals
 
     def _show_unreachable(self, unreachable: Iterable[int]) -> None:
-        kind = ProblemKind.LEADER_UNREACHABLE
-        self._problems.clear_where(lambda problem: problem.kind == kind and problem.broker_id not in unreachable)
+        findings = []
         for broker_id in unreachable:
             message = why_it_is_unreachable(self._reachability.cut_off_from(broker_id, self._image.brokers))
-            self._problems.report("", NONE_ID, kind, message, broker_id=broker_id)
+            findings.append(Finding(ProblemKind.LEADER_UNREACHABLE, message, broker_id=broker_id))
+        self._problems.update(self, findings)

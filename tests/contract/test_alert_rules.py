@@ -14,7 +14,7 @@ from harness.fake_clock import FakeClock
 from klamm.cluster.problems import Problems
 from klamm.cluster.process.monitoring.metrics import text_of
 from klamm.cluster.process.monitoring.problem_metrics import problem_families
-from klamm.proto.problems import FIRST_EVENT, URGENCIES, Severity, kind_name
+from klamm.proto.problems import URGENCIES, Severity, kind_name
 
 RULES = Path(__file__).parents[2] / "deploy" / "samples" / "alerts.yml"
 ACTIVE = "kafka_controller_kafkacontroller_activecontrollercount"
@@ -54,8 +54,7 @@ def test_each_kind_fires_with_its_own_severity_and_page(tmp_path: Path, role: st
     text = ""
     for kind in URGENCIES:  # a node keeps only its latest events, so each kind gets a list of its own
         problems = Problems(FakeClock())
-        tell = problems.note if kind >= FIRST_EVENT else problems.report
-        tell("orders", 0, kind, "Something is wrong.")
+        problems.report(kind, "Something is wrong.", "orders", 0)
         text += "".join(piece for family in problem_families(role, problems) for piece in text_of(family))
     history = dict.fromkeys(re.findall(r"^(\S+\}) 1$", text, re.MULTILINE), "1x60")
     assert firing(tmp_path, history, "kind", "severity", "page") == {
@@ -63,6 +62,12 @@ def test_each_kind_fires_with_its_own_severity_and_page(tmp_path: Path, role: st
         for kind, urgency in URGENCIES.items()
         if kind and urgency.severity is not Severity.INFO
     }
+
+
+@pytest.mark.parametrize("severity", [Severity.CRITICAL, Severity.WARNING])
+def test_a_kind_that_the_rules_do_not_know_fires_as_its_node_describes_it(tmp_path: Path, severity: Severity) -> None:
+    history = {f'klamm_broker_problems{{kind="fan_broken",severity="{severity}",page="docs/fans.md"}}': "1x60"}
+    assert firing(tmp_path, history, "kind", "severity", "page") == {("fan_broken", severity, "docs/fans.md")}
 
 
 NODE = 'kafka_cluster="shop",instance="shop-1"'

@@ -137,11 +137,11 @@ class Repairs:
             logger.error(
                 "records_given_up partition=%s first_offset=%d end_offset=%d", partition, first_offset, end_offset
             )
-            partition.host.problems.note(
-                partition.topic,
-                partition.key[1],
+            partition.host.problems.report(
                 ProblemKind.RECORDS_GIVEN_UP,
                 f"An operator has given up the damaged offsets {first_offset} to {end_offset - 1}.",
+                partition.topic,
+                partition.key[1],
                 first_offset=first_offset,
                 end_offset=end_offset,
             )
@@ -231,12 +231,12 @@ class Repairs:
         problems = partition.host.problems
         name = partition.log.topic_partition
         while self._may_be_replaced(partition):
-            problems.report(*name, ProblemKind.LOG_OUTDATED, _STALE_SEGMENTS_LEAD)
+            problems.report(ProblemKind.LOG_OUTDATED, _STALE_SEGMENTS_LEAD, *name)
             is_asked = await self._hand_over(partition)
             await asyncio.sleep((_ASK_AGAIN_MS if is_asked else _RETRY_MS) / 1000)
         self._with_stale_segments.remove(partition)
         if partition.compaction.recopy_reason is None and partition.closed is None:
-            problems.clear(*name, ProblemKind.LOG_OUTDATED)
+            problems.clear(ProblemKind.LOG_OUTDATED, *name)
 
     def _may_be_replaced(self, partition: Partition) -> bool:
         """Returns True while a log with stale segments leads, and another may be better.
@@ -310,14 +310,14 @@ class Repairs:
         if lost:
             message = f"{_described(lost)}, and {_what_is_left(name, running.repair.with_unfit_copy)}{move}"
             problems.report(
-                *name,
                 ProblemKind.UNREPAIRABLE,
                 message,
+                *name,
                 first_offset=lost[0].first_offset,
                 end_offset=lost[0].end_offset,
             )
         else:
-            problems.clear(*name, ProblemKind.UNREPAIRABLE)
+            problems.clear(ProblemKind.UNREPAIRABLE, *name)
         if partition.log.failure is not None:
             what_next = "The repair waits for a restart of the broker, because the log has failed."
         elif running.failure:
@@ -329,11 +329,11 @@ class Repairs:
         if waiting:
             message = f"{_described(waiting)}. {what_next}{move}"
             first, end = waiting[0].first_offset, waiting[0].end_offset
-            problems.report(*name, ProblemKind.DAMAGED, message, first_offset=first, end_offset=end)
+            problems.report(ProblemKind.DAMAGED, message, *name, first_offset=first, end_offset=end)
         elif damage and not lost:
-            problems.report(*name, ProblemKind.DAMAGED, f"A file of the log must be written again. {what_next}")
+            problems.report(ProblemKind.DAMAGED, f"A file of the log must be written again. {what_next}", *name)
         else:
-            problems.clear(*name, ProblemKind.DAMAGED)
+            problems.clear(ProblemKind.DAMAGED, *name)
 
 
 def _what_is_left(name: tuple[str, int], with_unfit_copy: set[BrokerId]) -> str:

@@ -231,18 +231,18 @@ class ReplicaRepair:
             if has_records
             else f"They are empty now, as on {brokers_named(sources)}, where their records were given up or compacted."
         )
-        self._partition.host.problems.note(
-            self._partition.topic,
-            self._partition.key[1],
+        self._partition.host.problems.report(
             ProblemKind.REPAIRED,
             f"Offsets {damaged.first_offset} to {end_offset - 1} were damaged ({damaged.reason}). {outcome}",
+            self._partition.topic,
+            self._partition.key[1],
             first_offset=damaged.first_offset,
             end_offset=end_offset,
             size_bytes=size_bytes,
         )
 
     def _note(self, kind: ProblemKind.ValueType, message: str) -> None:
-        self._partition.host.problems.note(self._partition.topic, self._partition.key[1], kind, message)
+        self._partition.host.problems.report(kind, message, self._partition.topic, self._partition.key[1])
 
 
 def brokers_named(brokers: set[BrokerId]) -> str:

@@ -8,6 +8,7 @@ from datetime import UTC, datetime
 from typing import Final, NamedTuple
 
 from ....proto.severity import EVENT_IS_RECENT_MS, Severity
+from ....proto.turns import in_turns
 from ...structs import Problem, ProblemList
 from ..wording import count_of
 
@@ -99,15 +100,15 @@ def fault_counts(topic: str, reported: ProblemList) -> list[str]:
 def note_findings(reported: ProblemList, now_ms: int, *, events_shown: int = EVENTS_SHOWN) -> list[Finding]:
     """Returns the remarks that are not faults: lasting conditions first, and then events such as repairs.
 
-    Besides the latest `events_shown` events, it has the last one of each kind that still needs a person.
+    Besides the latest `events_shown` events, it has the last one of each kind and group that still needs a person.
     """
-    events = reported.events
-    urgent = {event.kind: event for event in events if _severity_at(event, now_ms) is not Severity.INFO}
-    shown = [
-        event
-        for index, event in enumerate(events)
-        if index >= len(events) - events_shown or event is urgent.get(event.kind)
-    ]
+    latest = in_turns(reversed(reported.events), "kind", "group_id")
+    urgent: dict[tuple[str, str | None], Problem] = {}
+    for event in latest:
+        if len(urgent) < SHOWN_MAX and _severity_at(event, now_ms) is not Severity.INFO:
+            urgent.setdefault((event.kind, event.group_id), event)
+    chosen = {id(event) for event in (*latest[:events_shown], *urgent.values())}
+    shown = [event for event in reported.events if id(event) in chosen]
     return [
         *_findings(reported.notices, reported.notices_left_out, "more note", Severity.INFO),
         *(Finding(f"{_time(event)}, {line_of(event)}", _severity_at(event, now_ms), event.page) for event in shown),
@@ -126,16 +127,21 @@ def _severity_at(event: Problem, now_ms: int) -> Severity:
 def _findings(problems: Sequence[Problem], left_out: int, what: str, of_the_rest: Severity) -> list[Finding]:
     """Returns one finding for each message, because one cause often hits many partitions or all controllers see it.
 
-    The most urgent ones come first, so that the limit does not hide them.
+    The most urgent ones come first. If there are too many, the kinds and the groups share the lines.
     """
     subjects: dict[Finding, dict[str, None]] = defaultdict(dict)
+    examples: dict[Finding, Problem] = {}
     for problem in sorted(problems, key=lambda problem: problem.severity.rank):
-        subjects[Finding(problem.message, problem.severity, problem.page)][subject_of(problem)] = None
-    groups = list(subjects.items())
-    findings = [
-        finding._replace(message=f"{_some_of(list(named))}: {finding.message}") for finding, named in groups[:SHOWN_MAX]
-    ]
-    left_out += sum(len(named) for _, named in groups[SHOWN_MAX:])
+        finding = Finding(problem.message, problem.severity, problem.page)
+        subjects[finding][subject_of(problem)] = None
+        examples.setdefault(finding, problem)
+    shown = in_turns(examples.values(), "kind", "group_id", "topic")[:SHOWN_MAX]
+    findings = []
+    for finding, named in subjects.items():
+        if examples[finding] in shown:
+            findings.append(finding._replace(message=f"{_some_of(list(named))}: {finding.message}"))
+        else:
+            left_out += len(named)
     return [*findings, Finding(f"and {count_of(left_out, what)}", of_the_rest)] if left_out else findings
 
 

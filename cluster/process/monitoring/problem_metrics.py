@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator
 
-from ....proto.problems import FIRST_EVENT, is_fault, kind_name, urgency_of
+from ....proto.problems import EVENT_KINDS, declared_traits, is_fault
 from ....proto.problems_pb2 import ProblemKind
 from ...problems import Problems
 from .metrics import Family, Sample, counter, gauge, label
@@ -32,10 +32,10 @@ def problem_families(role: str, problems: Problems) -> Iterator[Family]:
     yield counter(
         f"klamm_{role}_recoveries_total",
         "Damage that this node has repaired or worked around.",
-        *(Sample(problems.event_counts[kind], text) for kind, text in kinds.items() if kind >= FIRST_EVENT),
+        *(Sample(problems.event_counts[kind], text) for kind, text in kinds.items() if kind in EVENT_KINDS),
     )
 
 
 def _labels(kind: ProblemKind.ValueType) -> str:
-    urgency = urgency_of(kind)
-    return ",".join((label("kind", kind_name(kind)), label("severity", urgency.severity), label("page", urgency.page)))
+    traits = declared_traits(kind)
+    return ",".join((label("kind", traits.name), label("severity", traits.severity), label("page", traits.page)))

@@ -43,7 +43,7 @@ def test_an_alarm_without_damage_is_noticed() -> None:
     async def script(world: ClusterWorld) -> None:
         node = world.brokers[1]
         assert node.process is not None
-        node.process.run(replicas(node)[0].host.problems.report, "t", 0, ProblemKind.DAMAGED, "It is damaged.")
+        node.process.run(replicas(node)[0].host.problems.report, ProblemKind.DAMAGED, "It is damaged.", "t", 0)
 
     with pytest.raises(AssertionError, match="rule 44: broker-1 reports DAMAGED of t-0 without a cause"):
         run_script(script, has_damage=False)

@@ -55,7 +55,7 @@ def test_the_task_of_a_log_fails_only_that_log() -> None:
             for number in (0, 1):
                 await producer.send_and_wait("t", b"after", partition=number)
         assert [partition.leader for partition in partitions.image.topics["t"].partitions] == [2, 1]
-        assert [partitions.problems.has("t", number, ProblemKind.LOG_FAILED) for number in (0, 1)] == [True, False]
+        assert [partitions.problems.has(ProblemKind.LOG_FAILED, "t", number) for number in (0, 1)] == [True, False]
 
     async def main(world: ClusterWorld) -> None:
         await start(world)

@@ -57,7 +57,7 @@ class Running:
 
     @property
     def has_fault(self) -> bool:
-        return self.broker.replica_manager.partitions.problems.has("", -1, ProblemKind.SETTINGS_REJECTED)
+        return self.broker.replica_manager.partitions.problems.has(ProblemKind.SETTINGS_REJECTED)
 
 
 @asynccontextmanager

@@ -6,6 +6,7 @@ import asyncio
 from unittest.mock import AsyncMock, Mock
 
 from harness.fake_clock import FakeClock
+from klamm.broker.access.problems import hide_groups
 from klamm.broker.groups.group_request import GroupType
 from klamm.broker.monitoring.share_metrics import QueueMetrics
 from klamm.broker.shares.delivery import Progress
@@ -30,3 +31,8 @@ def test_only_a_new_deletion_is_an_event_so_that_a_restart_pages_nobody() -> Non
     no_answer = None
     assert [events_after(deleted) for deleted in (3, 3, no_answer, 5, 5)] == [0, 0, 0, 1, 1]
     assert [problem.kind for problem in problems.current()] == [ProblemKind.JOBS_EXPIRE]
+
+    report = problems.summary()
+    assert "'mailers'" in report.events[0].message
+    hide_groups(report, lambda _: False)
+    assert b"mailers" not in report.SerializeToString()

@@ -5,10 +5,13 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
+from klamm.client.network.problems import problem_list
 from klamm.client.structs import Problem, ProblemList
 from klamm.console.site import _pages
-from klamm.console.watch.problem_events import _STORIES, problem_events, with_last_known
+from klamm.console.watch.problem_events import problem_events, with_last_known
 from klamm.console.watch.view import ClusterView
+from klamm.proto import problems_pb2 as pb
+from klamm.proto.controller_pb2 import DescribeQuorumResponse
 from klamm.proto.problems import kind_name
 from klamm.proto.problems_pb2 import ProblemKind
 from klamm.proto.severity import Severity
@@ -60,7 +63,36 @@ def test_the_page_gets_sentences() -> None:
     assert (sent["faults"], sent["notes"]) == (["[warning] orders-0 on broker-2: Offsets 5 to 9 are damaged."], [])
 
 
-@pytest.mark.parametrize("kind", [kind_name(kind) for kind in ProblemKind.values() if kind])
+@pytest.mark.parametrize("kind", [kind_name(kind) for kind in ProblemKind.values()])
 def test_every_kind_is_explained(kind: str) -> None:
     page = _pages.loader.get_source(_pages, "learn.html")[0]  # type: ignore[union-attr]
-    assert f'id="{_STORIES[kind].lesson}"' in page
+    (event,) = problem_events(NOTHING, ProblemList(faults=(replace(DAMAGED, kind=kind),)))
+    assert f'id="{event.lesson}"' in page
+
+
+def from_controllers(kind: int, *controller_ids: int, traits: pb.ProblemTraits | None = None) -> ProblemList:
+    problems = [
+        pb.Problem(kind=ProblemKind.ValueType(kind), message="Look.", broker_id=-1, controller_id=number, traits=traits)
+        for number in controller_ids
+    ]
+    return problem_list(DescribeQuorumResponse(problems=pb.ProblemReport(problems=problems)))
+
+
+def test_an_unknown_kind_is_shown_as_it_describes_itself() -> None:
+    traits = pb.ProblemTraits(name="fan_broken", is_fault=True, severity="critical")
+    one, both = from_controllers(200, 1, traits=traits), from_controllers(200, 1, 2, traits=traits)
+    (begun,) = problem_events(one, both)
+    assert (begun.kind, begun.title, begun.why) == ("bad", "Controller 2 reports fan_broken", "Look.")
+    assert [event.kind for event in problem_events(both, one)] == ["good"]
+    assert ClusterView(0, 1, 1, (), (), reported=one).to_json()["faults"] == ["[critical] controller-1: Look."]
+
+
+@pytest.mark.parametrize(("kind", "count"), [(ProblemKind.DISK_IS_FULL, 1), (ProblemKind.ACCESS_CLOSED, 0)])
+def test_a_second_controller_is_news_only_if_the_problem_is_its_own(kind: int, count: int) -> None:
+    assert len(titles(from_controllers(kind, 1), from_controllers(kind, 1, 2))) == count
+
+
+def test_the_stall_of_one_group_does_not_hide_that_of_another() -> None:
+    first, second = (Problem("group_stalled", name, "orders", 0, broker_id=1, group_id=name) for name in "ab")
+    events = problem_events(ProblemList(notices=(first,)), ProblemList(notices=(first, second)))
+    assert [event.why for event in events] == ["b"]

@@ -30,8 +30,8 @@ from klamm.proto.severity import Severity
 def test_a_problem_of_a_hidden_topic_stays_without_its_name() -> None:
     problems = Problems(FakeClock(), broker_id=1)
     for topic in ("orders", "salaries"):
-        problems.report(topic, 3, ProblemKind.DAMAGED, f"{topic}-3/0.log is damaged", first_offset=5, end_offset=9)
-        problems.note(topic, 3, ProblemKind.REPAIRED, f"{topic}-3/0.log was repaired")
+        problems.report(ProblemKind.DAMAGED, f"{topic}-3/0.log is damaged", topic, 3, first_offset=5, end_offset=9)
+        problems.report(ProblemKind.REPAIRED, f"{topic}-3/0.log was repaired", topic, 3)
     report = problems.summary()
     hide_topics(report, {"orders"}.__contains__)
     assert b"salaries" not in report.SerializeToString()
@@ -55,7 +55,7 @@ def test_describe_cluster_hides_topics_in_the_reports_of_the_broker_and_of_the_c
     )
     cluster.run(create_acls=CreateAclsCommand(entries=[rule.to_message()]))
     problems = Problems(FakeClock(), broker_id=1)
-    problems.report("salaries", 3, ProblemKind.DAMAGED, "salaries-3/0.log is damaged")
+    problems.report(ProblemKind.DAMAGED, "salaries-3/0.log is damaged", "salaries", 3)
     controller = SimpleNamespace(
         describe_quorum=AsyncMock(return_value=DescribeQuorumResponse(problems=problems.summary()))
     )
@@ -94,7 +94,7 @@ def test_a_problem_of_a_hidden_group_or_topic_does_not_name_the_group() -> None:
     problems = Problems(FakeClock(), broker_id=1)
     long_id = "secret" + "x" * GROUP_ID_LENGTH_MAX
     readers = ("orders", "billing"), ("orders", "secret"), ("salaries", "payroll"), ("orders", long_id)
-    problems.replace_all(ProblemKind.GROUP_STALLED, [Finding(topic, 0, name, name) for topic, name in readers])
+    problems.update("stalls", [Finding(ProblemKind.GROUP_STALLED, name, topic, 0, name) for topic, name in readers])
     report = problems.summary()
     hide_topics(report, {"orders"}.__contains__)
     hide_groups(report, lambda name: name not in ("secret", long_id))

@@ -7,14 +7,14 @@ from typing import Any
 import pytest
 from harness.fake_clock import FakeClock
 from klamm.broker.coordination.ledger import StateBudget, account_of
-from klamm.broker.monitoring.limit_watch import LimitWatch
+from klamm.broker.monitoring.limit_watch import check_limits
 from klamm.cluster.problems import Problems
 from klamm.transport.budget import Budget
 
 
 def messages(*budgets: Budget[Any]) -> list[str]:
     problems = Problems(FakeClock(), broker_id=1)
-    LimitWatch(budgets, problems).check()
+    problems.update("limits", check_limits(budgets))
     return [problem.message for problem in problems.current()]
 
 

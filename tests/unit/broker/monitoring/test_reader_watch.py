@@ -8,6 +8,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 from harness.fake_clock import FakeClock
@@ -53,7 +54,7 @@ class Readers:
         records = WaitingRecords(partitions, leader.forwarder.links)
         leader.forwarder.service.handlers["record_searches"] = records.handle
         fake: Any = self
-        self.watch = ReaderWatch(fake, fake, records.search, lambda: partitions.image, self.problems, self.clock)
+        self.watch = ReaderWatch(fake, fake, records.search, lambda: partitions.image, self.clock)
 
     def settings_of(self, group_id: str) -> GroupSettings:
         return replace(
@@ -91,6 +92,7 @@ class Readers:
             await self.watch.check_groups()
             await self.watch.check_queues()
             await self.watch.check_backlogs()
+            self.problems.update(self, self.watch.check())
         return sorted(problem.group_id for problem in self.problems.current())
 
 
@@ -360,9 +362,7 @@ async def test_a_transaction_hangs_if_it_alone_is_open_for_longer_than_allowed(l
     watch = TransactionWatch(partitions, LIMIT_MS)
 
     async def hanging_at(now_ms: int) -> list[tuple[str, int]]:
-        await watch.check(now_ms)
-        hanging = [each for each in partitions.problems.current() if each.kind == ProblemKind.TRANSACTION_HANGS]
-        return [(problem.topic, problem.partition) for problem in hanging]
+        return [(finding.topic, finding.partition) for finding in await watch.check(now_ms)]
 
     await begin_transaction(leader, 1)
     assert await hanging_at(0) == []
@@ -401,3 +401,17 @@ async def test_idle_groups_do_not_keep_the_garbage_collector_busy(leader: ShareL
 @with_share_leader()
 async def test_a_broker_without_groups_watches_for_backlogs_at_the_usual_pace(leader: ShareLeader) -> None:
     assert await Readers(leader).watch.check_backlogs() == (0, LIMIT_MS)
+
+
+@with_share_leader()
+async def test_a_queue_with_many_topics_does_not_hide_the_stall_or_the_lag_of_another(leader: ShareLeader) -> None:
+    places = [*(("loud", f"topic-{number}", 0) for number in range(10 * STALLS_SHOWN_MAX)), ("a-quiet", "t", 0)]
+    for kind, step in ((ProblemKind.GROUP_STALLED, 0), (ProblemKind.LAG_GROWS, 1)):
+        readers = Readers(leader)
+        for number in range(1, 4):
+            done = step * number
+            lag = 2_000 * number
+            progress = Progress(done, done + lag, lag, lag - 1, 1, 0, 0, first_offset_in_work=done)
+            readers.refresh = AsyncMock(return_value=dict.fromkeys(places, progress))  # type: ignore[method-assign]
+            await readers.named_after(LIMIT_MS // 2)
+        assert {each.group_id for each in readers.problems.current() if each.kind == kind} == {"", "loud", "a-quiet"}

@@ -16,7 +16,7 @@ WITHOUT_3 = (1, 2)
 class Leader:
     def __init__(self) -> None:
         self._problems = Problems(FakeClock(), broker_id=1)
-        self._followers = UnstableFollowers(self._problems)
+        self._followers = UnstableFollowers()
 
     def change(
         self, before: Sequence[int], after: Sequence[int], *, replicas: Sequence[int] = ALL, is_stopping: bool = False
@@ -25,7 +25,7 @@ class Leader:
         self._followers.isr_changed(Mock(isr=before), Mock(isr=after, replicas=replicas), image, 0)
 
     def messages(self, now_ms: int = 0) -> list[str]:
-        self._followers.tick(now_ms)
+        self._problems.update(self, self._followers.check(now_ms))
         return [problem.message for problem in self._problems.current()]
 
 

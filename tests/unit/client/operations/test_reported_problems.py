@@ -7,11 +7,12 @@ from dataclasses import replace
 import pytest
 from klamm.client.network.problems import problem_list
 from klamm.client.operations.status.cluster_status import ClusterStatus
-from klamm.client.operations.status.problems import SHOWN_MAX, fault_counts
+from klamm.client.operations.status.problems import SHOWN_MAX, fault_counts, note_lines
 from klamm.client.structs import Problem, ProblemList
 from klamm.proto import problems_pb2 as pb
 from klamm.proto.broker_pb2 import DescribeClusterResponse
 from klamm.proto.controller_pb2 import DescribeQuorumResponse
+from klamm.proto.severity import Severity
 
 DAMAGED = Problem("damaged", "Offsets 5 to 9 are damaged.", "orders", 0, broker_id=2)
 
@@ -87,3 +88,53 @@ def test_what_a_node_says_itself_counts_instead_of_its_last_heartbeat() -> None:
     found = problem_list(active, brokers, [active, standby])
     assert [fault.message for fault in found.faults] == ["file", "clock", "of 2", "new"]
     assert found.unheard_brokers == (4,)
+
+
+def received(problem: pb.Problem) -> ProblemList:
+    return problem_list(DescribeQuorumResponse(problems=pb.ProblemReport(problems=[problem])))
+
+
+@pytest.mark.rules("44")
+@pytest.mark.parametrize(("number", "is_fault"), [(200, True), (31, False)])
+def test_an_unknown_kind_is_shown_as_it_describes_itself(number: int, is_fault: bool) -> None:
+    traits = pb.ProblemTraits(name="fan_broken", is_fault=is_fault, severity="critical", page="docs/fans.md")
+    problem = pb.Problem(kind=pb.ProblemKind.ValueType(number), message="It is hot.", broker_id=2, traits=traits)
+    found = status(received(problem))
+    assert found.healthy is not is_fault
+    assert [*found.faults, *found.notices] == [("broker-2: It is hot.", Severity.CRITICAL, "docs/fans.md")]
+    assert found.to_json()["reported"]["faults" if is_fault else "notices"][0]["kind"] == "fan_broken"
+
+
+def test_an_unknown_severity_counts_as_a_warning() -> None:
+    (notice,) = received(pb.Problem(traits=pb.ProblemTraits(severity="dire"))).notices
+    assert notice.severity is Severity.WARNING
+
+
+@pytest.mark.rules("44")
+@pytest.mark.parametrize(
+    ("number", "name", "is_fault", "severity"),
+    [
+        (22, "disk_is_full", True, Severity.CRITICAL),
+        (40, "single_controller", False, Severity.INFO),
+        (0, "unknown_problem", True, Severity.WARNING),
+    ],
+)
+def test_a_problem_of_an_older_node_is_judged_by_its_number(
+    number: int, name: str, is_fault: bool, severity: Severity
+) -> None:
+    reported = received(pb.Problem(kind=pb.ProblemKind.ValueType(number)))
+    (problem,) = reported.faults if is_fault else reported.notices
+    assert (problem.kind, problem.severity) == (name, severity)
+
+
+def test_no_kind_and_no_group_takes_all_lines_of_the_status() -> None:
+    flood = [Problem("jobs_expire", f"Lost {number}.", "a", number, group_id="loud") for number in range(2 * SHOWN_MAX)]
+    other_group = Problem("jobs_expire", "Of another group.", "b", group_id="quiet")
+    other_kind = Problem("open_to_nodes", "Of another kind.", broker_id=1, severity=Severity.INFO)
+    for reported in (
+        ProblemList(notices=(*flood, other_group, other_kind)),
+        ProblemList(events=(other_group, other_kind, *flood)),
+    ):
+        text = " ".join(note_lines(reported, 0))
+        assert other_group.message in text
+        assert other_kind.message in text

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from harness.fake_clock import FakeClock
 from klamm.cluster.problems import Problems
-from klamm.cluster.process.certificate_problems import report_certificates
+from klamm.cluster.process.certificate_problems import check_certificates
 from klamm.proto.problems import is_fault
 from klamm.proto.problems_pb2 import ProblemKind
 from klamm.transport.tls.certificates import Expiry
@@ -22,20 +22,24 @@ def test_the_end_of_a_certificate_is_reported_until_it_is_renewed(
     days: int, kinds: list[int], is_authority: bool
 ) -> None:
     problems = Problems(FakeClock(), controller_id=1)
-    report_certificates(problems, [Expiry(NOW_S + days * DAY_S, "/etc/a.pem", is_authority)], [], NOW_S)
+    problems.update(
+        "certificates", check_certificates([Expiry(NOW_S + days * DAY_S, "/etc/a.pem", is_authority)], [], NOW_S)
+    )
     assert [problem.kind for problem in problems.current()] == kinds
     for problem in problems.current():
         assert "/etc/a.pem" in problem.message
         assert ("authority" in problem.message) == is_authority
         assert is_fault(problem.kind) == (days == 0)
 
-    report_certificates(problems, [Expiry(NOW_S + 365 * DAY_S, "/etc/a.pem", is_authority)], [], NOW_S)
+    problems.update(
+        "certificates", check_certificates([Expiry(NOW_S + 365 * DAY_S, "/etc/a.pem", is_authority)], [], NOW_S)
+    )
     assert problems.current() == []
 
 
 def test_a_failed_renewal_is_a_notice_that_says_why() -> None:
     problems = Problems(FakeClock(), broker_id=1)
-    report_certificates(problems, [], ["/etc/a.pem: Permission denied"], NOW_S)
+    problems.update("certificates", check_certificates([], ["/etc/a.pem: Permission denied"], NOW_S))
     (problem,) = problems.current()
     assert not is_fault(problem.kind)
     assert "/etc/a.pem: Permission denied" in problem.message
@@ -44,7 +48,7 @@ def test_a_failed_renewal_is_a_notice_that_says_why() -> None:
 def test_the_message_stays_the_same_while_time_passes() -> None:
     problems = Problems(FakeClock(), broker_id=1)
     expiries = [Expiry(NOW_S + 5 * DAY_S, "/etc/a.pem", is_authority=False)]
-    report_certificates(problems, expiries, [], NOW_S)
+    problems.update("certificates", check_certificates(expiries, [], NOW_S))
     first = problems.summary()
-    report_certificates(problems, expiries, [], NOW_S + DAY_S)
+    problems.update("certificates", check_certificates(expiries, [], NOW_S + DAY_S))
     assert problems.summary() is first

@@ -7,8 +7,6 @@ import resource
 from unittest.mock import Mock
 
 import pytest
-from harness.fake_clock import FakeClock
-from klamm.cluster.problems import Problems
 from klamm.cluster.process import process_watch
 from klamm.cluster.process.process_watch import WINDOW_S, ProcessWatch, count_descriptors
 from klamm.proto.problems_pb2 import ProblemKind
@@ -20,24 +18,22 @@ from klamm.proto.problems_pb2 import ProblemKind
     ids=["four seconds of five", "many shorter ones", "one long pause", "a few hiccups", "a busy loop"],
 )
 def test_only_repeated_long_stalls_are_reported(stalls_s: list[float], is_reported: bool) -> None:
-    problems = Problems(FakeClock(), broker_id=1)
-    watch = ProcessWatch(lambda: problems)
+    watch = ProcessWatch()
     now_s = 0.0
     for stall_s in stalls_s:
         now_s += 1 + stall_s
         watch.woke_up(now_s, late_s=stall_s)
-    assert problems.has("", -1, ProblemKind.NODE_STALLS) is is_reported
+    assert [finding.kind for finding in watch.check(now_s)] == [ProblemKind.NODE_STALLS] * is_reported
     watch.woke_up(now_s + WINDOW_S, late_s=0)
-    assert problems.current() == []
+    assert list(watch.check(now_s + WINDOW_S)) == []
 
 
 def test_a_lack_of_descriptors_is_reported_until_it_has_been_over_for_a_while() -> None:
-    problems = Problems(FakeClock(), controller_id=1)
-    watch = ProcessWatch(lambda: problems)
+    watch = ProcessWatch()
     reported = []
     for now_s, used in ((0, 800), (5, 950), (10, 100), (5 + WINDOW_S, 100)):
         watch.counted_descriptors(now_s, used=used, limit=1000)
-        reported.append(problems.has("", -1, ProblemKind.FEW_DESCRIPTORS))
+        reported.append(ProblemKind.FEW_DESCRIPTORS in {finding.kind for finding in watch.check(now_s)})
     assert reported == [False, True, True, False]
 
 

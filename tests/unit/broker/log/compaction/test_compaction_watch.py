@@ -18,15 +18,15 @@ class WatchedDisk(CleanedDisk):
     def __init__(self) -> None:
         super().__init__()
         self.problems = Problems(self.clock)
-        self.watch = CompactionWatch(lambda: [self.manager], self.problems)
+        self.watch = CompactionWatch(lambda: [self.manager])
 
     def make_dirty(self) -> None:
         fill(self.log)
         self.flush()
 
     def is_behind_at(self, now_s: float) -> bool:
-        asyncio.run(self.watch.check(now_s))
-        return self.problems.has("topic", 0, ProblemKind.COMPACTION_BEHIND)
+        self.problems.update(self, asyncio.run(self.watch.check(now_s)))
+        return self.problems.has(ProblemKind.COMPACTION_BEHIND, "topic", 0)
 
 
 def test_a_log_is_reported_until_it_is_compacted() -> None:

@@ -21,7 +21,7 @@ class Broker:
     def __init__(self) -> None:
         self.manager: Any = SimpleNamespace(logs={})
         self.problems = Problems(FakeClock())
-        self.watch = ProducerWatch(lambda: [self.manager], self.problems, lambda: 4 * 20 * PRODUCER_BYTES)
+        self.watch = ProducerWatch(lambda: [self.manager], lambda: 4 * 20 * PRODUCER_BYTES)
 
     def add_log(self, topic: str, partition: int, producer_count: int) -> None:
         states = ProducerStates()
@@ -32,7 +32,7 @@ class Broker:
         self.manager.logs[name] = SimpleNamespace(topic_partition=name, producer_states=states)
 
     def reported_topics(self) -> list[str]:
-        self.watch.check()
+        self.problems.update(self, self.watch.check())
         return sorted(problem.topic for problem in self.problems.current())
 
     def metric(self) -> float:
