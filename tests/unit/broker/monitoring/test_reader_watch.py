@@ -168,6 +168,17 @@ async def test_many_partitions_without_offsets_do_not_hide_those_with_one(leader
 
 
 @with_share_leader()
+async def test_one_group_does_not_use_up_the_watch_for_partitions_without_offsets(leader: ShareLeader) -> None:
+    readers = Readers(leader)
+    readers.topics = ["t"]
+    await leader.fill(3)
+    readers.committed = {"first": None, "second": None}
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(reader_watch, "UNCOMMITTED_MAX", 1)
+        assert await readers.named_after(LIMIT_MS) == ["first", "second"]
+
+
+@with_share_leader()
 async def test_markers_aborted_records_and_open_transactions_are_no_lag(leader: ShareLeader) -> None:
     readers = Readers(leader)
     await begin_transaction(leader, 1)
