@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from klamm.broker.membership import lifecycle
-from klamm.cluster.problems import Problems
+from klamm.cluster.problems import Finding, Problems
 from klamm.controller.session_driver import SessionDriver, SessionStream
 from klamm.proto.controller_pb2 import BrokerHeartbeat
 from klamm.proto.identifiers import BrokerId
@@ -27,7 +27,7 @@ class ReportOracle:
     def __init__(self, oracles: Oracles, hooks: Hooks) -> None:
         self._oracles, self._world = oracles, oracles.world
         self._told: set[tuple[object, str, int, int]] = set()
-        hooks.after(Problems, "report", self._reported)
+        hooks.after(Problems, "_keep", self._reported)
         self._when_sent: dict[tuple[int, int], list[ProblemReport]] = {}  # by broker epoch and the heartbeat's time
         hooks.after(lifecycle, "BrokerHeartbeat", self._heartbeat_made)
         hooks.after(SessionDriver, "_heartbeat", self._heartbeat_taken)
@@ -45,7 +45,8 @@ class ReportOracle:
                 44, f"after its heartbeat, broker-{sent.broker_id} seems to have other problems"
             )
 
-    def _reported(self, _: None, __: Problems, topic: str, partition: int, kind: Any, message: str, **___: Any) -> None:
+    def _reported(self, _: None, __: Problems, ___: object, finding: Finding) -> None:
+        kind, message, topic, partition = finding[:4]
         process = current_process.get()
         node = next((each for each in self._world.nodes if each.process is process), None)
         if node is None or (process, topic, partition, kind) in self._told:
