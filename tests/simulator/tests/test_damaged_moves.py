@@ -83,11 +83,11 @@ def test_a_cancellation_heeds_known_damage_and_keeps_what_was_copied() -> None:
         world.brokers[3].kill()
         await move(world, [1, 3])
         await asyncio.sleep(2)
-        problems_of(world, 2).report("orders", 0, ProblemKind.DAMAGED, "Offsets cannot be read.")
+        problems_of(world, 2).report(ProblemKind.DAMAGED, "Offsets cannot be read.", "orders", 0)
         await seen_at_broker_1(world, lambda cluster: bool(cluster.problems.faults))
         with pytest.raises(KafkaError, match="Only damaged replicas of orders:0"):
             await move(world, None)
-        problems_of(world, 2).clear("orders", 0, ProblemKind.DAMAGED)
+        problems_of(world, 2).clear(ProblemKind.DAMAGED, "orders", 0)
         await seen_at_broker_1(world, lambda cluster: not cluster.problems.faults)
         await move(world, None)
         await world.until(lambda: holders(world) == [2], "the move is taken back")

@@ -26,7 +26,7 @@ def test_a_problem_outlasts_the_active_controller_and_ends_with_its_topic() -> N
 
     async def main(world: ClusterWorld) -> None:
         await start(world)
-        problems_of(world, 2).report("orders", 1, ProblemKind.FILE_DAMAGED, "A file is damaged.")
+        problems_of(world, 2).report(ProblemKind.FILE_DAMAGED, "A file is damaged.", "orders", 1)
         before = await seen_at_broker_1(world, lambda cluster: bool(cluster.problems.faults))
         assert [(each.topic, each.partition, each.broker_id) for each in before.problems.faults] == [("orders", 1, 2)]
         server = world.brokers[2].server
@@ -143,9 +143,9 @@ def test_a_restarted_broker_is_not_ready_while_it_is_repaired(monkeypatch: pytes
         await world.until(
             lambda: all(2 in each.isr for _, each in server.components.metadata.image.partitions()), "it is in sync"
         )
-        problems_of(world, 2).report("orders", 0, ProblemKind.DAMAGED, "It is being repaired.")
+        problems_of(world, 2).report(ProblemKind.DAMAGED, "It is being repaired.", "orders", 0)
         assert server.not_ready() == "1 damaged replicas are being repaired from other brokers"
-        problems_of(world, 2).clear("orders", 0, ProblemKind.DAMAGED)
+        problems_of(world, 2).clear(ProblemKind.DAMAGED, "orders", 0)
         with monkeypatch.context() as patch:
             patch.setattr(type(server._workers), "behind", {1002})
             assert "the worker 1002 has yet to catch up or to repair damage" in (server.not_ready() or "")
@@ -162,7 +162,7 @@ def test_no_move_leaves_only_damaged_replicas() -> None:
 
     async def main(world: ClusterWorld) -> None:
         await start(world)
-        problems_of(world, 2).report("orders", 1, ProblemKind.DAMAGED, "Offsets cannot be read.")
+        problems_of(world, 2).report(ProblemKind.DAMAGED, "Offsets cannot be read.", "orders", 1)
         await seen_at_broker_1(world, lambda cluster: bool(cluster.problems.faults))
         with pytest.raises(KafkaError, match="Only damaged replicas of orders:1"):
             await as_client(world, move(world, [2]))

@@ -106,7 +106,7 @@ def test_a_failed_disk_costs_its_own_replicas_until_it_is_back() -> None:
         assert [await send(world, *each) for each in (("alone", 1), ("new", 0), ("orders", 0))] == [1, 0, 20]
         await world.until(lambda: 2 in state(world, "meanwhile", 0).isr, "a replica that was never there is created")
         assert sorted(logs(world)) == ["b/alone-1", "b/led-1", "b/meanwhile-0", "b/new-0", "b/orders-1"]
-        assert problems_of(world, 2).has("alone", 0, ProblemKind.LOG_FAILED)
+        assert problems_of(world, 2).has(ProblemKind.LOG_FAILED, "alone", 0)
 
         await stop(world, 2)
         disk.dead_folders.clear()
@@ -230,7 +230,7 @@ def test_a_log_that_was_given_up_does_not_pass_for_its_missing_successor(is_last
                 await start_again(world)
                 await asyncio.sleep(12)  # past the grace of an election
                 assert (state(world, "pair", 0).leader, state(world, "alone", 0).leader) == (None, 2)
-                assert problems_of(world, 2).has("pair", 0, ProblemKind.LOG_FAILED)
+                assert problems_of(world, 2).has(ProblemKind.LOG_FAILED, "pair", 0)
                 await stop(world, 2)
             world.broker_properties["log.dirs"] += ",/hidden"
         await start_again(world)
