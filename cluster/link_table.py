@@ -154,7 +154,11 @@ class LinkTable:
 
     def own_report(self, now_ms: int) -> Report:
         """Returns what this node says about itself."""
-        failures = (link.failure for link in self.links.values() if link.failure is not None)
+        failures = (
+            link.failure._replace(is_cut=link.state is LinkState.CUT)
+            for link in self.links.values()
+            if link.failure is not None
+        )
         suspected = (node.node_id for node, until_ms in self._suspected_until_ms.items() if now_ms < until_ms)
         return Report(
             node=self.node,
@@ -174,6 +178,15 @@ class LinkTable:
     def report_of(self, node: Node) -> Report | None:
         """Returns the newest report of another node, if there is one."""
         return self._reports.report_of(node)
+
+    def cut_at_either_end(self, link: Link, now_ms: int) -> Failure | None:
+        """Returns the failed probes that have cut a link: this node's own, or those in a fresh report of the other."""
+        if link.state is LinkState.CUT:
+            return link.failure
+        report = self.report_of(link.node)
+        if report is None or now_ms - report.made_ms > SLOW_INTERVAL_MS:
+            return None
+        return next((failure for failure in report.failures if failure.is_cut and failure.target == self.node), None)
 
     def take_answer(self, reports: Iterable[LinkReport], asked_ms: int, now_ms: int) -> None:
         """Takes the reports in the answer to a probe that was sent at `asked_ms`."""

@@ -101,6 +101,7 @@ class FailedProbes(_message.Message):
     LAST_MS_FIELD_NUMBER: _builtins.int
     TIME_MS_FIELD_NUMBER: _builtins.int
     ONLY_LARGE_FIELD_NUMBER: _builtins.int
+    IS_CUT_FIELD_NUMBER: _builtins.int
     address: _builtins.str
     first_ms: _builtins.int
     """how long before the report the first one began"""
@@ -110,6 +111,8 @@ class FailedProbes(_message.Message):
     """when the first one failed, by the wall clock of the node that probes"""
     only_large: _builtins.bool
     """in the latest attempt, a small probe was answered and a padded one was not"""
+    is_cut: _builtins.bool
+    """the node that probes has found the link to be cut (cluster/link.py)"""
     @_builtins.property
     def target(self) -> Global___LinkEnd: ...
     def __init__(
@@ -121,10 +124,11 @@ class FailedProbes(_message.Message):
         last_ms: _builtins.int = ...,
         time_ms: _builtins.int = ...,
         only_large: _builtins.bool = ...,
+        is_cut: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["target", b"target"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "first_ms", b"first_ms", "last_ms", b"last_ms", "only_large", b"only_large", "target", b"target", "time_ms", b"time_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "first_ms", b"first_ms", "is_cut", b"is_cut", "last_ms", b"last_ms", "only_large", b"only_large", "target", b"target", "time_ms", b"time_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -61,12 +61,13 @@ class PeerLinks:
         self._on_new_connection = callback
 
     def cut_brokers(self) -> dict[BrokerId, int]:
-        """Returns the active brokers that run but cannot be reached, with the time when their probes began to fail."""
-        return {
-            BrokerId(link.node.node_id): link.failure.since_ms
-            for link in self._active_links()
-            if link.state is LinkState.CUT and link.failure is not None
-        }
+        """Returns the active brokers whose link to this one is cut, with the time when the probes began to fail.
+
+        A cut at either end counts, because a firewall may block a follower's connections and let its leader's pass.
+        """
+        now_ms = self._now_ms()
+        cuts = {link.node: self._table.cut_at_either_end(link, now_ms) for link in self._active_links()}
+        return {BrokerId(node.node_id): cut.since_ms for node, cut in cuts.items() if cut is not None}
 
     # --- for elections ---------------------------------------------------------------------------------------
 
@@ -122,7 +123,7 @@ class PeerLinks:
                 if node.is_controller:
                     self._table.ask_soon(node, now_ms)
         else:
-            for broker_id in self._fellow_replicas(set(self.cut_brokers())):
+            for broker_id in self._fellow_replicas(set(self.reach().unreachable)):
                 self.suspect(broker_id)
 
     def _fellow_replicas(self, cut: set[BrokerId]) -> set[BrokerId]:

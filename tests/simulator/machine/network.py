@@ -178,6 +178,7 @@ class Network:
         self.between_nodes_ms = 0.0  # additional delay for all messages from one node to another
         self.impairments: dict[tuple[str, str], Impairment] = {}  # by source and target
         self._cut: set[tuple[str, str]] = set()
+        self._rejected: set[tuple[str, str]] = set()
         self._listeners: dict[tuple[str, int], tuple[Process, Accept]] = {}
         self._ends: dict[End, None] = {}
         self._digest = hashlib.blake2b(digest_size=16)
@@ -211,7 +212,7 @@ class Network:
             await asyncio.sleep(0.1)
         await asyncio.sleep(self.delay_s(process.host, host) + self.delay_s(host, process.host))
         found = self._listeners.get((host, port))
-        if found is None or not found[0].alive:
+        if found is None or not found[0].alive or (process.host, host) in self._rejected:
             raise ConnectionRefusedError(f"{host}:{port} refuses connections")
         server, accept = found
         process.next_port += 1
@@ -243,6 +244,13 @@ class Network:
         self._cut.add((source, target))
         self.loop.call_at(self.loop.time() + KEEPALIVE_S, self._give_up, source, target)
 
+    def reject(self, source: str, target: str) -> None:
+        """Resets the connections between two hosts, and refuses new ones from `source`, as a firewall's rule does."""
+        self._rejected.add((source, target))
+        for end in list(self._ends):
+            if (end.host, end.peer.host) == (source, target):
+                self.reset(end)
+
     def impair(self, source: str, target: str, impairment: Impairment) -> None:
         """Narrows the link from `source` to `target`, or makes it lose large messages, until it is reconnected."""
         self.impairments[source, target] = impairment
@@ -250,8 +258,9 @@ class Network:
 
     def reconnect(self, ways: Iterable[tuple[str, str]] | None = None) -> None:
         """Opens and repairs these directions again; None: all."""
-        links = {*self._cut, *self.impairments} if ways is None else set(ways)
+        links = {*self._cut, *self._rejected, *self.impairments} if ways is None else set(ways)
         self._cut -= links
+        self._rejected -= links
         repaired = links & self.impairments.keys()
         for link in repaired:
             del self.impairments[link]

@@ -98,6 +98,31 @@ def test_a_follower_behind_a_cut_link_leaves_the_isr_early_and_returns() -> None
     run(script)
 
 
+@pytest.mark.usefixtures("probes")
+def test_a_follower_leaves_the_isr_early_if_only_its_own_connections_are_blocked() -> None:
+    async def script(world: ClusterWorld, producer: AsyncProducer) -> None:
+        epoch = state_of(world).leader_epoch
+        world.network.reject(world.brokers[3].host, world.brokers[1].host)
+        assert await write_s(world, producer) < LAG_TIME_S / 2
+        assert (set(state_of(world).isr), state_of(world).leader_epoch) == ({1, 2}, epoch)
+        world.network.reconnect()
+        await world.until(lambda: len(state_of(world).isr) == 3 and not has_cut_links(world), "it is in sync again")
+
+    run(script)
+
+
+@pytest.mark.usefixtures("probes")
+def test_a_leader_whose_port_is_blocked_gives_way_before_it_drops_its_followers() -> None:
+    async def script(world: ClusterWorld, producer: AsyncProducer) -> None:
+        for broker_id in (2, 3):
+            world.network.reject(world.brokers[broker_id].host, world.brokers[1].host)
+        assert await write_s(world, producer) < LAG_TIME_S
+        assert state_of(world).leader in (2, 3)
+        assert {2, 3} <= set(state_of(world).isr)
+
+    run(script)
+
+
 def test_an_operator_who_sets_the_lag_time_gets_all_of_it() -> None:
     async def script(world: ClusterWorld, producer: AsyncProducer) -> None:
         cut_leader_from(world, 3)

@@ -8,9 +8,11 @@ import pytest
 from harness.link_tables import CONTROLLER, ScriptedTable
 from harness.metadata_cluster import cluster_of
 from klamm.broker.detection.peer_links import PeerLinks, Reach
-from klamm.cluster.link import MISSES_BEFORE_CUT, Size
+from klamm.cluster.link import MISSES_BEFORE_CUT, PATIENCE_MS, Size
+from klamm.cluster.link_table import SLOW_INTERVAL_MS
 from klamm.proto.controller_pb2 import BrokerHeartbeat
 from klamm.proto.identifiers import BrokerId
+from klamm.proto.links_pb2 import LinkReport
 
 pytestmark = pytest.mark.rules("38")
 
@@ -56,6 +58,38 @@ def test_heartbeats_name_a_cut_broker_until_it_answers() -> None:
     broker.reach(2, Size.SMALL)
     assert broker.heartbeat() == ([], [])
     assert len(broker.changes) == 3
+
+
+def report_about_broker_1(misses: int) -> LinkReport:
+    """Returns the report of broker 3, which has missed this many probes of broker 1."""
+    prober = ScriptedTable()
+    prober.miss(2, times=misses)
+    report = prober.table.own_report(prober.now_ms).to_message(prober.now_ms)
+    report.node.node_id = 3
+    report.failures[0].target.node_id = 1
+    return report
+
+
+def test_replication_counts_a_link_as_cut_while_only_the_other_end_says_so() -> None:
+    broker = Broker()
+    broker.table.take_report(report_about_broker_1(MISSES_BEFORE_CUT - 1), broker.now_ms)
+    assert broker.peers.cut_brokers() == {}
+    broker.table.take_report(report_about_broker_1(MISSES_BEFORE_CUT), broker.now_ms)
+    assert broker.peers.cut_brokers() == {3: broker.now_ms - MISSES_BEFORE_CUT * PATIENCE_MS}
+    assert broker.heartbeat() == ([], [])
+    broker.hear_of(3)
+    assert broker.peers.cut_brokers() == {}
+
+
+def test_an_old_report_or_one_about_another_node_cuts_no_link() -> None:
+    broker = Broker()
+    report = report_about_broker_1(MISSES_BEFORE_CUT)
+    broker.table.take_report(report, broker.now_ms)
+    broker.wait(SLOW_INTERVAL_MS + 1)
+    assert broker.peers.cut_brokers() == {}
+    report.failures[0].target.is_controller = True
+    broker.table.take_report(report, broker.now_ms)
+    assert broker.peers.cut_brokers() == {}
 
 
 def test_a_successor_must_pass_a_large_probe_after_the_cut() -> None:
@@ -105,3 +139,11 @@ def test_streams_are_replaced_only_if_the_new_connection_is_fast(took_ms: int, i
     broker.answer(2, took_ms=took_ms)
     broker.peers.connection_replaced(broker.link(2), silent_since_ms=0)
     assert replaced == ([2] if is_replaced else [])
+
+
+def test_a_report_names_a_cut_only_until_records_arrive() -> None:
+    broker = Broker()
+    broker.lose(2)
+    assert [failure.is_cut for failure in broker.table.own_report(broker.now_ms).failures] == [True]
+    broker.peers.records_arrived(BrokerId(2))
+    assert [failure.is_cut for failure in broker.table.own_report(broker.now_ms).failures] == [False]
