@@ -131,17 +131,15 @@ class Budget(Generic[Holder]):
         A user who holds nothing may take all that is free, so that one large request can always be served.
         """
         while not self._fits(user, amount):
-            if not self.make_room(user, amount):
+            if not self.can_make_room(user, amount):
                 return False
+            self._close_one_of(self.largest_user())
         return True
 
-    def make_room(self, user: str, amount: int) -> bool:
-        """Closes one holder of a user who has far more than this one wants. Returns False if there is no such user."""
-        largest = self.largest_user()
-        if self._close is None or self.held_by(largest) <= _UNFAIR_RATIO * (self.held_by(user) + amount):
-            return False
-        self._close_one_of(largest)
-        return True
+    def can_make_room(self, user: str, amount: int) -> bool:
+        """Returns True if some user has far more than this one wants, so that `admits` would close its holders."""
+        largest_amount = self.held_by(self.largest_user())
+        return self._close is not None and largest_amount > _UNFAIR_RATIO * (self.held_by(user) + amount)
 
     def take(self, holder: Holder, user: str, amount: int) -> bool:
         """Adds the amount if `admits` allows it. Otherwise reports a refusal, and returns False."""

@@ -162,8 +162,9 @@ class ConnectionLimits:
         if self._is_cut_off():
             return CUT_OFF
         is_full = len(self.connections) + more > self._config.connections_max
-        # All that are on their way count for this host, so that a flood of handshakes closes few connections.
-        if is_full and not self.places.make_room(normal_host(host), max(more, 1)):
+        # Only `identified` makes the room, so that a client which is then refused closes nobody's connection.
+        # All that are on their way count for this host, which limits the handshakes beyond max.connections.
+        if is_full and not self.places.can_make_room(normal_host(host), max(more, 1)):
             return f"max.connections is {self._config.connections_max}"
         overrides = self._config.per_ip_overrides
         per_ip_max = self._config.connections_per_ip_max

@@ -269,7 +269,9 @@ OF_KLAMM: Final = (
         "self.total > self._others_max",
     ),
     Hole("68-backlog", "broker/rpc/client_memory.py", "self.unprepared.held_by(user)", "self.unprepared.total"),
-    Hole("68-all-connections", _CONNECTION_LIMITS, "self.places.make_room(normal_host(host), max(more, 1))", "False"),
+    Hole(
+        "68-all-connections", _CONNECTION_LIMITS, "self.places.can_make_room(normal_host(host), max(more, 1))", "False"
+    ),
     Hole(
         "68-connections-of-a-listener",
         _CONNECTION_LIMITS,

@@ -669,6 +669,26 @@ def test_a_full_broker_makes_room_for_another_address() -> None:
     run(serve_newcomers_beside_a_crowd, connections_max=20)
 
 
+def test_a_full_broker_closes_nothing_for_a_handshake_or_a_banned_address() -> None:
+    async def test(served: Serving) -> None:
+        limits = served.listener.limits
+        async with AsyncExitStack() as stack:
+            for _ in range(10):
+                client = await stack.enter_async_context(served.client())
+                await client.call("api_versions", 0)
+            limits.reconfigure(replace(LISTEN, connections_max=10, per_ip_overrides={"127.0.0.2": 0}))
+
+            assert limits.refusal("127.0.0.3", more=1) is None  # it may turn out to have no certificate
+            assert limits.places.total == 10
+
+            reader, writer = await asyncio.open_connection(HOST, served.port, local_addr=("127.0.0.2", 0))
+            stack.callback(writer.close)
+            assert await reader.read() == b""
+            assert limits.places.total == 10
+
+    run(test)
+
+
 @pytest.mark.hole("68-connections-of-a-listener")
 def test_one_address_cannot_take_all_connections_of_a_listener() -> None:
     async def test(served: Serving) -> None:
