@@ -134,7 +134,6 @@ class ReaderWatch:
         self._queues = queues
         self._search = search
         self._image = image
-        self._group_count = 1  # of those with members, in the last round
         self._unfit_topics: list[Finding] = []
         self._clock = clock
         self._of_groups = _Stalls(clock)
@@ -163,12 +162,14 @@ class ReaderWatch:
         now_ms = self._clock.monotonic_ms()
         count = 0
         uncommitted_count = 0
+        group_count = sum(1 for _ in self._groups.groups_with_members())
+        share = math.ceil(UNCOMMITTED_MAX / max(1, group_count))
         with_members: set[str] = set()
         time_slice = TimeSlice(self._clock)
         for group, offsets in self._groups.groups_with_members():
             with_members.add(group.group_id)
             limit_ms = self._groups.settings.of(group.group_id).stall_warning_ms
-            count_max = max(UNCOMMITTED_MAX, uncommitted_count + math.ceil(UNCOMMITTED_MAX / self._group_count))
+            count_max = max(UNCOMMITTED_MAX, uncommitted_count + share)
             for name in self._partitions_of(group, offsets) if limit_ms else ():
                 if name not in offsets:
                     uncommitted_count += 1
@@ -194,7 +195,6 @@ class ReaderWatch:
             return stall.seen_ms == now_ms or (stall.survives_absence(now_ms) and self._has_not_moved(reader, stall))
 
         await self._of_groups.finish(self._search, is_current)
-        self._group_count = max(1, len(with_members))
         return count
 
     async def check_queues(self) -> int:

@@ -179,6 +179,16 @@ async def test_one_group_does_not_use_up_the_watch_for_partitions_without_offset
 
 
 @with_share_leader()
+async def test_groups_that_appear_at_once_share_the_watch_for_partitions_without_offsets(leader: ShareLeader) -> None:
+    readers = Readers(leader)
+    readers.topics = ["t"] * 100  # as if it had that many partitions
+    readers.committed = {f"group-{number}": None for number in range(10)}
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(reader_watch, "UNCOMMITTED_MAX", 50)
+        assert 50 <= await readers.watch.check_groups() <= 2 * 50
+
+
+@with_share_leader()
 async def test_markers_aborted_records_and_open_transactions_are_no_lag(leader: ShareLeader) -> None:
     readers = Readers(leader)
     await begin_transaction(leader, 1)
