@@ -320,12 +320,12 @@ def problem_events(old: ProblemList, new: ProblemList) -> Iterator[Event]:
         yield Event(story.kind, _title(story.title, group), f"{story.why} {group[0].message}".strip(), story.lesson)
     if new.faults_left_out:  # a fault that is no longer listed may only have been left out
         return
-    lasting = {_identity(problem) for problem in new.faults}
-    superseded = {_identity(problem)[1:] for problem in (*begun, *happened)}
+    lasting = {(problem.kind, _place(problem)) for problem in new.faults}  # whichever group it names now
+    superseded = {_place(problem) for problem in (*begun, *happened)}
     ended = [
         problem
         for problem in old.faults
-        if _identity(problem) not in lasting and _identity(problem)[1:] not in superseded
+        if (problem.kind, _place(problem)) not in lasting and _place(problem) not in superseded
     ]
     for group in _grouped(ended):
         if (story := _story_of(group[0], is_fault=True)).over:
@@ -359,8 +359,12 @@ def _story_of(problem: Problem, *, is_fault: bool) -> _Story:
     return _STORIES.get(problem.kind, plain)
 
 
-def _identity(problem: Problem) -> tuple[str, str | None, int | None, str | None, str]:
-    return problem.kind, problem.topic, problem.partition, problem.group_id, _node_of(problem)
+def _identity(problem: Problem) -> tuple[object, ...]:
+    return problem.kind, problem.group_id, _place(problem)
+
+
+def _place(problem: Problem) -> tuple[str | None, int | None, str]:
+    return problem.topic, problem.partition, _node_of(problem)
 
 
 def _node_of(problem: Problem) -> str:

@@ -96,3 +96,9 @@ def test_the_stall_of_one_group_does_not_hide_that_of_another() -> None:
     first, second = (Problem("group_stalled", name, "orders", 0, broker_id=1, group_id=name) for name in "ab")
     events = problem_events(ProblemList(notices=(first,)), ProblemList(notices=(first, second)))
     assert [event.why for event in events] == ["b"]
+
+
+def test_a_fault_that_now_names_another_group_is_no_good_news() -> None:
+    first = Problem("delayed_records_wait", "They wait.", "orders", 0, broker_id=2, group_id="first")
+    events = problem_events(ProblemList(faults=(first,)), ProblemList(faults=(replace(first, group_id="second"),)))
+    assert "good" not in [event.kind for event in events]
