@@ -72,7 +72,7 @@ class Problems:
         self._broker_id = broker_id
         self._controller_id = controller_id
         self._problems: dict[_Key, Problem] = {}
-        self._found: dict[Hashable, set[_Key]] = {}  # by check
+        self._found: dict[Hashable, dict[_Key, Finding]] = {}  # by check
         self._events: list[Problem] = []  # oldest first
         self._summary: ProblemReport | None = None
         self.event_counts: Final[Counter[ProblemKind.ValueType]] = Counter()
@@ -85,11 +85,13 @@ class Problems:
         :param check: a name or an object that is the same in each call of one check.
         """
         by_key = {finding.key: finding for finding in findings}
-        for key in self._found.get(check, set()) - by_key.keys():
+        earlier = self._found.get(check, {})
+        for key in earlier.keys() - by_key.keys():
             self._end(key)
         for key, finding in by_key.items():
-            self._keep(key, finding)
-        self._found[check] = set(by_key)
+            if finding != earlier.get(key) or key not in self._problems:  # most of a long list stays the same
+                self._keep(key, finding)
+        self._found[check] = by_key
 
     def report(
         self,
