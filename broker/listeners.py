@@ -151,8 +151,9 @@ class KafkaConfig:
         "max.connections",
         20_000,
         parse_int(minimum=0, maximum=_INT_MAX),
-        "The number of Kafka connections that may be open at the same time. Further connections are closed at once. "
-        "One user gets at most nine tenths of them. With the prefix listener.name.NAME., it limits one listener.",
+        "The number of Kafka connections that may be open at the same time. One user gets at most nine tenths of "
+        "them. A further connection is closed at once, unless a user who has far more can give up its least active "
+        "one. With the prefix listener.name.NAME., it limits one listener.",
     )
     connections_per_ip_max: int = setting(
         "max.connections.per.ip",

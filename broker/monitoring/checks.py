@@ -1,4 +1,8 @@
-"""The list of a broker's periodic checks. Each returns what is wrong now, and need not clear anything."""
+"""The list of a broker's periodic checks. Each returns what is wrong now, and need not clear anything.
+
+A few checks are not listed here, because their owner knows when the answer changes: those of the log directories, the
+bucket, the queues' retention, the links and the process. Search for `problems.update` to find them.
+"""
 
 from __future__ import annotations
 

@@ -100,7 +100,8 @@ def fault_counts(topic: str, reported: ProblemList) -> list[str]:
 def note_findings(reported: ProblemList, now_ms: int, *, events_shown: int = EVENTS_SHOWN) -> list[Finding]:
     """Returns the remarks that are not faults: lasting conditions first, and then events such as repairs.
 
-    Besides the latest `events_shown` events, it has the last one of each kind and group that still needs a person.
+    The kinds and groups share `events_shown` places for their latest events. The last event of a kind and group is
+    also shown while it needs a person.
     """
     latest = in_turns(reversed(reported.events), "kind", "group_id")
     urgent: dict[tuple[str, str | None], Problem] = {}
