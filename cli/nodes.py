@@ -44,7 +44,7 @@ def node_commands(role: Role) -> typer.Typer:
 
     @app.command()
     def cut_off(node: Node, folder: Folder = FOLDER) -> None:
-        """Cut the node off from all others. It runs, and clients still reach it."""
+        """Cut the node off from all others. It keeps running, and a broker serves its clients until it notices."""
         names = act_on_node(folder, role, node, lambda cluster, spec: cluster.processes.cut_off(spec))
         say(f"Cut off {names}. End that with: klamm {role} reconnect {parse_node(node, role)}{option_for(folder)}")
 
