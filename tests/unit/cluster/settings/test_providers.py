@@ -81,3 +81,21 @@ def test_the_sample_of_the_documentation(tmp_path: Path, monkeypatch: pytest.Mon
     found = with_provided_values(parse_properties(text), errors)
     errors.check()
     assert found == {"ssl.keystore.password": "one", "ssl.key.password": "two", "broker.rack": "east"}
+
+
+@pytest.mark.parametrize(
+    ("value", "lacks_line"),
+    [("${env:EMPTY}", True), ("${dir:FOLDER:blank}", True), ("${file:FOLDER/empty:name}", True), ("", False)],
+)
+def test_only_the_file_itself_turns_acls_off(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, value: str, lacks_line: bool
+) -> None:
+    monkeypatch.setenv("EMPTY", "")
+    (tmp_path / "blank").write_text("\n")
+    (tmp_path / "empty").write_text("name=\n")
+    file = {"node.id": "1", "log.dirs": "/a", "controller.quorum.voters": "1@localhost:1"}
+    file["authorizer.class.name"] = value.replace("FOLDER", str(tmp_path))
+    config = CombinedConfig.from_properties(file | PROVIDERS)
+    assert config.broker.authorization.lacks_line == lacks_line
+    assert config.controller.authorization.lacks_line == lacks_line
+    assert any("authorizer.class.name" in remark for remark in config.remarks) == lacks_line
