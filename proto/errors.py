@@ -546,7 +546,7 @@ class TransactionalIdAuthorizationFailedError(
 
 
 class SecurityDisabledError(KafkaError, code=ErrorCode.SECURITY_DISABLED):
-    """There are no ACLs: no authorizer is configured (authorizer.class.name)."""
+    """The node checks no ACLs, even if some are stored: no authorizer is configured (authorizer.class.name)."""
 
 
 class OperationNotAttemptedError(KafkaError, code=ErrorCode.OPERATION_NOT_ATTEMPTED):
