@@ -65,15 +65,19 @@ def _relevant(config: TopicConfig) -> tuple[object, ...]:
     )
 
 
-def needs_preparation(header: RecordBatchHeader, config: TopicConfig) -> bool:
+def needs_preparation(header: RecordBatchHeader, config: TopicConfig, *, has_keys: bool = False) -> bool:
     """Returns True if the batch must be prepared even if the broker does not check records
     (record.validation.enable=false).
+
+    :param has_keys: the caller knows that every record has a key, as a compacted topic demands
     """
     if header.max_timestamp < header.base_timestamp and not config.log_append_time:
         return True
     if config.max_decompressed_message_bytes < NO_DECOMPRESSED_LIMIT and header.compression:
         return True
-    return config.compacted or bool(config.delay_topic_id) or needs_recompression(header, config.compression_type)
+    if config.compacted and not has_keys:
+        return True
+    return bool(config.delay_topic_id) or needs_recompression(header, config.compression_type)
 
 
 def may_be_invalid(

@@ -17,6 +17,7 @@ from klamm.cluster.clock import Clock
 from klamm.cluster.process.system_clock import SystemClock
 from klamm.proto.errors import ErrorCode, KafkaStorageError
 from klamm.proto.identifiers import BrokerId, TopicPartition
+from klamm.proto.records.batch import COMPRESSION_NAMES, check_batch
 from simulator.worlds.replicas import ReplicaWorld
 
 
@@ -28,9 +29,9 @@ class RushingClock(FakeClock):
         return super().monotonic_ms()
 
 
-async def opened(broker: OneBroker, clock: Clock) -> ReplicaStateLog:
+async def opened(broker: OneBroker, clock: Clock, **configs: str) -> ReplicaStateLog:
     """Creates __consumer_offsets, and returns the log of its partition 0."""
-    await broker.create_topic(OFFSETS_TOPIC)
+    await broker.create_topic(OFFSETS_TOPIC, **configs)
     partition = broker.replica_manager.partitions.get(OFFSETS_TOPIC, 0)
     assert partition is not None and partition.leader_epoch is not None
     log = ReplicaStateLogs(broker.replica_manager, clock).open(
@@ -38,6 +39,22 @@ async def opened(broker: OneBroker, clock: Clock) -> ReplicaStateLog:
     )
     assert isinstance(log, ReplicaStateLog)
     return log
+
+
+@pytest.mark.parametrize(("compression_type", "stored_as"), [("producer", "none"), ("gzip", "gzip")])
+def test_own_batches_get_the_compression_of_their_topic(tmp_path: Path, compression_type: str, stored_as: str) -> None:
+    """They skip the check of their records, but not the rest of the preparation."""
+
+    async def main() -> None:
+        broker = OneBroker(tmp_path)
+        log = await opened(broker, SystemClock(), **{"cleanup.policy": "compact", "compression.type": compression_type})
+        log.append([StateRecord(b"key", bytes(1_000))], 1_000)
+        assert [record.value async for some in log.read(10_000) for record in some] == [bytes(1_000)]
+        await broker.stop()
+
+    asyncio.run(main())
+    (segment,) = tmp_path.rglob(f"{OFFSETS_TOPIC}-0/*.log")
+    assert COMPRESSION_NAMES[check_batch(segment.read_bytes()).compression] == stored_as
 
 
 @pytest.mark.job("slow")
