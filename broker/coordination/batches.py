@@ -47,15 +47,16 @@ class Producer:
 
 def batch_size_bytes(records: Sequence[StateRecord]) -> int:
     """Returns an upper bound of the size that a batch of these records has."""
-    return _BATCH_OVERHEAD + sum(
-        _RECORD_OVERHEAD + len(record.key) + (0 if record.value is None else len(record.value)) for record in records
-    )
+    size = _BATCH_OVERHEAD + _RECORD_OVERHEAD * len(records)
+    for record in records:
+        size += len(record.key) + len(record.value or b"")
+    return size
 
 
 def encode_batch(records: Sequence[StateRecord], wall_ms: int, producer: Producer | None = None) -> bytes:
     """Returns one uncompressed record batch."""
     codec = _codec()
-    builder = codec.new_builder(batch_size_bytes(records))
+    builder = codec.new_builder(sys.maxsize)  # the append checks the size
     for index, record in enumerate(records):
         has_account = record.account and record.value is not None
         headers = [(_ACCOUNT_HEADER, bytes.fromhex(record.account))] if has_account else codec.NO_HEADERS

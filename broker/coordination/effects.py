@@ -36,9 +36,12 @@ Token = NewType("Token", int)
 """Names one append. Chosen by the state machine, and unique within it."""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True, unsafe_hash=True)
 class StateRecord:
-    """One record of a state topic. The last record of a key counts; a `value` of None is a tombstone."""
+    """One record of a state topic. The last record of a key counts; a `value` of None is a tombstone.
+
+    Do not change one. It is not frozen only because that would triple the time to create it.
+    """
 
     key: bytes
     value: bytes | None

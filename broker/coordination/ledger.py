@@ -138,8 +138,9 @@ class Ledger:
     def allows(self, records: Sequence[StateRecord], producer_id: ProducerId | None, account: str, user: str) -> bool:
         """Returns True if the records fit into the account's share, or take no more than those that they replace."""
         charges = self._charges if producer_id is None else self._in_transactions.get(producer_id, {})
-        sizes = {record.key: self._size_of(record) for record in records}
-        growth = sum(size - charges.get(key, _NO_CHARGE)[1] for key, size in sizes.items())
+        growth = 0
+        for key, record in {record.key: record for record in records}.items():
+            growth += self._size_of(record) - charges.get(key, _NO_CHARGE)[1]
         return self._budget.allows(account, growth, user)
 
     def with_account(self, record: StateRecord, account: str) -> StateRecord:
@@ -151,7 +152,7 @@ class Ledger:
         old_account, old_size = self._charges.get(record.key, _NO_CHARGE)
         if account != old_account and self._budget.available(account) < self._size_of(record) <= old_size:
             account = old_account
-        return StateRecord(record.key, record.value, account)
+        return record if account == record.account else StateRecord(record.key, record.value, account)
 
     def enter(self, record: StateRecord | LogRecord, position: int, producer_id: ProducerId | None) -> None:
         """Charges a record that is in the log. With a producer id, it belongs to that producer's open transaction."""
@@ -181,6 +182,8 @@ class Ledger:
         old_account, old_size = charges.pop(key, _NO_CHARGE)
         if size:
             charges[key] = charge
+        if size == old_size and account == old_account:
+            return
         if size and old_size and account != old_account:
             # The same memory only changes hands, which must neither raise nor lower the limit.
             limit = self._budget.limit

@@ -16,10 +16,13 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Iterable, Sequence
+from itertools import groupby
+from operator import attrgetter
 from typing import Final, NamedTuple
 
 from ...cluster.clock import Clock
 from ...cluster.image import MetadataImage, TopicImage
+from ...cluster.partition import PartitionImage
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import LeaderEpoch, TopicId
 from ..coordination.metadata_refresh import MetadataRefresh
@@ -36,6 +39,7 @@ _UNNOTICED_MS: Final = 5 * 60 * 1000
 _LOOKS: Final = 5
 _LOOK_MS: Final = 20
 """Metadata usually arrive within this time. The controllers are asked only then: that goes through their log."""
+_TOPIC_OF: Final = attrgetter("topic", "topic_id", "cluster_id")
 
 
 class _Deletion(NamedTuple):
@@ -95,27 +99,40 @@ class CommitTopics:
         members = [(group.group_id, member_id) for group in groups for member_id in group.member_ids]
         self._member_since = {member: self._member_since.get(member, number) for member in members}
 
-    def refusals(self, request: OffsetCommitRequest) -> list[ErrorCode]:
-        """Returns an error for each offset of the request, or NONE if it is for a partition that exists now."""
+    def sort_out(self, request: OffsetCommitRequest) -> tuple[tuple[OffsetToCommit, ...], list[ErrorCode]]:
+        """Returns the offsets for partitions that exist now, as they are stored, and an error or NONE for each offset
+        of the request.
+        """
         # Clients would retry UNKNOWN_TOPIC_OR_PARTITION with the same offset, some of them forever. ILLEGAL_GENERATION
         # makes a producer abort its transaction, but it would make a consumer give up all its partitions.
         stale_error = ErrorCode.ILLEGAL_GENERATION if request.is_transactional else ErrorCode.OFFSET_OUT_OF_RANGE
+        accepted = []
         errors = []
         stale_partitions = []
-        for offset in request.offsets:
-            error = self.unknown(offset.topic, offset.partition, offset.topic_id)
-            if offset.cluster_id not in (None, self._image().cluster_id):
-                error = ErrorCode.INCONSISTENT_CLUSTER_ID  # a restore may have given the offset to another record
-            elif error is ErrorCode.NONE and self._is_of_deleted_topic(offset, request):
-                error = stale_error
-                stale_partitions.append(f"{offset.topic}-{offset.partition}")
-            errors.append(error)
+        image = self._image()
+        for (name, topic_id, cluster_id), offsets in groupby(request.offsets, _TOPIC_OF):
+            topic_error = self.unknown(name, 0, topic_id)
+            if cluster_id not in (None, image.cluster_id):
+                topic_error = ErrorCode.INCONSISTENT_CLUSTER_ID  # a restore may have given the offset to another record
+            partitions = () if topic_error else image.topics[name].partitions
+            for offset in offsets:
+                error = topic_error
+                if not 0 <= offset.partition < len(partitions):
+                    error = topic_error or ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+                elif offset.leader_epoch is None or _has_had(partitions[offset.partition], offset.leader_epoch):
+                    accepted.append(offset)
+                elif self._is_of_deleted_topic(offset, request):
+                    error = stale_error
+                    stale_partitions.append(f"{name}-{offset.partition}")
+                else:
+                    accepted.append(self._without_made_up_epoch(offset))
+                errors.append(error)
         if stale_partitions:
             logger.info(
                 "commit_for_deleted_topic_refused group=%s member=%r offsets=%d partitions=%s",
                 *(request.group_id, request.member_id, len(stale_partitions), ",".join(stale_partitions[:10])),
             )
-        return errors
+        return tuple(accepted), errors
 
     def _is_of_deleted_topic(self, offset: OffsetToCommit, request: OffsetCommitRequest) -> bool:
         deletion = self._deletion_with_epoch_of(offset)
@@ -125,7 +142,7 @@ class CommitTopics:
         # A member that always sends 0 must be able to commit again once it has noticed the new topic.
         return offset.leader_epoch != 0 or self._clock.monotonic_ms() - deletion.time_ms < _UNNOTICED_MS
 
-    def without_made_up_epoch(self, offset: OffsetToCommit) -> OffsetToCommit:
+    def _without_made_up_epoch(self, offset: OffsetToCommit) -> OffsetToCommit:
         """Returns an offset that was not refused as it is stored.
 
         A consumer that finds a leader epoch from before the topic's creation goes back to the first record (KIP-320).
@@ -172,3 +189,7 @@ class CommitTopics:
             return ErrorCode.UNKNOWN_TOPIC_ID
         known = topic is not None and 0 <= partition < len(topic.partitions)
         return ErrorCode.NONE if known else ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+
+
+def _has_had(partition: PartitionImage, leader_epoch: LeaderEpoch) -> bool:
+    return partition.first_leader_epoch <= leader_epoch <= partition.leader_epoch

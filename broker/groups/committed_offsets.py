@@ -22,7 +22,7 @@ from __future__ import annotations
 
 import sys
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
 from ...proto.identifiers import Offset, ProducerId, TopicId, TopicPartition
@@ -31,6 +31,8 @@ from .records import OffsetKey, OffsetValue
 
 Change = tuple[OffsetKey, OffsetValue | None]
 """A commit of an offset, or with None its deletion."""
+ChangesOfGroup = Mapping[TopicPartition, OffsetValue | None]
+"""The changes of one group in one batch."""
 OffsetsOfGroup = dict[TopicPartition, OffsetValue]
 TopicIdOf = Callable[[str], TopicId | None]
 """The id of the topic that has this name now; None if there is no such topic."""
@@ -78,10 +80,11 @@ class CommittedOffsets:
         self._committed: dict[str, OffsetsOfGroup] = {}  # no empty inner mapping
         # How many of those each group has of a topic, by the topic's name and id. No count is 0.
         self._counts: dict[tuple[str, TopicId | None], dict[str, int]] = {}
-        # Changes that are appended and not committed yet. `_newest` has the last one of each partition, with the end
-        # offset of its batch; `_pending` has all, in the order of the log.
-        self._newest: dict[str, dict[TopicPartition, tuple[Offset, OffsetValue | None]]] = {}
-        self._pending: deque[tuple[Offset, Sequence[Change]]] = deque()
+        # Changes that are appended and not committed yet, each with the end offset of its batch, in the order of the
+        # log. `_newest` merges those of each group, and keeps them until the group's last batch is committed.
+        self._pending: deque[tuple[Offset, str, ChangesOfGroup]] = deque()
+        self._newest: dict[str, dict[TopicPartition, OffsetValue | None]] = {}
+        self._newest_end_offsets: dict[str, Offset] = {}  # has the same groups as `_newest`
         # Offsets whose transactions have not ended in the leader's log, by group. None of these is empty.
         self._waiting: dict[str, WaitingCommits[TopicPartition, OffsetValue]] = {}
         self._groups_of: dict[ProducerId, dict[str, None]] = {}  # in which a producer has waiting offsets, or had some
@@ -94,64 +97,65 @@ class CommittedOffsets:
 
     def load_waiting(self, producer_id: ProducerId, key: OffsetKey, position: int, value: OffsetValue) -> None:
         """Takes up a record of a transaction that has not ended in the log. `position` is its offset."""
-        self._groups_of.setdefault(producer_id, {})[key.group] = None
-        self._waiting.setdefault(key.group, WaitingCommits()).add(producer_id, _topic_partition(key), position, value)
+        self._add_waiting(producer_id, key.group, _topic_partition(key), position, value)
 
-    def appended(self, end_offset: Offset, changes: Sequence[Change], producer_id: ProducerId | None = None) -> None:
-        """Takes up changes that are in the leader's log, in a batch that ends before `end_offset`.
+    def _add_waiting(
+        self, producer_id: ProducerId, group_id: str, partition: TopicPartition, position: int, value: OffsetValue
+    ) -> None:
+        self._groups_of.setdefault(producer_id, {})[group_id] = None
+        self._waiting.setdefault(group_id, WaitingCommits()).add(producer_id, partition, position, value)
+
+    def appended(
+        self, end_offset: Offset, group_id: str, changes: ChangesOfGroup, producer_id: ProducerId | None = None
+    ) -> None:
+        """Takes up a group's changes that are in the leader's log, in a batch that ends before `end_offset`.
 
         With a producer id they are commits that wait for the end of its transaction.
         """
         if producer_id is None:
-            self._drop_waiting(changes)
-            self._enter(end_offset, changes)
+            self._drop_waiting(group_id, changes)
+            self._enter(end_offset, group_id, changes)
             return
-        for key, value in changes:
+        for topic_partition, value in changes.items():
             assert value is not None  # offsets are deleted outside of transactions
-            self.load_waiting(producer_id, key, end_offset, value)
+            self._add_waiting(producer_id, group_id, topic_partition, end_offset, value)
 
-    def _drop_waiting(self, changes: Sequence[Change]) -> None:
+    def _drop_waiting(self, group_id: str, changes: ChangesOfGroup) -> None:
         """Drops the waiting offsets that these commits or deletions supersede."""
-        if not self._waiting:
+        waiting = self._waiting.get(group_id)
+        if waiting is None:
             return
-        for key, _ in changes:
-            waiting = self._waiting.get(key.group)
-            if waiting is None:
-                continue
-            waiting.drop(_topic_partition(key))
-            if not waiting:
-                del self._waiting[key.group]
+        for topic_partition in changes:
+            waiting.drop(topic_partition)
+        if not waiting:
+            del self._waiting[group_id]
 
     def transaction_ended(self, end_offset: Offset, producer_id: ProducerId, *, commits: bool) -> None:
         """Applies the marker of the producer's transaction, which is in the leader's log before `end_offset`."""
-        changes: list[Change] = []
         for group_id in self._groups_of.pop(producer_id, ()):
             waiting = self._waiting.get(group_id)
             if waiting is None:
                 continue
-            ended = waiting.end(producer_id, commits=commits)
-            changes += [(OffsetKey(group_id, *topic_partition), value) for topic_partition, value in ended]
+            self._enter(end_offset, group_id, dict(waiting.end(producer_id, commits=commits)))
             if not waiting:
                 del self._waiting[group_id]
-        self._enter(end_offset, changes)
 
-    def _enter(self, end_offset: Offset, changes: Sequence[Change]) -> None:
+    def _enter(self, end_offset: Offset, group_id: str, changes: ChangesOfGroup) -> None:
         if not changes:
             return
-        self._pending.append((end_offset, changes))
-        for key, value in changes:
-            newest = self._newest.setdefault(key.group, {})
-            newest[_topic_partition(key)] = (end_offset, value)
+        self._pending.append((end_offset, group_id, changes))
+        self._newest.setdefault(group_id, {}).update(changes)
+        self._newest_end_offsets[group_id] = end_offset
 
     def commit_through(self, high_watermark: Offset) -> None:
         """Commits the changes that every replica in sync now has."""
         pending = self._pending
         while pending and pending[0][0] <= high_watermark:
-            end_offset, changes = pending.popleft()
-            for key, value in changes:
-                topic_partition = _topic_partition(key)
-                self._commit(key.group, topic_partition, value)
-                self._settle(key.group, topic_partition, end_offset)
+            end_offset, group_id, changes = pending.popleft()
+            for topic_partition, value in changes.items():
+                self._commit(group_id, topic_partition, value)
+            if self._newest_end_offsets.get(group_id) == end_offset:
+                del self._newest[group_id], self._newest_end_offsets[group_id]
 
     def _commit(self, group_id: str, topic_partition: TopicPartition, value: OffsetValue | None) -> None:
         offsets = self._committed.get(group_id)
@@ -178,14 +182,6 @@ class CommittedOffsets:
         if not counts:
             del self._counts[topic, topic_id]
 
-    def _settle(self, group_id: str, topic_partition: TopicPartition, end_offset: Offset) -> None:
-        newest = self._newest.get(group_id)
-        if newest is None or topic_partition not in newest or newest[topic_partition][0] > end_offset:
-            return
-        del newest[topic_partition]
-        if not newest:
-            del self._newest[group_id]
-
     # --- views ---
 
     def committed(self, group_id: str) -> OffsetsOfGroup:
@@ -195,7 +191,7 @@ class CommittedOffsets:
     def latest(self, group_id: str) -> OffsetsOfGroup:
         """Returns all offsets that are in the log, without those that wait for their transactions; a copy."""
         offsets = dict(self._committed.get(group_id, {}))
-        for topic_partition, (_, value) in self._newest.get(group_id, {}).items():
+        for topic_partition, value in self._newest.get(group_id, {}).items():
             if value is None:
                 offsets.pop(topic_partition, None)
             else:
@@ -204,8 +200,7 @@ class CommittedOffsets:
 
     def pending_end_offset(self, group_id: str) -> Offset | None:
         """Returns the high watermark at which `latest` of this group is committed, or None if it already is."""
-        newest = self._newest.get(group_id)
-        return None if newest is None else max(end_offset for end_offset, _ in newest.values())
+        return self._newest_end_offsets.get(group_id)
 
     def undecided(self, group_id: str, topic_id_of: TopicIdOf) -> set[TopicPartition]:
         """Returns the partitions whose offset depends on a transaction that has not ended."""
@@ -283,7 +278,7 @@ class CommittedOffsets:
     def _uncommitted(self) -> Iterator[tuple[str, str, OffsetValue]]:
         """Yields the offsets that wait for the replicas or for their transactions, each with its group and topic."""
         for group_id, newest in self._newest.items():
-            for partition, (_, value) in newest.items():
+            for partition, value in newest.items():
                 if value is not None:
                     yield group_id, partition.topic, value
         for group_id, waiting in self._waiting.items():

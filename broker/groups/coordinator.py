@@ -351,17 +351,14 @@ class GroupCoordinator(Coordinator["GroupShard"]):
         topics = self._commit_topics
         if not await topics.knows(request.offsets):
             return OffsetCommitResult((ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,) * len(request.offsets))
-        refusals = topics.refusals(request)
-        accepted = tuple(
-            topics.without_made_up_epoch(offset)
-            for offset, refusal in zip(request.offsets, refusals, strict=True)
-            if refusal is ErrorCode.NONE
-        )
+        accepted, refusals = topics.sort_out(request)
         if not accepted:
             return OffsetCommitResult(tuple(refusals))
         shard = shard_of(request.group_id)
         if isinstance(shard, ErrorCode):
             return OffsetCommitResult(tuple(refusal or shard for refusal in refusals))
+        if accepted == request.offsets:
+            return await write(shard, request)
         result = await write(shard, replace(request, offsets=accepted))
         errors = iter(result.errors)
         return OffsetCommitResult(tuple(refusal or next(errors) for refusal in refusals))

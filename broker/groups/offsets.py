@@ -11,26 +11,28 @@ offset of a deleted topic, even if a new topic has the name: the consumer would 
 from __future__ import annotations
 
 import logging
+import sys
 from collections.abc import Collection, Mapping
+from itertools import groupby
+from operator import attrgetter
 
 from ...proto.errors import ErrorCode
-from ...proto.identifiers import Offset, TopicId, TopicPartition
+from ...proto.identifiers import Offset, TopicPartition
 from ...proto.kafka_types import WireError
 from ..coordination.append_errors import error_of_append
 from ..coordination.append_queue import Write
 from ..coordination.batches import Producer
 from ..coordination.effects import StateRecord
 from ..coordination.ledger import account_of
-from .committed_offsets import Change, TopicIdOf, is_outdated
+from .committed_offsets import OffsetsOfGroup, TopicIdOf, is_outdated
 from .group_request import (
     CommittedOffset,
     OffsetCommitRequest,
     OffsetCommitResult,
     OffsetFetchRequest,
     OffsetFetchResult,
-    OffsetToCommit,
 )
-from .records import OffsetKey, OffsetValue, offset_record
+from .records import OffsetEncoder, OffsetValue
 from .shard import GroupEntry, GroupShard
 
 logger = logging.getLogger(__name__)
@@ -54,7 +56,8 @@ class ShardOffsets:
         entry, error = self._entry_to_commit(request)
         if entry is None or error is not ErrorCode.NONE:
             return _all(request, error)
-        changes, records, errors = self._prepared(request)
+        account = account_of(request.user)
+        changes, records, errors = self._prepared(request, account)
         shard = self._shard
         if not records:
             shard.maybe_forget(entry)
@@ -62,7 +65,8 @@ class ShardOffsets:
         ticket, future = shard.waiters.begin(lambda refusal: _all(request, refusal))
 
         def appended(end_offset: Offset) -> None:
-            shard.offsets.appended(end_offset, changes, None if producer is None else producer.producer_id)
+            producer_id = None if producer is None else producer.producer_id
+            shard.offsets.appended(end_offset, request.group_id, changes, producer_id)
             shard.keep(request.group_id, request.user)
 
         def done(error: ErrorCode, in_log: bool) -> None:
@@ -74,16 +78,13 @@ class ShardOffsets:
             if error is not ErrorCode.NONE:
                 logger.info("commit_failed partition=%s group=%s error=%s", shard, request.group_id, error.name)
             client_error = _error_of_commit(error)
-            result = OffsetCommitResult(
-                tuple(client_error if own_error is ErrorCode.NONE else own_error for own_error in errors)
+            shard.waiters.respond(
+                ticket, OffsetCommitResult(tuple([own_error or client_error for own_error in errors]))
             )
-            shard.waiters.respond(ticket, result)
             if not in_log:
                 shard.maybe_forget(entry)
 
-        shard.queue.soon(
-            Write(records, appended, done, producer, account_of(request.user), request.user, shard.refusal)
-        )
+        shard.queue.soon(Write(records, appended, done, producer, account, request.user, shard.refusal))
         try:
             result: OffsetCommitResult = await future
         finally:
@@ -107,7 +108,9 @@ class ShardOffsets:
             shard.maybe_forget(entry)
         return entry, error
 
-    def _prepared(self, request: OffsetCommitRequest) -> tuple[list[Change], list[StateRecord], list[ErrorCode]]:
+    def _prepared(
+        self, request: OffsetCommitRequest, account: str
+    ) -> tuple[OffsetsOfGroup, list[StateRecord], list[ErrorCode]]:
         """Returns what to write, and one error for each offset of the request.
 
         Nothing is written if it does not fit into one batch. The loop ends there, as a request may have ten times more.
@@ -115,25 +118,36 @@ class ShardOffsets:
         wall_ms = self._clock.wall_ms()
         size = 0
         size_max = self._shard.log.max_batch_bytes  # 0: this broker no longer has the partition
-        changes: list[Change] = []
+        metadata_max = self._config.offset_metadata_max_bytes
+        changes: OffsetsOfGroup = {}
         records: list[StateRecord] = []
-        errors: list[ErrorCode] = []
-        for offset in request.offsets:
-            if len(offset.metadata) > self._config.offset_metadata_max_bytes:
-                errors.append(ErrorCode.OFFSET_METADATA_TOO_LARGE)
-                continue
-            key, value = _record_of(request.group_id, offset, self._shard.topic_id_of(offset.topic), wall_ms)
-            try:
-                record = offset_record(key, value)
-            except WireError:  # a text is too long for the format
-                errors.append(ErrorCode.INVALID_COMMIT_OFFSET_SIZE)
-                continue
-            size += len(record.key) + len(record.value or b"")
-            if size > size_max > 0:
-                return [], [], [ErrorCode.INVALID_COMMIT_OFFSET_SIZE] * len(request.offsets)
-            records.append(record)
-            changes.append((key, value))
-            errors.append(ErrorCode.NONE)
+        errors = [ErrorCode.NONE] * len(request.offsets)
+        place = -1
+        for name, offsets in groupby(request.offsets, attrgetter("topic")):
+            topic = sys.intern(name)  # thousands of groups name the same few topics
+            topic_id = self._shard.topic_id_of(topic)
+            encoder = OffsetEncoder(request.group_id, topic, topic_id)
+            for offset in offsets:
+                place += 1
+                if len(offset.metadata) > metadata_max:
+                    errors[place] = ErrorCode.OFFSET_METADATA_TOO_LARGE
+                    continue
+                committed_ms = wall_ms if offset.commit_timestamp_ms is None else offset.commit_timestamp_ms
+                expires_ms = offset.expire_timestamp_ms
+                value = OffsetValue(
+                    offset.offset, offset.leader_epoch, offset.metadata, committed_ms, expires_ms, topic_id
+                )
+                try:
+                    encoded_value = encoder.value(value)
+                except WireError:
+                    errors[place] = ErrorCode.INVALID_COMMIT_OFFSET_SIZE
+                    continue
+                key = encoder.key(offset.partition)
+                size += len(key) + len(encoded_value)
+                if size > size_max > 0:
+                    return {}, [], [ErrorCode.INVALID_COMMIT_OFFSET_SIZE] * len(request.offsets)
+                records.append(StateRecord(key, encoded_value, account))
+                changes[TopicPartition(topic, offset.partition)] = value
         return changes, records, errors
 
     # --- fetch ---
@@ -183,19 +197,6 @@ class ShardOffsets:
         if request.partitions is None:
             fetched = [offset for offset in fetched if offset.offset is not None or offset.error is not ErrorCode.NONE]
         return OffsetFetchResult(ErrorCode.NONE, tuple(fetched))
-
-
-def _record_of(
-    group_id: str, offset: OffsetToCommit, topic_id: TopicId | None, wall_ms: int
-) -> tuple[OffsetKey, OffsetValue]:
-    return OffsetKey(group_id, offset.topic, offset.partition), OffsetValue(
-        offset=offset.offset,
-        leader_epoch=offset.leader_epoch,
-        metadata=offset.metadata,
-        commit_timestamp_ms=wall_ms if offset.commit_timestamp_ms is None else offset.commit_timestamp_ms,
-        expire_timestamp_ms=offset.expire_timestamp_ms,
-        topic_id=topic_id,
-    )
 
 
 def _error_of_commit(error: ErrorCode) -> ErrorCode:

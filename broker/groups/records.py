@@ -104,9 +104,37 @@ class GroupMetadata:
 # --- writing ----------------------------------------------------------------------------------------------------
 
 
+class OffsetEncoder:
+    """Encodes the records of one group's offsets for one topic. What they have in common is encoded once."""
+
+    __slots__ = ("_key_start", "_value_end")
+
+    def __init__(self, group_id: str, topic: str, topic_id: TopicId | None) -> None:
+        self._key_start = _INT16.pack(_OFFSET_KEY_VERSION) + encoded_string(group_id) + encoded_string(topic)
+        self._value_end = b"" if topic_id is None else topic_id.bytes
+
+    def key(self, partition: int) -> bytes:
+        return self._key_start + _INT32.pack(partition)
+
+    def value(self, value: OffsetValue) -> bytes:
+        """Encodes an offset of the encoder's topic.
+
+        :raises WireError: its metadata are too long for the format.
+        """
+        offset, leader_epoch, metadata, committed_ms, expires_ms, _ = value
+        if expires_ms is None:
+            head = _HEAD.pack(_OFFSET_VALUE_VERSION, offset, NONE_ID if leader_epoch is None else leader_epoch)
+            times = _INT64.pack(committed_ms)
+        else:
+            head = _HEAD_WITH_EXPIRY.pack(_OFFSET_VALUE_VERSION_WITH_EXPIRY, offset)
+            times = _TIMES.pack(committed_ms, expires_ms)
+        return head + encoded_string(metadata) + times + self._value_end
+
+
 def offset_record(key: OffsetKey, value: OffsetValue | None) -> StateRecord:
     """Returns the record of a committed offset, or with None its tombstone."""
-    return StateRecord(_offset_key(key), None if value is None else _offset_value(value))
+    encoder = OffsetEncoder(key.group, key.topic, None if value is None else value.topic_id)
+    return StateRecord(encoder.key(key.partition), None if value is None else encoder.value(value))
 
 
 def group_metadata_record(group_id: str, metadata: GroupMetadata | None, wall_ms: int) -> StateRecord:
@@ -116,23 +144,6 @@ def group_metadata_record(group_id: str, metadata: GroupMetadata | None, wall_ms
     """
     key = _INT16.pack(GROUP_METADATA_KEY_VERSION) + encoded_string(group_id)
     return StateRecord(key, None if metadata is None else _group_value(metadata, wall_ms))
-
-
-def _offset_key(key: OffsetKey) -> bytes:
-    names = encoded_string(key.group) + encoded_string(key.topic)
-    return _INT16.pack(_OFFSET_KEY_VERSION) + names + _INT32.pack(key.partition)
-
-
-def _offset_value(value: OffsetValue) -> bytes:
-    offset = value.offset
-    committed_ms = value.commit_timestamp_ms
-    topic_id = b"" if value.topic_id is None else value.topic_id.bytes
-    if value.expire_timestamp_ms is not None:
-        head = _HEAD_WITH_EXPIRY.pack(_OFFSET_VALUE_VERSION_WITH_EXPIRY, offset)
-        return head + encoded_string(value.metadata) + _TIMES.pack(committed_ms, value.expire_timestamp_ms) + topic_id
-    leader_epoch = NONE_ID if value.leader_epoch is None else value.leader_epoch
-    head = _HEAD.pack(_OFFSET_VALUE_VERSION, offset, leader_epoch)
-    return head + encoded_string(value.metadata) + _INT64.pack(committed_ms) + topic_id
 
 
 def _group_value(metadata: GroupMetadata, wall_ms: int) -> bytes:

@@ -89,16 +89,12 @@ async def _offsets(
         if name is None:
             continue
         for partition in topic.partitions:
+            number = partition.partition_index
+            offset = Offset(partition.committed_offset)
+            epoch = leader_epoch(partition.committed_leader_epoch)
+            metadata = partition.committed_metadata or ""
             offsets.append(
-                OffsetToCommit(
-                    topic=name,
-                    partition=partition.partition_index,
-                    offset=Offset(partition.committed_offset),
-                    leader_epoch=leader_epoch(partition.committed_leader_epoch),
-                    metadata=partition.committed_metadata or "",
-                    topic_id=topic.topic_id,
-                    expire_timestamp_ms=expire_timestamp_ms,
-                )
+                OffsetToCommit(name, number, offset, epoch, metadata, topic.topic_id, None, expire_timestamp_ms)
             )
             await time_slice.pause()
     return tuple(offsets)

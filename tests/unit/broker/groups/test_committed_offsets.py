@@ -22,6 +22,13 @@ def gone(partition: int = 0, group: str = "g") -> Change:
     return OffsetKey(group, "t", partition), None
 
 
+def append(
+    offsets: CommittedOffsets, end_offset: Offset, changes: list[Change], producer_id: ProducerId | None = None
+) -> None:
+    for key, value in changes:
+        offsets.appended(end_offset, key.group, {TopicPartition(key.topic, key.partition): value}, producer_id)
+
+
 def values(offsets: dict[TopicPartition, OffsetValue]) -> dict[int, int]:
     return {topic_partition.partition: value.offset for topic_partition, value in offsets.items()}
 
@@ -29,9 +36,9 @@ def values(offsets: dict[TopicPartition, OffsetValue]) -> dict[int, int]:
 @pytest.mark.rules("21")
 def test_a_change_is_committed_when_the_high_watermark_reaches_its_end() -> None:
     offsets = CommittedOffsets()
-    offsets.appended(Offset(1), [put(5)])
-    offsets.appended(Offset(2), [put(6), put(1, 1)])
-    offsets.appended(Offset(3), [gone()])
+    append(offsets, Offset(1), [put(5)])
+    append(offsets, Offset(2), [put(6), put(1, 1)])
+    append(offsets, Offset(3), [gone()])
     assert (values(offsets.committed("g")), values(offsets.latest("g"))) == ({}, {1: 1})
     assert offsets.pending_end_offset("g") == 3
     offsets.commit_through(Offset(1))
@@ -44,8 +51,8 @@ def test_a_change_is_committed_when_the_high_watermark_reaches_its_end() -> None
 
 def test_an_older_change_that_is_committed_leaves_a_newer_one_pending() -> None:
     offsets = CommittedOffsets()
-    offsets.appended(Offset(1), [put(5)])
-    offsets.appended(Offset(2), [put(6)])
+    append(offsets, Offset(1), [put(5)])
+    append(offsets, Offset(2), [put(6)])
     offsets.commit_through(Offset(1))
     assert values(offsets.latest("g")) == {0: 6}
     assert offsets.pending_end_offset("g") == 2
@@ -54,7 +61,7 @@ def test_an_older_change_that_is_committed_leaves_a_newer_one_pending() -> None:
 def test_nothing_is_left_of_a_group_whose_offsets_are_gone() -> None:
     offsets = CommittedOffsets()
     offsets.load(*put(5))
-    offsets.appended(Offset(1), [gone()])
+    append(offsets, Offset(1), [gone()])
     assert not offsets.has_any("g")
     offsets.commit_through(Offset(1))
     assert (offsets.group_ids(), len(offsets)) == ([], 0)
@@ -86,7 +93,7 @@ def test_both_views_agree_with_a_plain_replay() -> None:
                 value = OffsetValue(Offset(number), None, "", 0, topic_id=topic_id("t"))
                 change = (key, None if is_deletion else value)
                 log.append((change, producer_id))
-                offsets.appended(Offset(len(log)), [change], producer_id)
+                append(offsets, Offset(len(log)), [change], producer_id)
             for group in ("g0", "g1"):
                 assert values(offsets.committed(group)) == replayed(log[:high_watermark], group)[0]
                 latest, undecided = replayed(log, group)

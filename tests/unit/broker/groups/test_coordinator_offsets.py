@@ -160,12 +160,12 @@ def test_a_commit_that_no_batch_can_hold_is_given_up_soon(monkeypatch: pytest.Mo
     """A request of 2 MB may name a partition a hundred thousand times, which would block the event loop for seconds."""
     made = []
 
-    def counted(key: OffsetKey, value: OffsetValue | None) -> StateRecord:
+    def counted(key: bytes, value: bytes, account: str) -> StateRecord:
         made.append(key)
-        return offset_record(key, value)
+        return StateRecord(key, value, account)
 
     async def scenario(under_test: CoordinatorUnderTest) -> None:
-        monkeypatch.setattr(shard_offsets, "offset_record", counted)
+        monkeypatch.setattr(shard_offsets, "StateRecord", counted)
         under_test.log.max_batch_bytes = 3_000
         request = commit_request("g", {("t", 0): 1})
         result = await under_test.coordinator.commit_offsets(replace(request, offsets=request.offsets * 10_000))
