@@ -89,16 +89,18 @@ def parse_arguments(words: Sequence[str]) -> tuple[argparse.Namespace, list[Row]
 
 def _check_publishable(parser: argparse.ArgumentParser, given: argparse.Namespace, keys: set[str]) -> None:
     is_of_sdk = keys in (set(table.SETS["ordinary"]), set(table.SETS["services"]))
-    is_network = keys == {"network"}
-    if given.before and not (is_of_sdk or is_network):
-        parser.error("--publish can be combined with --before only for the rows 'ordinary', 'services' and 'network'")
+    is_beside_kafka = keys in ({"network"}, set(table.SETS["tail"]))
+    if given.before and not (is_of_sdk or is_beside_kafka):
+        parser.error(
+            "--publish can be combined with --before only for the rows 'ordinary', 'services', 'network' and 'tail'"
+        )
     if given.kafka:
-        has_page = is_network or (keys <= set(table.SETS["page"]) and given.build == COMPILED)
+        has_page = is_beside_kafka or (keys <= set(table.SETS["page"]) and given.build == COMPILED)
     else:
         has_page = is_of_sdk or keys == set(table.SETS["scaling"])
     if not has_page:
         parser.error(
-            "--publish needs the rows 'ordinary', 'services' or 'scaling', the row 'network' with --kafka, "
+            "--publish needs the rows 'ordinary', 'services' or 'scaling', 'network' or 'tail' with --kafka, "
             "or rows of 'page' with --kafka --build compiled"
         )
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import base64
 import os
+import secrets
 import shutil
 import signal
 import socket
@@ -96,6 +97,15 @@ LOGINS: Final = {
 }
 """These settings are for tests. ACLs apply at the LOGIN listener, and the other listeners allow everything."""
 
+SCRAM_OVER_TLS: Final = {
+    "listener.security.protocol.map": "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,CLIENTS:SASL_SSL",
+    "sasl.enabled.mechanisms": "SCRAM-SHA-512",
+    "listener.name.clients.scram-sha-512.sasl.jaas.config": (
+        "org.apache.kafka.common.security.scram.ScramLoginModule required;"
+    ),
+}
+USER: Final = "admin"
+
 
 class KafkaNodeError(Exception):
     """A node could not be formatted, or did not start or stop in time."""
@@ -138,14 +148,18 @@ class ApacheKafka:
         *,
         starts_quickly: bool = False,
         over_tls: bool = False,
+        with_login: bool = False,
         settings: Mapping[str, str] | None = None,
     ) -> None:
         """Formats the nodes' folders. `starts_quickly` is for tests, because such nodes are slow under load. With
-        `over_tls`, clients connect with TLS, and the nodes talk to each other without it.
+        `over_tls`, clients connect with TLS, and the nodes talk to each other without it. `with_login` implies
+        that, and clients also log in with SCRAM.
 
         :raises NoKafkaToolsError: there is no Java, or the jars cannot be downloaded.
         :raises KafkaNodeError: formatting failed.
         """
+        over_tls = over_tls or with_login
+        self._password = secrets.token_hex() if with_login else None
         self._tools = KafkaTools()
         self._node_java = self._tools.java if starts_quickly else ("java", *HEAP, *COLLECTOR)
         self._settings = {**(STOCK | FEW_PARTITIONS | LOGINS if starts_quickly else STOCK), **(settings or {})}
@@ -170,7 +184,12 @@ class ApacheKafka:
     def servers(self) -> str:
         """Every broker's address, joined by commas."""
         addresses = ",".join(f"{HOST}:{port}" for port in self._ports.values())
-        return addresses if self._certificate is None else self._certificate.add_to(addresses)
+        if self._certificate is None:
+            return addresses
+        if self._password is None:
+            return self._certificate.add_to(addresses)
+        login = f"sasl.mechanism=SCRAM-SHA-512&sasl.username={USER}&sasl.password={self._password}"
+        return f"{self._certificate.add_to(addresses, 'sasl_ssl')}&{login}"
 
     @property
     def addresses(self) -> dict[int, tuple[str, int]]:
@@ -272,8 +291,9 @@ class ApacheKafka:
             self._config(node).write_text(self._properties(node), encoding="utf-8")
             voters.append(f"{node}@{HOST}:{self._controller_ports[node]}:{_kafka_uuid()}")
         quorum = ("--cluster-id", cluster_id, "--initial-controllers", ",".join(voters))
+        users = ("--add-scram", f"SCRAM-SHA-512=[name={USER},password={self._password}]") if self._password else ()
         for node in self._ports:
-            done = self._tools.call("kafka-storage", "format", *quorum, "--config", str(self._config(node)))
+            done = self._tools.call("kafka-storage", "format", *quorum, *users, "--config", str(self._config(node)))
             if done.returncode != 0:
                 raise KafkaNodeError(f"node {node} could not be formatted: {(done.stdout + done.stderr)[-1000:]}")
 
@@ -288,6 +308,7 @@ class ApacheKafka:
                 "listener.security.protocol.map": PROTOCOLS,
                 "ssl.keystore.type": "PEM",
                 "ssl.keystore.location": str(self._certificate.key_store),
+                **(SCRAM_OVER_TLS if self._password else {}),
             }
         if node in self._login_ports:
             listeners += f",LOGIN://{HOST}:{self._login_ports[node]}"

@@ -23,9 +23,9 @@ class Certificate:
         self.key_store.write_bytes(authority.issue("server", hosts=[HOST], days=1))
         (self._folder / "ca.pem").write_bytes(authority.certificate)
 
-    def add_to(self, servers: str) -> str:
+    def add_to(self, servers: str, protocol: str = "ssl") -> str:
         """Appends the TLS settings to addresses, in the form that programs/confluent_client.py reads."""
-        return f"{servers}?security.protocol=ssl&ssl.ca.location={self._folder / 'ca.pem'}"
+        return f"{servers}?security.protocol={protocol}&ssl.ca.location={self._folder / 'ca.pem'}"
 
     def close(self) -> None:
         """Removes the folder. May be called twice."""

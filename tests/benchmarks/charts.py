@@ -1,4 +1,4 @@
-"""Charts as plain SVG: bars for the comparison with Apache Kafka, and curves for docs/internals/costs.md."""
+"""Charts as plain SVG: bars and ranges for the comparison with Apache Kafka, and curves for docs/internals/costs.md."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ STYLE: Final = (
     "text{font:12px system-ui,sans-serif;fill:#444}.title{font-size:15px;font-weight:600}.end{text-anchor:end}"
     ".middle{text-anchor:middle}.axis{stroke:#999}.grid{stroke:#9995}"
     ".klamm{fill:#2a78d6;stroke:#2a78d6}.behind{fill:#c2504d}.line{fill:none;stroke-width:2}"
+    ".kafka{fill:#d9822b;stroke:#d9822b}"
     "@media(prefers-color-scheme:dark){text{fill:#ccc}}"
 )
 BAR: Final = 16
@@ -32,6 +33,15 @@ class Bar:
 
     label: str
     times: float
+
+
+@dataclass(frozen=True, slots=True)
+class Latencies:
+    """The median, the 99th and the 99.9th percentile of both systems in one row, in milliseconds."""
+
+    label: str
+    klamm: Sequence[float]
+    kafka: Sequence[float]
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,6 +75,34 @@ def bar_chart(title: str, bars: Sequence[Bar]) -> str:
         parts.append(f'<rect class="{kind}" x="{left:.1f}" y="{y:.1f}" width="{right - left:.1f}" height="{BAR}"/>')
         parts.append(_text(right + 5, y + BAR - 4, number(bar.times)))
     return _document(WIDTH, height, title, parts)
+
+
+def range_chart(title: str, rows: Sequence[Latencies]) -> str:
+    """Draws a line for each system from its median to its 99.9th percentile, with a dot at the 99th."""
+    top = 50
+    bottom = top + 2 * LINE * len(rows)
+    left = 280
+    values = [value for row in rows for value in (*row.klamm, *row.kafka)]
+    low = min(values) / 1.2
+    high = max(values) * 1.2
+
+    def x(value: float) -> float:
+        return left + (WIDTH - left - 120) * math.log(value / low) / math.log(high / low)
+
+    parts = [_text(10, 22, title, "title")]
+    parts += [_text(10, 40, "Lines go from the median to the 99.9th percentile. The dot and the number are the 99th.")]
+    for mark in _marks(low, high):
+        parts.append(_line(x(mark), top, x(mark), bottom, "grid"))
+        parts.append(_text(x(mark), bottom + 16, f"{mark:g} ms", "middle"))
+    for place, row in enumerate(rows):
+        middle = top + LINE * (2 * place + 1)
+        parts.append(_text(left - 10, middle + 4, row.label, "end"))
+        for name, percentiles, y in (("Klamm", row.klamm, middle - 8), ("Kafka", row.kafka, middle + 8)):
+            p50, p99, p999 = percentiles
+            parts.append(_line(x(p50), y, x(p999), y, f"{name.lower()} line"))
+            parts.append(f'<circle class="{name.lower()}" cx="{x(p99):.1f}" cy="{y:.1f}" r="4"/>')
+            parts.append(_text(x(p999) + 8, y + 4, f"{name} {number(p99)}"))
+    return _document(WIDTH, bottom + 30, title, parts)
 
 
 def grid_of_charts(title: str, rows: Sequence[Sequence[Panel]]) -> str:

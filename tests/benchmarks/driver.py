@@ -2,7 +2,7 @@
 
 Rows with the same kind of cluster share one, and each round starts new clusters. Clusters of one broker run at the same
 time, so that each row is measured on all sides within a short time: the speed of a shared machine can change within
-minutes. Larger clusters have the machine to themselves.
+minutes. Larger clusters have the machine to themselves, and so do those of rows that must be undisturbed.
 """
 
 from __future__ import annotations
@@ -45,7 +45,8 @@ class Driver:
         for group in _groups(self._rows):
             log(f"round {round_number}: {' '.join(row.key for row in group)}")
             able = [side for side in sides if side.python or not group[0].klamm_only]
-            for together in [able] if group[0].brokers == 1 else [[side] for side in able]:
+            shares_machine = group[0].brokers == 1 and not group[0].undisturbed
+            for together in [able] if shares_machine else [[side] for side in able]:
                 self._run_group(group, together)
             for row in group:
                 self.results[row.key].rounds += 1
@@ -94,6 +95,7 @@ def _groups(rows: Iterable[Row]) -> list[list[Row]]:
     """Groups the rows that can share a cluster."""
     groups: dict[object, list[Row]] = {}
     for row in rows:
-        has_own_cluster = row.alone or row.settings or not row.brokers
-        groups.setdefault(row.key if has_own_cluster else (row.brokers, row.over_tls), []).append(row)
+        has_own_cluster = row.alone or not row.brokers
+        kind = (row.brokers, row.over_tls, frozenset((row.settings or {}).items()))
+        groups.setdefault(row.key if has_own_cluster else kind, []).append(row)
     return list(groups.values())

@@ -11,6 +11,7 @@ import subprocess
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
+from urllib.parse import urlencode
 
 import psutil
 from benchmarks.certificate import Certificate
@@ -29,15 +30,28 @@ class KlammCluster:
     and reserves ports, `start` starts the processes, and `close` removes everything.
     """
 
-    def __init__(self, python: Path, brokers: int, settings: Mapping[str, str], *, over_tls: bool = False) -> None:
-        """With `over_tls`, Kafka clients connect with TLS. The nodes talk to each other without it."""
+    def __init__(
+        self,
+        python: Path,
+        brokers: int,
+        settings: Mapping[str, str],
+        *,
+        over_tls: bool = False,
+        with_login: bool = False,
+    ) -> None:
+        """With `over_tls`, Kafka clients connect with TLS. The nodes talk to each other without it.
+
+        `with_login` makes a secure cluster instead, whose clients connect with TLS and log in with SCRAM.
+        """
+        self._with_login = with_login
+        security = "secure" if with_login else "open"
         settings = {**OFFSETS_TOPIC, **settings}
         self._certificate = Certificate() if over_tls else None
         if self._certificate is not None:
             settings["listener.security.protocol.map"] = "GRPC:PLAINTEXT,KAFKA:SSL"
             settings["ssl.keystore.location"] = str(self._certificate.key_store)
         self._process = subprocess.Popen(
-            [python, "-P", PROGRAMS / "cluster.py", str(brokers), *map("=".join, settings.items())],
+            [python, "-P", PROGRAMS / "cluster.py", str(brokers), security, *map("=".join, settings.items())],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             text=True,
@@ -62,6 +76,9 @@ class KlammCluster:
     def start(self) -> None:
         """Starts all nodes that are down. Clients then wait for the quorum to form, as they do with Kafka."""
         self._call("start")
+        if self._with_login:  # the passwords are made at the first start
+            addresses, _, _ = self.servers.partition("?")
+            self.servers = f"{addresses}?{urlencode(self._call('login_settings'))}"
 
     def stop(self) -> None:
         """Shuts all nodes down cleanly, and keeps their data."""

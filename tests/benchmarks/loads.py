@@ -5,7 +5,7 @@ from __future__ import annotations
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import ExitStack
 from itertools import pairwise
 from pathlib import Path
@@ -54,9 +54,10 @@ def run(command: Sequence[str]) -> list[float]:
     return _last_numbers(output_of(command))
 
 
-def run_together(commands: Iterable[Sequence[str]]) -> list[list[float]]:
+def run_together(commands: Iterable[Sequence[str]], meanwhile: Callable[[], None] | None = None) -> list[list[float]]:
     """As `run`, for clients that must begin at the same time. Each prints "ready" and then waits for a line.
 
+    :param meanwhile: is called as soon as the clients have begun
     :raises ClientError: one of them failed. All are ended.
     """
     with ExitStack() as stack:
@@ -72,6 +73,8 @@ def run_together(commands: Iterable[Sequence[str]]) -> list[list[float]]:
                 raise ClientError("a client ended before it was ready")
         for client in clients:
             print("go", file=client.stdin, flush=True)
+        if meanwhile is not None:
+            meanwhile()
         return [_last_numbers(_wait_for_result(client)) for client in clients]
 
 
@@ -166,10 +169,12 @@ def admin(servers: str) -> AdminClient:
     return AdminClient({**connection(servers), **QUICK_RETRIES})
 
 
-def create_topic(servers: str, name: str, partitions: int, replication_factor: int) -> None:
+def create_topic(
+    servers: str, name: str, partitions: int, replication_factor: int, config: Mapping[str, str] | None = None
+) -> None:
     """Creates a topic, and returns when all its replicas are in sync."""
     client = admin(servers)
-    topic = NewTopic(name, num_partitions=partitions, replication_factor=replication_factor)
+    topic = NewTopic(name, num_partitions=partitions, replication_factor=replication_factor, config=dict(config or {}))
     client.create_topics([topic], request_timeout=60, operation_timeout=60)[name].result()
     wait_until(lambda: in_sync(client, [name], partitions, replication_factor), what=f"{name} to be in sync")
 

@@ -13,10 +13,10 @@ from typing import Final, NamedTuple
 
 from benchmarks import network_table
 from benchmarks.builds import COMPILED, FOLDER
-from benchmarks.charts import Bar, Panel, bar_chart, grid_of_charts
+from benchmarks.charts import Bar, Latencies, Panel, bar_chart, grid_of_charts, range_chart
 from benchmarks.results import BEFORE, KAFKA, KLAMM, RowResult, load, number, save, spread
-from benchmarks.rows import everyday, ordinary, scaling, service
-from benchmarks.table import BY_KEY, EVERYDAY, ORDINARY, SETS
+from benchmarks.rows import everyday, ordinary, scaling, service, tail_latency
+from benchmarks.table import BY_KEY, EVERYDAY, ORDINARY, SETS, TAIL
 from harness.repository import ROOT
 
 PERFORMANCE: Final = ROOT / "docs" / "internals" / "performance.md"
@@ -24,6 +24,7 @@ SCALING: Final = ROOT / "docs" / "internals" / "costs.md"
 NETWORK: Final = ROOT / "docs" / "operations" / "network-faults.md"
 PENDING: Final = ROOT / FOLDER / "results.json"
 """The results of earlier runs with `--publish`. They let the long comparison run in parts."""
+TAIL_CHART: Final = "tail-latency.svg"
 END_MARK: Final = "<!-- up to here -->"
 LOSSES_NAMED_MAX: Final = 4
 OTHER_VERSION: Final = "†"
@@ -124,6 +125,8 @@ def publish(results: Results) -> None:
             write_ordinary(PERFORMANCE, results)
         elif results.keys() == set(SETS["services"]):
             write_services(PERFORMANCE, results)
+        elif results.keys() == set(SETS["tail"]):
+            write_tail(PERFORMANCE, results)
         elif results.keys() == {"network"}:
             write_network(NETWORK, results["network"])
         else:
@@ -255,13 +258,40 @@ def write_services(page: Path, results: Results) -> None:
     _replace(page, "batches", [_table(("program", "CPU µs for a row", "times the loop"), costs)])
 
 
+def write_tail(page: Path, results: Results) -> None:
+    """Writes the table and the chart of percentiles. :raises IncompleteError: a row has failed on Klamm or Kafka."""
+    rows = []
+    for row in TAIL:
+        result = results[row.key]
+        _refuse_failure_beside_kafka(row.key, result)
+        ours, theirs = (
+            [median(result.figures[figure][side]) for figure in tail_latency.PERCENTILES] for side in (KLAMM, KAFKA)
+        )
+        rows.append(Latencies(row.title, ours, theirs))
+    title = "The time from a producer to a consumer, beside other work"
+    head = ("other work", "Klamm, median", "99th", "99.9th", "Apache Kafka, median", "99th", "99.9th")
+    lines = [(row.label, *map(number, row.klamm), *map(number, row.kafka)) for row in rows]
+    conditions = f"Times are in ms. {_conditions_beside_kafka(results[TAIL[0].key])}"
+    _replace(page, "tail", [f"![{title}]({TAIL_CHART})", _table(head, lines), conditions])
+    page.with_name(TAIL_CHART).write_text(range_chart(title, rows), encoding="utf-8")
+
+
 def write_network(page: Path, result: RowResult) -> None:
     """Writes the table of faults. :raises IncompleteError: the row has failed on Klamm or on Apache Kafka."""
-    if errors := [error for error in result.errors if not error.startswith(BEFORE)]:
-        raise IncompleteError(f"the row has failed: {errors[0]}")
-    versions = [f"{name} {result.environment[name]}" for name in ("Apache Kafka", "confluent-kafka")]
-    conditions = f"Medians of {_rounds(result.rounds)}, {_conditions(result)}, {' and '.join(versions)}."
+    _refuse_failure_beside_kafka("network", result)
+    conditions = _conditions_beside_kafka(result)
     _replace(page, "faults", [_table(network_table.HEAD, network_table.lines(result)), conditions])
+
+
+def _conditions_beside_kafka(result: RowResult) -> str:
+    versions = [f"{name} {result.environment[name]}" for name in ("Apache Kafka", "confluent-kafka")]
+    return f"Medians of {_rounds(result.rounds)}, {_conditions(result)}, {' and '.join(versions)}."
+
+
+def _refuse_failure_beside_kafka(key: str, result: RowResult) -> None:
+    """A failure of the earlier commit does not matter, because no page shows that side."""
+    if errors := [error for error in result.errors if not error.startswith(BEFORE)]:
+        raise IncompleteError(f"the row {key} has failed: {errors[0]}")
 
 
 def _refuse_failures(results: Results) -> None:

@@ -44,7 +44,9 @@ class Row(NamedTuple):
     over_tls: bool = False
     klamm_only: bool = False
     settings: Mapping[str, str] | None = None
-    """Settings for the brokers of every side. A row that has any gets a cluster of its own."""
+    """Settings for the brokers of every side. Only rows with the same settings share a cluster."""
+    undisturbed: bool = False
+    """Whether even an idle cluster of another side would distort the row."""
 
 
 @dataclass(frozen=True)
@@ -56,14 +58,23 @@ class Side:
     """The Python that imports this build, or None for Apache Kafka."""
     settings: Mapping[str, str] = field(default_factory=dict)
 
-    def start_cluster(self, brokers: int, *, over_tls: bool = False, settings: Mapping[str, str] | None = None) -> Work:
-        """Starts a new cluster, and returns when it has acknowledged a record. The caller must close it."""
+    def start_cluster(
+        self,
+        brokers: int,
+        *,
+        over_tls: bool = False,
+        with_login: bool = False,
+        settings: Mapping[str, str] | None = None,
+    ) -> Work:
+        """Starts a new cluster, and returns when it has acknowledged a record. The caller must close it.
+
+        :param with_login: clients connect with TLS, and log in with SCRAM
+        """
         if self.python is None:
-            work = Work(self, ApacheKafka(brokers, over_tls=over_tls, settings=settings))
+            work = Work(self, ApacheKafka(brokers, over_tls=over_tls, with_login=with_login, settings=settings))
         else:
-            work = Work(
-                self, KlammCluster(self.python, brokers, {**self.settings, **(settings or {})}, over_tls=over_tls)
-            )
+            settings = {**self.settings, **(settings or {})}
+            work = Work(self, KlammCluster(self.python, brokers, settings, over_tls=over_tls, with_login=with_login))
         try:
             began = time.monotonic()
             work.cluster.start()

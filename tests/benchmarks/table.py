@@ -28,6 +28,7 @@ from benchmarks.rows import (
     service,
     sink,
     tables,
+    tail_latency,
     throughput,
     tools,
     typed_events,
@@ -35,6 +36,7 @@ from benchmarks.rows import (
 
 _warm = partial(Row, warm=True)
 _klamm_only = partial(Row, klamm_only=True)
+_tail = partial(Row, brokers=1, settings=tail_latency.SETTINGS, undisturbed=True)
 
 _REPLICATED_ACCEPTS: Final = {"offsets.topic.replication.factor": "3"}
 """Klamm stores the accepts of a share group in this topic. Kafka has another topic for them, with three replicas."""
@@ -73,6 +75,16 @@ EVERYDAY: Final = (
     # These come last, because they make the cleaner look for work more often.
     Row("compaction", "compact a record", everyday.compaction, 1),
     Row("beside-compaction", "write beside a compaction", everyday.beside_compaction, 1),
+)
+# The rows that leave a large broker behind come last.
+TAIL: Final = (
+    _tail("tail-quiet", "nothing else", tail_latency.quiet),
+    _tail("tail-many-rolls", "300 partitions begin a segment together", tail_latency.many_rolls),
+    _tail("tail-commits", "500 consumers commit at once", tail_latency.commits),
+    _tail("tail-rebalance", "300 members join and leave a group", tail_latency.rebalance),
+    _tail("tail-large-heap", "30,000 groups grow by 1,000 a second", tail_latency.large_heap),
+    _tail("tail-large-deletion", "a topic of 3,000 partitions is deleted", tail_latency.large_deletion),
+    Row("tail-reconnects", "300 clients log in with TLS and SCRAM", tail_latency.reconnects, 0),
 )
 ORDINARY: Final = (
     _klamm_only("web", "50 tasks that each wait for their record", ordinary.web, 3),
@@ -131,6 +143,7 @@ SERVICES: Final = (
 ROWS: Final = (
     *COMPARISON,
     *EVERYDAY,
+    *TAIL,
     *ORDINARY,
     *SHARE,
     _klamm_only("sdk-consumer", "the SDK's consumer beside confluent-kafka", throughput.sdk_consumer, 1, alone=True),
@@ -175,6 +188,7 @@ SETS: Final = {
         for name, rows in {
             "comparison": COMPARISON,
             "everyday": EVERYDAY,
+            "tail": TAIL,
             "ordinary": ORDINARY,
             "share": SHARE,
             "services": SERVICES,

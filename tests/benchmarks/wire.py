@@ -58,6 +58,34 @@ def call(connection: socket.socket, api: str, version: int, /, **fields: object)
     return receive(connection, api, version)
 
 
+def call_all(
+    connections: Sequence[socket.socket], api: str, version: int, requests: Iterable[Mapping[str, object]]
+) -> list[Any]:
+    """Sends one request on each connection at the same moment, and returns the responses."""
+    frames = [frame(api, version, **fields) for fields in requests]
+    for connection, request_frame in zip(connections, frames, strict=True):
+        connection.sendall(request_frame)
+    return [receive(connection, api, version) for connection in connections]
+
+
+def check(results: Iterable[Any]) -> None:
+    """:raises ClientError: one of these responses, or parts of a response, has an error."""
+    for result in results:
+        if result.error_code:
+            raise ClientError(f"a request was refused: {result}")
+
+
+def committed_offsets(connection: socket.socket, group: str) -> Any:
+    """Returns a group's committed offsets as soon as its coordinator, which must be this broker, has loaded them."""
+
+    def fetch_offsets() -> Any:
+        return call(connection, "offset_fetch", 3, group_id=group, topics=None)
+
+    call(connection, "find_coordinator", 2, key=group, key_type=0)
+    loads.wait_until(lambda: not fetch_offsets().error_code, what="a group coordinator", poll_s=0.1)
+    return fetch_offsets()
+
+
 def read_frame(connection: socket.socket) -> bytes:
     """Reads one response with its size. :raises OSError: the connection has closed."""
     data, size = b"", 4

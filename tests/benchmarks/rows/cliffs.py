@@ -90,7 +90,7 @@ def change_beside_groups(work: Work) -> Iterator[Sample]:
         with _measured(own, f"{NEW_TOPICS} topics beside {count:,} groups", samples):
             for number in range(NEW_TOPICS):
                 connection.sendall(wire.create_topic_frame(f"new-{number}"))
-                _check(wire.receive(connection, "create_topics", wire.CREATE_TOPICS_VERSION).topics)
+                wire.check(wire.receive(connection, "create_topics", wire.CREATE_TOPICS_VERSION).topics)
     yield from samples
 
 
@@ -150,8 +150,8 @@ def _commit(connections: Sequence[socket.socket], groups: Sequence[str], topic: 
     offset = part("offset_commit", 5, "OffsetCommitRequestPartition", **fields)
     offsets = part("offset_commit", 5, "OffsetCommitRequestTopic", name=topic, partitions=(offset,))
     requests = [{"group_id": group, "member_id": "", "topics": (offsets,)} for group in groups]
-    for response in _call_all(connections, "offset_commit", 5, requests):
-        _check(response.topics[0].partitions)
+    for response in wire.call_all(connections, "offset_commit", 5, requests):
+        wire.check(response.topics[0].partitions)
 
 
 def _add_idle_groups(work: Work, count: int) -> None:
@@ -198,10 +198,10 @@ def _form_classic_group(members: Sequence[socket.socket], topics: tuple[str, ...
         "protocol_type": "consumer",
         "protocols": (part("join_group", 4, "JoinGroupRequestProtocol", name="range", metadata=subscription),),
     }
-    named = _call_all(members, "join_group", 4, [{**join, "member_id": ""} for _ in members])
+    named = wire.call_all(members, "join_group", 4, [{**join, "member_id": ""} for _ in members])
     joins = [{**join, "member_id": response.member_id} for response in named]
-    joined = _call_all(members, "join_group", 4, joins)
-    _check(joined)
+    joined = wire.call_all(members, "join_group", 4, joins)
+    wire.check(joined)
     _expect(sum(len(response.members) for response in joined), len(members), "members")
     syncs = [
         {
@@ -215,7 +215,7 @@ def _form_classic_group(members: Sequence[socket.socket], topics: tuple[str, ...
         }
         for response in joined
     ]
-    _check(_call_all(members, "sync_group", 2, syncs))
+    wire.check(wire.call_all(members, "sync_group", 2, syncs))
 
 
 def _form_consumer_group(members: Sequence[socket.socket], partitions: int, **subscription: object) -> None:
@@ -301,8 +301,8 @@ def _form_and_leave(members: Sequence[socket.socket], heartbeat: _Heartbeat, is_
 
     def is_formed_after_heartbeats() -> bool:
         requests = [state if state["member_epoch"] else {**state, **heartbeat.join_fields} for state in states]
-        responses = _call_all(members, heartbeat.api, heartbeat.version, requests)
-        _check(responses)
+        responses = wire.call_all(members, heartbeat.api, heartbeat.version, requests)
+        wire.check(responses)
         for index, (state, response) in enumerate(zip(states, responses, strict=True)):
             state["member_epoch"] = response.member_epoch
             count = heartbeat.accept(state, response)
@@ -312,7 +312,7 @@ def _form_and_leave(members: Sequence[socket.socket], heartbeat: _Heartbeat, is_
 
     loads.wait_until(is_formed_after_heartbeats, what="the assignment", poll_s=0.5)
     leaves = [{**state, "member_epoch": -1} for state in states]
-    _check(_call_all(members, heartbeat.api, heartbeat.version, leaves))
+    wire.check(wire.call_all(members, heartbeat.api, heartbeat.version, leaves))
 
 
 def _acls(work: Work, count: int) -> list[Sample]:
@@ -369,7 +369,7 @@ def _filter_fields(acl: Mapping[str, object]) -> dict[str, object]:
 
 def _create_acls(connection: socket.socket, acls: Iterable[Mapping[str, object]]) -> None:
     creations = tuple(part("create_acls", 1, "AclCreation", **acl) for acl in acls)
-    _check(wire.call(connection, "create_acls", 1, creations=creations).results)
+    wire.check(wire.call(connection, "create_acls", 1, creations=creations).results)
 
 
 def _unclean_start(work: Work, batches: int, partitions: int = 1) -> list[Sample]:
@@ -520,13 +520,7 @@ def _kill_and_extend(work: Work, topic: str, count: int) -> None:
 def _wait_for_coordinator(work: Work) -> Any:
     """Returns the group's committed offsets as soon as its coordinator has loaded them."""
     with _connect(work) as connection:
-
-        def fetch_offsets() -> Any:
-            return wire.call(connection, "offset_fetch", 3, group_id=GROUP, topics=None)
-
-        wire.call(connection, "find_coordinator", 2, key=GROUP, key_type=0)
-        loads.wait_until(lambda: not fetch_offsets().error_code, what="a group coordinator", poll_s=0.1)
-        return fetch_offsets()
+        return wire.committed_offsets(connection, GROUP)
 
 
 def _is_listening(work: Work) -> bool:
@@ -547,22 +541,6 @@ def _create(work: Work, topics: list[NewTopic]) -> None:
     for created in admin.create_topics(topics).values():
         created.result()
     usage.wait_until_quiet(work.cluster.node_pids())
-
-
-def _call_all(
-    connections: Sequence[socket.socket], api: str, version: int, requests: Iterable[Mapping[str, object]]
-) -> list[Any]:
-    """Sends one request on each connection at the same moment, and returns the responses."""
-    frames = [wire.frame(api, version, **fields) for fields in requests]
-    for connection, frame in zip(connections, frames, strict=True):
-        connection.sendall(frame)
-    return [wire.receive(connection, api, version) for connection in connections]
-
-
-def _check(results: Iterable[Any]) -> None:
-    for result in results:
-        if result.error_code:
-            raise loads.ClientError(f"a request was refused: {result}")
 
 
 def _expect(found: int, expected: int, what: str) -> None:

@@ -65,6 +65,12 @@ def test_the_settings_of_a_row_apply_to_every_side_and_to_no_other_row() -> None
     assert " ".join(events) == "klamm3 x=1 a closed kafka3 x=1 a closed klamm3 b closed kafka3 b closed saved"
 
 
+def test_rows_that_must_be_undisturbed_share_a_cluster_but_not_the_machine() -> None:
+    events: list[str] = []
+    run([make_row(key, 1)._replace(settings={"x": "1"}, undisturbed=True) for key in "ab"], events)
+    assert " ".join(events) == "klamm1 x=1 a b closed kafka1 x=1 a b closed saved"
+
+
 def test_a_failed_row_has_no_samples_and_the_next_row_gets_a_new_cluster() -> None:
     events: list[str] = []
     results = run([make_row("a", 1, error=KeyError("a bug")), make_row("b", 1)], events).results

@@ -12,7 +12,7 @@ from benchmarks import network_table, pages, results
 from benchmarks.__main__ import parse_arguments
 from benchmarks.network_faults import RATE, READ, SETUPS, TUNED, UNRECOVERED, WRITE
 from benchmarks.results import BEFORE, KAFKA, KLAMM, RowResult
-from benchmarks.rows import ordinary, service
+from benchmarks.rows import ordinary, service, tail_latency
 from benchmarks.table import SETS
 from harness.network.clients import CONFLUENT, SDK
 
@@ -108,6 +108,22 @@ def test_the_tables_of_services_have_a_line_for_each_measurement(page: Path) -> 
     assert page.read_text().count("| 0.9 | 1.01 | 3 |") == len(service.WORKLOADS)
 
 
+def test_the_percentiles_of_klamm_and_kafka_are_published_unless_one_of_them_has_failed(page: Path) -> None:
+    start = results.load(page.with_suffix(".json"))["start"]
+    figures = {
+        figure: {KLAMM: [time_ms], BEFORE: [999.0], KAFKA: [2 * time_ms]}
+        for figure, time_ms in zip(tail_latency.PERCENTILES, (1.5, 7.0, 40.0), strict=True)
+    }
+    measured = dict.fromkeys(SETS["tail"], replace(start, figures=figures, errors=["before: it"]))
+    with pytest.raises(pages.IncompleteError, match="tail-commits"):
+        pages.write_tail(page, {**measured, "tail-commits": replace(start, errors=["kafka: it"])})
+    assert page.read_text() == pages.PERFORMANCE.read_text()
+    pages.write_tail(page, measured)
+    assert page.read_text().count("| 1.5 | 7 | 40 | 3 | 14 | 80 |") == len(measured)
+    chart = page.with_name(pages.TAIL_CHART).read_text()
+    assert chart.count(">Klamm 7<") == chart.count(">Kafka 14<") == len(measured)
+
+
 @pytest.mark.parametrize(
     "words",
     [
@@ -119,6 +135,8 @@ def test_the_tables_of_services_have_a_line_for_each_measurement(page: Path) -> 
         "--publish scaling --setting num.partitions=2",
         "--publish workers",
         "--publish web",
+        "--publish tail",
+        "--publish tail-quiet --kafka",
         "--publish scaling --before HEAD",
     ],
 )
