@@ -41,7 +41,7 @@ from ..bucket.round_objects import (
     restore_point_names,
     restore_point_of_tail,
 )
-from ..bucket.store import UnreadableObjectError
+from ..bucket.store import BucketError, UnreadableObjectError
 from .pins import Pins, oldest_image
 from .restore_points import LastRestorePoint
 
@@ -191,9 +191,18 @@ async def _delete_all(bucket: Bucket, keys: AsyncIterator[str]) -> int:
 
 
 async def _delete(bucket: Bucket, keys: list[str]) -> int:
-    for outcome in await asyncio.gather(*map(bucket.delete, keys), return_exceptions=True):
-        if outcome is not None:
-            raise outcome
+    """Deletes the objects at the same time. If one fails, its error is raised once all calls have ended."""
+    errors: list[BucketError] = []
+
+    async def delete(key: str) -> None:
+        try:
+            await bucket.delete(key)
+        except BucketError as error:
+            errors.append(error)
+
+    await asyncio.gather(*map(delete, keys))
+    if errors:
+        raise errors[0]
     return len(keys)
 
 
