@@ -42,6 +42,11 @@ def is_echoed(lab: Lab, host: int, *, size: int = 1, timeout_s: float = WAIT_S) 
         return False
 
 
+def ask(connection: socket.socket) -> bytes:
+    connection.sendall(b"?")
+    return connection.recv(1)
+
+
 def test_each_fault_affects_only_what_it_names_and_then_ends() -> None:
     with Lab(2, names=True) as lab:
         start_echo(lab, 1)
@@ -60,9 +65,8 @@ def test_each_fault_affects_only_what_it_names_and_then_ends() -> None:
 
         with socket.create_connection((lab.name(1), PORT), WAIT_S) as connection:
             lab.forget(CLIENT, 1, reset=True)
-            connection.sendall(b"?")
-            with pytest.raises(ConnectionResetError):
-                connection.recv(1)
+            with pytest.raises(ConnectionResetError):  # the end of the handshake may already have caused the reset
+                ask(connection)
         lab.move(1, 31)
         with lab.cut(CLIENT, NAME_SERVERS[1]):
             assert socket.gethostbyname(lab.name(1)) == "10.77.0.31"
