@@ -217,6 +217,7 @@ async def _serve(
         keep_running(return_freed_memory, name="return-freed-memory"),
     ]
     code = STOPPED
+    refusal = None
     node_id = config.node_id
     monitor = Monitor(config.monitoring, node)
     try:
@@ -235,11 +236,17 @@ async def _serve(
         known = exit_code_of(error)
         if known is None:
             logger.critical("%s node=%d", failure_event, node_id, exc_info=True)
+        elif isinstance(error, KafkaConfigurationError):
+            refusal = error  # people look for it in the last line; other errors cannot wait, as the stop may then hang
         else:
             print_error(f"{role} {node_id}: {error}")
         code = FAILED if known is None else known
-    await node.stop()
-    await monitor.stop()
+    try:
+        await node.stop()
+        await monitor.stop()
+    finally:
+        if refusal is not None:
+            print_error(f"{role} {node_id}: {refusal}")
     for task in tasks:
         task.cancel()
     if code == STOPPED and node.failure is not None:

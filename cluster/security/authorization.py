@@ -116,8 +116,14 @@ def authorization_remarks(values: ConfigValues) -> Iterator[str]:
         yield f"super.users: {entry!r} grants nothing; write User:<name>, and separate users by semicolons"
     if values[everyone] not in ("true", "false"):
         yield f"{everyone.name}={values[everyone]} counts as false; write true or false"
-    if entries and not build(Authorization, values).enabled:
+    authorization = Authorization.from_values(values)
+    if entries and not authorization.enabled:
+        result = (
+            "this node does not start if the cluster has ACLs, and otherwise restricts no client"
+            if authorization.lacks_line
+            else "every client may do everything"
+        )
         yield (
-            "super.users has no effect without authorizer.class.name: every client may do everything. Set "
+            f"super.users has no effect without authorizer.class.name: {result}. Set "
             f"authorizer.class.name={STANDARD_AUTHORIZER}, or remove super.users"
         )

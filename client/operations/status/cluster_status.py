@@ -266,7 +266,7 @@ class ClusterStatus:
             other.role == BROKER and other.node_id == node.node_id and other.process != RUNNING for other in self.nodes
         )
         if node.role == CONTROLLER and node.process == UNREACHABLE and not is_broker_gone:
-            return f"{problem}, or it runs without its data; in that case, its log says how to `readmit` it"
+            return f"{problem}: it may have stopped, refused to start or lost its data, and its log says what to do"
         return problem
 
     @property

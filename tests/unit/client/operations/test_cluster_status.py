@@ -146,12 +146,13 @@ def test_the_command_that_readmits_a_controller_is_the_one_for_this_cluster() ->
     assert "`klamm node format readmit --help`" in elsewhere
 
 
-@pytest.mark.parametrize(("broker_process", "names_readmit"), [("running", True), ("unreachable", False)])
+@pytest.mark.parametrize(("broker_process", "names_data"), [("running", True), ("unreachable", False)])
 def test_a_silent_controller_beside_a_running_broker_may_have_lost_its_data(
-    broker_process: str, names_readmit: bool
+    broker_process: str, names_data: bool
 ) -> None:
     status = status_with(controller_status(process="unreachable"), broker_status(process=broker_process))
-    assert ("readmit" in status.problems[0]) is names_readmit
+    assert ("lost its data" in status.problems[0]) is names_data
+    assert "readmit" not in status.problems[0]  # which would harm a controller that only lacks a setting
 
 
 def test_state_in_words() -> None:

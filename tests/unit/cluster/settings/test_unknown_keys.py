@@ -142,6 +142,8 @@ def test_a_stray_line_is_counted_but_not_shown() -> None:
 
 def test_super_users_without_an_authorizer_get_a_warning() -> None:
     (line,) = remarks("super.users=User:admin")
+    assert "restricts no client" in line
+    (line,) = remarks("super.users=User:admin\nauthorizer.class.name=")
     assert "every client may do everything" in line
 
 
