@@ -1019,6 +1019,27 @@ Global___DescribeClusterRequest: _TypeAlias = DescribeClusterRequest  # noqa: Y0
 class DescribeClusterResponse(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
+    @_typing.final
+    class StandbyProblemsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.int
+        @_builtins.property
+        def value(self) -> _problems_pb2.ProblemReport: ...
+        def __init__(
+            self,
+            *,
+            key: _builtins.int = ...,
+            value: _problems_pb2.ProblemReport | None = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _typing.Literal["value", b"value"]  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     CLUSTER_ID_FIELD_NUMBER: _builtins.int
     BROKER_ID_FIELD_NUMBER: _builtins.int
     BROKERS_FIELD_NUMBER: _builtins.int
@@ -1033,6 +1054,7 @@ class DescribeClusterResponse(_message.Message):
     LINKS_FIELD_NUMBER: _builtins.int
     HAS_LOST_CONTROLLER_FIELD_NUMBER: _builtins.int
     HIDDEN_TOPICS_FIELD_NUMBER: _builtins.int
+    STANDBY_PROBLEMS_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
     broker_id: _builtins.int
     """who answers"""
@@ -1071,6 +1093,10 @@ class DescribeClusterResponse(_message.Message):
     def hidden_topics(self) -> Global___HiddenTopics:
         """absent for clients that may not describe the cluster"""
 
+    @_builtins.property
+    def standby_problems(self) -> _containers.MessageMap[_builtins.int, _problems_pb2.ProblemReport]:
+        """by id, of the other voters that answered; empty for those clients"""
+
     def __init__(
         self,
         *,
@@ -1088,10 +1114,11 @@ class DescribeClusterResponse(_message.Message):
         links: _abc.Iterable[_links_pb2.LinkReport] | None = ...,
         has_lost_controller: _builtins.bool = ...,
         hidden_topics: Global___HiddenTopics | None = ...,
+        standby_problems: _abc.Mapping[_builtins.int, _problems_pb2.ProblemReport] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["bucket", b"bucket", "hidden_topics", b"hidden_topics", "own_problems", b"own_problems", "quorum", b"quorum"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_id", b"broker_id", "brokers", b"brokers", "bucket", b"bucket", "cluster_id", b"cluster_id", "has_lost_controller", b"has_lost_controller", "hidden_topics", b"hidden_topics", "id_floor", b"id_floor", "is_test_cluster", b"is_test_cluster", "links", b"links", "metadata_end_offset", b"metadata_end_offset", "metadata_version", b"metadata_version", "metadata_version_max", b"metadata_version_max", "own_problems", b"own_problems", "quorum", b"quorum"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_id", b"broker_id", "brokers", b"brokers", "bucket", b"bucket", "cluster_id", b"cluster_id", "has_lost_controller", b"has_lost_controller", "hidden_topics", b"hidden_topics", "id_floor", b"id_floor", "is_test_cluster", b"is_test_cluster", "links", b"links", "metadata_end_offset", b"metadata_end_offset", "metadata_version", b"metadata_version", "metadata_version_max", b"metadata_version_max", "own_problems", b"own_problems", "quorum", b"quorum", "standby_problems", b"standby_problems"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -11,6 +11,7 @@ import asyncio
 import logging
 import uuid
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from typing import Final
 
 import grpc
@@ -21,9 +22,11 @@ from ...proto.command_pb2 import Command, CommandResponse
 from ...proto.controller_pb2 import DescribeQuorumRequest, DescribeQuorumResponse
 from ...proto.errors import ErrorCode, NodeNotReadyError
 from ...proto.identifiers import NONE_ID
+from ...proto.problems_pb2 import ProblemReport
 from ...transport.background import start_awaited
 from ...transport.backoff import Backoff, jittered
 from ...transport.cancellation import end_tasks
+from ...transport.channels import address_of
 from ...transport.node_network import TCP, NodeNetwork
 from ...transport.timeouts import GrowingTimeouts
 from ..detection.controller_link import ControllerLink
@@ -45,6 +48,8 @@ _START_CONTROLLERS: Final = (
     "start a majority of the controllers (`klamm recover` if their data is lost), read their logs, or correct "
     "controller.quorum.bootstrap.servers"
 )
+STANDBY_WAIT_MS: Final = 500
+"""How long a broker waits for the standbys' problems. The console and the command wait only two seconds for it."""
 _CLUSTER_ID_REQUEST: Final = DescribeQuorumRequest(without_problems=True)
 
 # After these errors the same command is sent again: it was not carried out, or that is unknown.
@@ -190,6 +195,34 @@ class ControllerClient:
             return None
         finally:
             await end_tasks(*probes.values())
+
+    async def standby_problems(self, quorum: DescribeQuorumResponse) -> dict[int, ProblemReport]:
+        """Asks the other voters of `quorum` for their problems, and returns the reports by controller id.
+
+        A standby is left out if it does not respond within `STANDBY_WAIT_MS`. It is not asked at all once the active
+        controller has stopped hearing from it, so one that hangs does not delay every call.
+        """
+        now_ms = max((node.last_heard_ms for node in quorum.nodes), default=0)  # by the active controller's clock
+        addresses = {
+            address_of(node.host, node.port)
+            for node in quorum.nodes
+            if node.controller_id != quorum.controller_id
+            and node.reachable
+            and now_ms - node.last_heard_ms < PROBE_TIMEOUT_MS
+        }
+        reports: dict[int, ProblemReport] = {}
+
+        async def ask(link: ControllerLink) -> None:
+            if (response := await self._describe(link, PROBE_TIMEOUT_MS)) is not None:
+                reports[response.controller_id] = response.problems
+
+        probes = [start_awaited(ask(link)) for link in self.known.links if link.address in addresses]
+        try:
+            with suppress(TimeoutError):
+                await asyncio.wait_for(asyncio.gather(*probes), STANDBY_WAIT_MS / 1000)
+        finally:
+            await end_tasks(*probes)
+        return reports
 
     async def _describe(self, link: ControllerLink, timeout_ms: int) -> DescribeQuorumResponse | None:
         response = await link.ask(self.known.describe_request(with_problems=True), timeout_ms)

@@ -135,13 +135,15 @@ class AdminCalls(broker_pb2_grpc.BrokerServicer):
 
         Everybody may know the brokers, as over Kafka's protocol. The rest is for operators.
         """
-        quorum = problems = bucket = links = hidden_topics = None
+        quorum = standby_problems = problems = bucket = links = hidden_topics = None
         client = self._parts.seen_by(context)
         is_operator = client.allows(Operation.DESCRIBE, ResourceType.CLUSTER, audited=False)
         if is_operator:
             with suppress(TimeoutError):
                 async with asyncio.timeout(_QUORUM_WAIT_S if self.has_lost_controller() else None):
                     quorum = await self._commands.controller.describe_quorum()
+                    if quorum is not None:  # clients cannot ask the controllers of a secured cluster themselves
+                        standby_problems = await self._commands.controller.standby_problems(quorum)
             links = self.link_reports()
             problems = self._parts.replica_manager.partitions.problems.summary()
             bucket = self.describe_bucket()
@@ -162,13 +164,14 @@ class AdminCalls(broker_pb2_grpc.BrokerServicer):
             metadata_version_max=METADATA_VERSION,
             is_test_cluster=self._parts.replica_manager.log_dirs.is_for_tests,
             own_problems=problems,
+            standby_problems=standby_problems,
             bucket=bucket,
             id_floor=self._parts.groups.epoch_floor.current(),
             links=links,
             has_lost_controller=self.has_lost_controller(),
             hidden_topics=hidden_topics,
         )
-        for report in (response.own_problems, response.quorum.problems):
+        for report in (response.own_problems, response.quorum.problems, *response.standby_problems.values()):
             hide_topics(report, client.permissions.sees_topic)
             hide_groups(report, client.permissions.sees_group)
         return response

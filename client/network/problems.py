@@ -24,14 +24,15 @@ def problem_list(
     """Joins what the active controller has collected with the responses of nodes that were asked directly.
 
     What a broker says itself is newer than its last heartbeat, and is there even if it reaches no controller.
+    Brokers also pass on the reports of the standby controllers, and each of those counts once.
     """
     collected = pb.ProblemReport() if quorum is None else quorum.problems
     direct: Mapping[int, pb.ProblemReport] = {
         broker.broker_id: broker.own_problems for broker in brokers if broker.HasField("own_problems")
     }
-    others = [
-        controller for controller in controllers if quorum is None or controller.controller_id != quorum.controller_id
-    ]
+    standbys = {node_id: report for broker in brokers for node_id, report in sorted(broker.standby_problems.items())}
+    standbys |= {controller.controller_id: controller.problems for controller in controllers}
+    others = [report for node_id, report in standbys.items() if quorum is None or node_id != quorum.controller_id]
 
     def joined(field: str) -> list[pb.Problem]:
         return [
@@ -41,7 +42,7 @@ def problem_list(
                 if problem.controller_id >= 0 or problem.broker_id not in direct
             ),
             *(problem for report in direct.values() for problem in getattr(report, field)),
-            *(problem for other in others for problem in getattr(other.problems, field) if problem.controller_id >= 0),
+            *(problem for other in others for problem in getattr(other, field) if problem.controller_id >= 0),
         ]
 
     # A node knows only the links on its side of a cut, so they are worked out again from the reports of all.

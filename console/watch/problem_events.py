@@ -6,7 +6,7 @@ Each event has the node's own message, which says what to do, after some sentenc
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import Final, NamedTuple
 
@@ -332,17 +332,23 @@ def problem_events(old: ProblemList, new: ProblemList) -> Iterator[Event]:
             yield Event("good", _title(story.over, group), "The problem is no longer reported.", story.lesson)
 
 
-def with_last_known(old: ProblemList, new: ProblemList, is_silent: Callable[[int | None], bool]) -> ProblemList:
+def with_last_known(
+    old: ProblemList, new: ProblemList, is_silent: Callable[[int | None], bool], silent_controllers: Container[int] = ()
+) -> ProblemList:
     """Keeps the last reports of nodes that are unreachable now, so that their silence is not shown as a recovery.
 
     :param is_silent: takes the id of a broker, or None for the controllers
+    :param silent_controllers: the ids of unreachable controllers, whose problems no other controller reports
     """
 
+    def is_unknown_now(problem: Problem) -> bool:
+        if problem.controller_id is None:
+            return is_silent(problem.broker_id)
+        is_its_own = problem.broker_id is None and problem.topic is None and not problem.is_of_cluster
+        return is_silent(None) or (is_its_own and problem.controller_id in silent_controllers)
+
     def kept(earlier: Sequence[Problem], now: Sequence[Problem]) -> tuple[Problem, ...]:
-        silent = [
-            problem for problem in earlier if is_silent(problem.broker_id if problem.controller_id is None else None)
-        ]
-        return tuple(dict.fromkeys((*silent, *now)))
+        return tuple(dict.fromkeys((*filter(is_unknown_now, earlier), *now)))
 
     return replace(
         new,

@@ -200,8 +200,12 @@ class Watcher:
         if self._full_view is None:
             return cluster.problems
         silent = {*cluster.problems.unheard_brokers, *(broker.broker_id for broker in cluster.brokers if broker.fenced)}
+        controllers = () if cluster.quorum is None else cluster.quorum.nodes
         return with_last_known(
-            self._full_view.reported, cluster.problems, lambda node: cluster.controller_id is None or node in silent
+            self._full_view.reported,
+            cluster.problems,
+            lambda node: cluster.controller_id is None or node in silent,
+            silent_controllers={node.controller_id for node in controllers if not node.reachable},
         )
 
     async def _metadata(self, processes: Mapping[str, str]) -> ClusterInfo:

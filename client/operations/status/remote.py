@@ -1,8 +1,8 @@
 """Asks the nodes of a cluster on any machines about its state, starting with its bootstrap servers.
 
 Every broker and controller is asked directly. This reveals a broker that the others see, but that clients cannot reach
-at its advertised address. Controllers are often closed to clients; then the active one reports on the others. It also
-reports on brokers that accept Klamm's clients only from their own machine.
+at its advertised address. Controllers are often closed to clients; then the brokers pass on their responses. The active
+one also reports on brokers that accept Klamm's clients only from their own machine.
 
 A node may be cut off and know nothing new, so all responses are used, and the newest word on each thing counts.
 """

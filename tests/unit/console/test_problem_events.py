@@ -56,6 +56,13 @@ def test_the_silence_of_a_node_is_no_good_news() -> None:
     assert with_last_known(old, NOTHING, lambda node: node == 2) == replace(old, faults=(DAMAGED,))
 
 
+def test_a_standby_that_stops_has_not_recovered() -> None:
+    first, second = (Problem("disk_is_full", "Its disk is full.", controller_id=number) for number in (1, 2))
+    of_cluster = Problem("single_controller", "Add controllers.", controller_id=2, is_of_cluster=True)
+    old = ProblemList(faults=(first, second), notices=(of_cluster,))
+    assert with_last_known(old, NOTHING, lambda _: False, silent_controllers={2}) == ProblemList(faults=(second,))
+
+
 def test_the_page_gets_sentences() -> None:
     sent = ClusterView(
         0, 1, 1, (), (), reported=ProblemList(faults=(DAMAGED,), events=(replace(REPAIRED, severity=Severity.INFO),))

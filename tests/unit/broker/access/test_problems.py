@@ -57,7 +57,8 @@ def test_describe_cluster_hides_topics_in_the_reports_of_the_broker_and_of_the_c
     problems = Problems(FakeClock(), broker_id=1)
     problems.report(ProblemKind.DAMAGED, "salaries-3/0.log is damaged", "salaries", 3)
     controller = SimpleNamespace(
-        describe_quorum=AsyncMock(return_value=DescribeQuorumResponse(problems=problems.summary()))
+        describe_quorum=AsyncMock(return_value=DescribeQuorumResponse(problems=problems.summary())),
+        standby_problems=AsyncMock(return_value={2: problems.summary()}),
     )
     service = grpc_service(
         commands=SimpleNamespace(image=lambda: cluster.image, controller=controller, broker_id=1),
@@ -71,6 +72,7 @@ def test_describe_cluster_hides_topics_in_the_reports_of_the_broker_and_of_the_c
     call: Any = Call()
     response = asyncio.run(service.DescribeCluster(DescribeClusterRequest(), call))
     assert len(response.own_problems.problems) == len(response.quorum.problems.problems) == 1
+    assert len(response.standby_problems[2].problems) == 1
     assert b"salaries" not in response.SerializeToString()
     assert problems.summary().problems[0].topic == "salaries"
 

@@ -226,3 +226,27 @@ def test_controllers_that_hang_do_not_keep_another_from_describing_the_quorum() 
             await client.close()
 
     asyncio.run(main())
+
+
+@pytest.mark.parametrize("is_noticed", [False, True])
+def test_a_standby_that_hangs_does_not_hide_the_problems_of_another(
+    is_noticed: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def main() -> None:
+        async with FakeQuorum(3) as quorum:
+            client = ControllerClient(quorum.addresses, SystemClock())
+            described = await client.describe_quorum()
+            assert described is not None
+            described.controller_id = 0
+            for node in described.nodes:
+                node.reachable = True
+                node.last_heard_ms = 10_000_000
+            monkeypatch.setattr(controller_client, "PROBE_TIMEOUT_MS", 600_000)
+            if is_noticed:  # then nobody waits for it at all
+                described.nodes[1].last_heard_ms = 1
+                monkeypatch.setattr(controller_client, "STANDBY_WAIT_MS", 600_000)
+            quorum.nodes[1].hung = True
+            assert list(await asyncio.wait_for(client.standby_problems(described), 30)) == [2]
+            await client.close()
+
+    asyncio.run(main())

@@ -90,6 +90,14 @@ def test_what_a_node_says_itself_counts_instead_of_its_last_heartbeat() -> None:
     assert found.unheard_brokers == (4,)
 
 
+def test_a_standby_counts_once_however_many_nodes_pass_its_report_on() -> None:
+    reports = {number: pb.ProblemReport(problems=[sent(f"of {number}", controller_id=number)]) for number in (1, 2, 3)}
+    active, standby = (DescribeQuorumResponse(controller_id=number, problems=reports[number]) for number in (1, 2))
+    brokers = [DescribeClusterResponse(broker_id=number, standby_problems=reports) for number in (1, 2)]
+    found = problem_list(active, brokers, [standby])
+    assert [fault.message for fault in found.faults] == ["of 1", "of 2", "of 3"]
+
+
 def received(problem: pb.Problem) -> ProblemList:
     return problem_list(DescribeQuorumResponse(problems=pb.ProblemReport(problems=[problem])))
 
