@@ -7,6 +7,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from traceback import clear_frames
 from typing import Any, Final, NamedTuple
 
 from ..client.config import admin_config
@@ -140,7 +141,8 @@ class Brokers:
             return (await _ask(cluster, DescribeRightsRequest())).principal
         except (UnsupportedSaslMechanismError, IllegalSaslStateError):
             raise LoginRefusedError(f"The brokers take no logins by {login['sasl_mechanism']}") from None
-        except (SaslAuthenticationFailedError, KafkaConfigurationError, ValueError):
+        except (SaslAuthenticationFailedError, KafkaConfigurationError, ValueError) as error:
+            clear_frames(error.__traceback__)  # they refer to the error, and this cycle would keep the connections
             wrong = "The token is not valid" if credentials.bearer else "The user or the password is wrong"
             raise LoginRefusedError(wrong) from None
         finally:

@@ -66,16 +66,13 @@ class _Protocol(H11Protocol):
     def __init__(self, config: uvicorn.Config, state: ServerState, connection: Connection) -> None:
         super().__init__(config, state, {})
         self._connection = connection
-        self._next_app: Any = self.app
         self.is_lost = False
 
     def connection_made(self, transport: Any) -> None:
         super().connection_made(transport)
-        self._next_app = self._connection.counted.limited(self._next_app, transport, self._has_progressed)
-        self.app = self._serve
-
-    def _has_progressed(self) -> None:
-        self._connection.allow(REQUEST_S_MAX)
+        connection = self._connection
+        limited_app = connection.counted.limited(self.app, transport, partial(connection.allow, REQUEST_S_MAX))
+        self.app = partial(_serve_request, connection, transport, limited_app)
 
     def connection_lost(self, exc: Exception | None) -> None:
         self.is_lost = True
@@ -83,14 +80,18 @@ class _Protocol(H11Protocol):
         self._connection.counted.closed()
         self._connection.is_over.set()
 
-    async def _serve(self, scope: Scope, receive: Receive, send: Send) -> None:
-        tls = self.transport.get_extra_info("ssl_object")
-        scope[CERTIFICATE] = None if tls is None else tls.getpeercert(binary_form=True)
-        self._connection.allow(REQUEST_S_MAX)
-        try:
-            await self._next_app(scope, receive, send)
-        finally:
-            self._connection.allow(IDLE_S_MAX)
+
+async def _serve_request(
+    connection: Connection, transport: asyncio.Transport, app: ASGIApp, scope: Scope, receive: Receive, send: Send
+) -> None:
+    """Serves one request. As a method of the protocol, which holds it, this would be a reference cycle."""
+    tls = transport.get_extra_info("ssl_object")
+    scope[CERTIFICATE] = None if tls is None else tls.getpeercert(binary_form=True)
+    connection.allow(REQUEST_S_MAX)
+    try:
+        await app(scope, receive, send)
+    finally:
+        connection.allow(IDLE_S_MAX)
 
 
 class Listeners:

@@ -103,7 +103,11 @@ def watch_failures(loop: asyncio.AbstractEventLoop, watcher: Watcher) -> Iterato
 def _task_ended(
     name: str, subject: object, on_failure: OnError | None, on_fatal: OnError | None, task: asyncio.Task[Any]
 ) -> None:
-    error = None if task.cancelled() else task.exception()
+    try:
+        error = task.exception()
+    except asyncio.CancelledError:
+        # Asking makes the task let go of this error. Its traceback leads to the task's owner, and so back to the task.
+        return
     if not isinstance(error, Exception):  # SystemExit and KeyboardInterrupt end the event loop itself
         return
     if on_fatal is not None:

@@ -17,17 +17,21 @@ _CANCEL_AGAIN_S: Final = 1.0
 async def end_tasks(*tasks: asyncio.Future[Any] | None) -> None:
     """Cancels the tasks, again and again, and returns when all have ended. Their results and errors are ignored."""
     running = [task for task in tasks if task is not None]
-    timer: asyncio.TimerHandle
-
-    def cancel() -> None:
-        nonlocal timer
-        for task in running:
-            task.cancel()
-        timer = asyncio.get_running_loop().call_later(_CANCEL_AGAIN_S, cancel)
-
-    cancel()
+    canceller = _Canceller(running)
     try:
         await asyncio.gather(*running, return_exceptions=True)
     finally:
-        timer.cancel()
-        running.clear()  # `cancel` refers to itself, and would keep the tasks until the next garbage collection
+        canceller.timer.cancel()
+
+
+class _Canceller:
+    """Cancels tasks until its timer is cancelled. A nested function that schedules itself would be a cycle."""
+
+    def __init__(self, tasks: list[asyncio.Future[Any]]) -> None:
+        self._tasks = tasks
+        self._cancel()
+
+    def _cancel(self) -> None:
+        for task in self._tasks:
+            task.cancel()
+        self.timer = asyncio.get_running_loop().call_later(_CANCEL_AGAIN_S, self._cancel)

@@ -2,17 +2,40 @@
 
 from __future__ import annotations
 
+import asyncio
+import gc
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import aclosing
 from functools import partial
 from inspect import iscoroutine
 from traceback import clear_frames
-from typing import Any, NoReturn, cast
+from typing import Any, Final, NoReturn, cast
 
 import grpc
 import grpc.aio
 
 Context = grpc.aio.ServicerContext[Any, Any]
+
+_STATE_OF_A_CALL: Final = "RPCState"
+
+
+def on_call_end(context: Context, callback: Callable[[Any], object]) -> None:
+    """Calls `callback` with the context when the call has ended, like `context.add_done_callback`.
+
+    gRPC keeps its list of callbacks, which refer to the context and so to that list. If this cycle was frozen during a
+    long call (cluster/process/garbage.py), it would keep the call and all that the callbacks refer to.
+    """
+    # The stubs require a class, but grpc accepts any function.
+    context.add_done_callback(partial(_call_and_forget, callback))  # type: ignore[arg-type]
+
+
+def _call_and_forget(callback: Callable[[Any], object], context: Context) -> None:
+    for state in gc.get_referents(context):  # gRPC has no attribute for the state of a call, or for its callbacks
+        if type(state).__name__ == _STATE_OF_A_CALL:
+            for callbacks in gc.get_referents(state):
+                if type(callbacks) is list and callbacks and type(callbacks[0]) is partial:
+                    asyncio.get_running_loop().call_soon(callbacks.clear)  # gRPC is still going through them
+    callback(context)
 
 
 async def end_call(
@@ -26,8 +49,7 @@ async def end_call(
     try:
         await context.abort(status, message, metadata)
     except grpc.aio.AbortError as error:
-        # The stubs require a class, but grpc accepts any function.
-        context.add_done_callback(partial(_forget_variables, error))  # type: ignore[arg-type]
+        on_call_end(context, partial(_forget_variables, error))
         raise
     raise AssertionError("abort returned")
 

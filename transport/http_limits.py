@@ -63,7 +63,7 @@ class HttpConnection:
         self.is_busy = False
         self.is_closed = False
         self.read_at = 0.0  # when the client last took a piece of a response
-        self._close = close
+        self._close: Callable[[], None] | None = close
 
     def opened(self) -> None:
         """Counts the connection. If there are too many, the user with the most loses one, preferably an idle one."""
@@ -74,11 +74,14 @@ class HttpConnection:
 
     def closed(self) -> None:
         self.is_closed = True
+        self._close = None  # its owner refers to this object
         self.limits.connections.release(self)
 
     def abort(self, reason: str = "") -> None:
+        close = self._close
         self.closed()
-        self._close()
+        if close is not None:
+            close()
 
     def limited(
         self, app: ASGIApp, transport: asyncio.Transport, on_read: Callable[[], None] = lambda: None

@@ -254,7 +254,7 @@ class _Method:
         self._arguments = arguments
         self._options = options
         self._connection: _Connection | None = None
-        self._method: Callable[..., Any] = self
+        self._method: Callable[..., Any]  # of that connection
 
     def __call__(self, *arguments: Any, **options: Any) -> Any:
         connection = self._owner.newest()

@@ -25,7 +25,10 @@ async def shielded(work: asyncio.Future[T]) -> T:
         except asyncio.CancelledError:
             work.add_done_callback(_mark_as_seen)
             raise
-    return work.result()
+    try:
+        return work.result()
+    finally:
+        del work  # its error would keep this frame, and the frame the error
 
 
 def _mark_as_seen(work: asyncio.Future[Any]) -> None:

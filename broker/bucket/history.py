@@ -68,6 +68,12 @@ class History:
         self.list_error: BucketError | None = None  # why the last attempt to load the object list failed
         self.damaged: Final[dict[Block, str]] = {}
 
+    def detach(self) -> None:
+        """Stops referring to the replica, which was removed. Reads that are under way see its last metadata."""
+        last_record = self._record()
+        self._record = lambda: last_record
+        self._wake = lambda: None
+
     @property
     def is_adopted(self) -> bool:
         """False after `klamm recover`, until a leader has looked for objects that the recovered metadata lack."""

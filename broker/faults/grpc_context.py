@@ -8,6 +8,7 @@ from typing import Any, NoReturn, Self
 import grpc
 
 from ...proto.errors import ERROR_CODE_KEY, ErrorCode
+from ...transport.ended_calls import on_call_end
 from ..rpc.errors import Context, ending_with
 
 
@@ -38,8 +39,7 @@ class DetachedContext:
         self._metadata = context.invocation_metadata()
         self._auth_context = context.auth_context()
         self._callbacks: list[Callable[[Any], object]] | None = []  # None: the call has ended
-        # The stubs require a class, but grpc accepts any function.
-        context.add_done_callback(self._end)  # type: ignore[arg-type]
+        on_call_end(context, self._end)
 
     def peer(self) -> str:
         return self._peer

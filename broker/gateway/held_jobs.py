@@ -99,6 +99,11 @@ class HeldJobs:
         self._held: OrderedDict[int, _Held] = OrderedDict()
         self._ids: dict[_Place, int] = {}
 
+    def detach(self) -> None:
+        """Stops referring to the stream, whose tasks have ended."""
+        self._spawn = lambda work: work.close()
+        self._source_of = lambda _topic, _partition: None
+
     def add(self, job: Job) -> None:
         """Gives the job its id, unless it has one from an earlier stream."""
         record = _record_of(job)

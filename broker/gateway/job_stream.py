@@ -106,6 +106,9 @@ class JobStream:
         self.member_id = str(uuid.uuid5(uuid.NAMESPACE_OID, key) if key else uuid.uuid4())
         self.generation = subscription.generation
         self.renews_locks = subscription.renew_locks
+        if subscription.client_id:
+            caller.view.called = subscription.client_id[:MAX_TOPIC_NAME_LENGTH]
+        self._check_permissions()  # before any part refers to this object, so that a refusal leaves no cycle
         retry_refusal = partial(shares.retry_refusal, self.group_id)
         self._held = HeldJobs(
             self.outbox,
@@ -116,10 +119,7 @@ class JobStream:
             timeout_ms=acknowledge_timeout_ms(forwarder.links),
             reports_losses=self.renews_locks,
         )
-        if subscription.client_id:
-            caller.view.called = subscription.client_id[:MAX_TOPIC_NAME_LENGTH]
-        self._check_permissions()
-        self._membership = Membership(forwarder.links, groups, self, self._topics)
+        self._membership: Membership | None = Membership(forwarder.links, groups, self, self._topics)
 
     @property
     def leader_count(self) -> int:
@@ -134,13 +134,15 @@ class JobStream:
 
         :raises KafkaError: the group refuses the member, a request is not valid, or the client has lost a permission.
         """
+        membership = self._membership
+        assert membership is not None, "a stream is served once"
         try:
             if not first.subscription.held:  # otherwise it has joined before, and its locks must not wait
                 with self._timed():
-                    await self._membership.join()
+                    await membership.join()
             if self._is_ending:
                 raise self._failure or NetworkError("the client has left")
-            self._spawn(self._membership.stay())
+            self._spawn(membership.stay())
             self._known = []
             self._resume(first.subscription.held)
             self.metadata_applied(self._forwarder.image())
@@ -156,10 +158,21 @@ class JobStream:
             if self._failure is not None:
                 raise self._failure
             self._release()
-            await self._membership.leave()
+            await membership.leave()
         finally:
             self.close()
-            await end_tasks(*self._tasks)
+            try:
+                await end_tasks(*self._tasks)
+            finally:
+                self._forget_parts()
+
+    def _forget_parts(self) -> None:
+        """Breaks the reference cycles of a stream that has ended."""
+        self._membership = None
+        self._failure = None
+        self._sources = {}
+        self._sources_by_partition = {}
+        self._held.detach()
 
     def _resume(self, held: Iterable[Job]) -> None:
         """Takes over the jobs that can have locks. The renewal of any other would be repeated for ever."""
@@ -201,7 +214,8 @@ class JobStream:
     def close(self) -> None:
         """Releases all jobs and leaves the group, without a wait."""
         self._release()
-        self._membership.close()
+        if self._membership is not None:
+            self._membership.close()
         self._free_memory(math.inf)
 
     def _free_memory(self, last_job_id: float) -> int:
@@ -322,7 +336,8 @@ class JobStream:
         if self._known is None or self._is_released or topics == self._known:
             return
         self._known = topics
-        self._membership.topics_changed()
+        if self._membership is not None:
+            self._membership.topics_changed()
         led = _by_leader(filter(None, topics))
         for leader in [leader for leader in self._sources if leader not in led]:
             source, task = self._sources.pop(leader)

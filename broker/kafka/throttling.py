@@ -88,8 +88,9 @@ class _Meter:
             except StopIteration as end:
                 return end.value
             finally:
+                argument = None  # an exception would keep this frame, and the frame the exception
                 self._seconds += perf_counter() - begun
-            step, argument = work.send, None
+            step = work.send
             try:
                 yield awaited
             except BaseException as error:  # noqa: BLE001  # such as a cancellation: the coroutine must see it

@@ -6,7 +6,7 @@ its partition to this broker.
 
 from __future__ import annotations
 
-from typing import Protocol, TypeVar
+from typing import Final, Protocol, TypeVar
 
 from ...proto.identifiers import Offset
 
@@ -70,3 +70,34 @@ class RoleListener(Protocol):
 
     def damage_found(self) -> None:
         """Signals that the log has new damage."""
+
+
+class _NoMoreRole:
+    """Allows nothing, unlike the lack of a role, and ignores all signals."""
+
+    @property
+    def is_leader(self) -> bool:
+        return False
+
+    @property
+    def is_being_repaired(self) -> bool:
+        return False
+
+    def removable_below(self) -> int:
+        return 0
+
+    def log_flushed(self) -> None:
+        pass
+
+    def retention_applied(self) -> None:
+        pass
+
+    def log_compacted(self, withheld_below: int) -> None:
+        pass
+
+    def damage_found(self) -> None:
+        pass
+
+
+NO_MORE_ROLE: Final[RoleListener] = _NoMoreRole()
+"""Takes the place of a replica that was removed, so that its log does not keep it alive."""

@@ -69,6 +69,10 @@ class LogStorage:
         """Reports to this log from now on, which has just been opened."""
         self._listener = listener
 
+    def detach(self) -> None:
+        """Stops reporting, because the log was removed."""
+        self._listener = None
+
     def relocate(self, directory: str) -> None:
         """Goes on with a copy of the log's folder."""
         self.directory = directory

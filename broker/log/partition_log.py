@@ -78,6 +78,41 @@ class LogInternals(NamedTuple):
     summaries: Summaries
 
 
+class _Backlink:
+    """The only way from the parts of a log to the log itself, so that all these cycles can be broken at once."""
+
+    def __init__(self, log: PartitionLog) -> None:
+        self._log: PartitionLog | None = log
+        self._last_bounds = (Offset(0), Offset(0))
+
+    def cut(self) -> None:
+        """From now on the offsets stay as they are, and signals are ignored."""
+        self._last_bounds = self.bounds()
+        self._log = None
+
+    def bounds(self) -> tuple[Offset, Offset]:
+        log = self._log
+        return self._last_bounds if log is None else (log.log_start_offset, log.log_end_offset)
+
+    def log_start_offset(self) -> Offset:
+        return self.bounds()[0]
+
+    def log_end_offset(self) -> Offset:
+        return self.bounds()[1]
+
+    def write_checkpoints(self) -> None:
+        if self._log is not None:
+            self._log.write_checkpoints()
+
+    def note_change(self) -> None:
+        if self._log is not None:
+            self._log.note_change()
+
+    def damage_found(self) -> None:
+        if self._log is not None:
+            self._log._damage_found()
+
+
 class PartitionLog:
     """The log of one replica on this broker."""
 
@@ -100,19 +135,12 @@ class PartitionLog:
         self.epoch_cache = parts.epoch_cache
         self.producer_states = parts.producer_states
         self.aborted = parts.aborted
-        self.compaction = CompactionProgress(state, parts.epoch_cache, self.write_checkpoints, self.note_change)
-        self.damage = LogDamage(
-            storage,
-            segments,
-            parts.epoch_cache,
-            state,
-            lambda: (self.log_start_offset, self.log_end_offset),
-            self._damage_found,
-        )
-        self.lost_files = LostFiles(storage, segments, self.damage, lambda: self.log_start_offset, state)
-        self.flusher = Flusher(
-            storage, segments, parts.aborted, state, parts.recovery_point, lambda: self.log_end_offset
-        )
+        backlink = _Backlink(self)
+        self._backlink = backlink
+        self.compaction = CompactionProgress(state, parts.epoch_cache, backlink.write_checkpoints, backlink.note_change)
+        self.damage = LogDamage(storage, segments, parts.epoch_cache, state, backlink.bounds, backlink.damage_found)
+        self.lost_files = LostFiles(storage, segments, self.damage, backlink.log_start_offset, state)
+        self.flusher = Flusher(storage, segments, parts.aborted, state, parts.recovery_point, backlink.log_end_offset)
         if parts.epochs_unsynced:
             self.flusher.epochs_written(synced=False)
         self._reader = LogReader(storage, segments, parts.epoch_cache, state, self.damage)
@@ -985,6 +1013,11 @@ class PartitionLog:
             self.close_files()
         if self.storage.failure is not None:
             raise self.storage.failed()
+
+    def release(self) -> None:
+        """Breaks the reference cycles of a log that was closed and removed."""
+        self._backlink.cut()
+        self.storage.detach()
 
     def close_files(self) -> None:
         """Closes the files without writing anything: the log is being deleted, or the process is ending uncleanly."""

@@ -28,6 +28,7 @@ from ...proto.errors import ErrorCode, KafkaStorageError
 from ...proto.identifiers import BrokerId, LeaderEpoch, Offset, TopicIdPartition
 from ...proto.replication_pb2 import ReplicaPartitionData
 from ..log.errors import DescriptorsExhaustedError, DiskFullError, LogCorruptError
+from ..log.listeners import NO_MORE_ROLE
 from ..log.log_config import LogConfig
 from ..log.log_repair import LogRepair
 from ..log.partition_log import PartitionLog
@@ -136,12 +137,20 @@ class Partition:
         self._follower_stable_fetches: StableFetches | None = None
 
         self.bucket: Final = BucketView(log)
-        self.guard: Final = ReplicaGuard(self)
-        self.compaction: Final = CoordinatedCompaction(self)
+        self._guard: ReplicaGuard | None = ReplicaGuard(self)  # these two are None after `release`
+        self._compaction: CoordinatedCompaction | None = CoordinatedCompaction(self)
         log.attach_role(self)
 
     def __str__(self) -> str:
         return f"{self.topic}-{self.topic_id_partition.partition}"
+
+    @property
+    def guard(self) -> ReplicaGuard:
+        return self._guard or ReplicaGuard(self)
+
+    @property
+    def compaction(self) -> CoordinatedCompaction:
+        return self._compaction or CoordinatedCompaction(self)
 
     # --- roles -----------------------------------------------------------------------------------------------
 
@@ -193,6 +202,17 @@ class Partition:
         """Ends the replica's role on this broker. Every waiting request gets `error`."""
         self.closed = error
         self._resign(error)
+
+    def release(self) -> None:
+        """Breaks the reference cycles of a replica that was closed and removed.
+
+        Work that is still under way gets parts without any state from now on.
+        """
+        self._guard = None
+        self._compaction = None
+        if self.bucket.history is not None:
+            self.bucket.history.detach()
+        self.log.attach_role(NO_MORE_ROLE)
 
     def _begin_leadership(self, image: PartitionImage, now_ms: int, log_level: int) -> None:
         produces = None

@@ -197,7 +197,13 @@ class WaitingFetch(Waiting):
         for queue in self._counted:
             queue.fetches.pop(self, None)
         self._counted.clear()
-        self._complete(self)
+        complete = self._complete
+        self._complete = _ignore  # its owner may keep this object, which would be a cycle
+        complete(self)
+
+
+def _ignore(_: WaitingFetch) -> None:
+    pass
 
 
 class FetchQueue:

@@ -15,7 +15,7 @@ import grpc
 import grpc.aio
 
 from ...cluster.security.acls import ANONYMOUS
-from ...transport.ended_calls import end_call, read, read_single, unread
+from ...transport.ended_calls import end_call, on_call_end, read, read_single, unread
 from ...transport.node_identity import HEALTH_CHECK
 from ..security.sasl.exchange import LoginError
 from .errors import Context
@@ -103,8 +103,7 @@ class LoginGuard(grpc.aio.ServerInterceptor):
             message = f"{UNAUTHENTICATED_CALLS_MAX} calls of {who} are under way already; try again"
             await end_call(context, grpc.StatusCode.UNAVAILABLE, message)
         self._calls[who] += 1
-        # The stubs require a class, but grpc accepts any function.
-        context.add_done_callback(partial(self._ended, who))  # type: ignore[arg-type]
+        on_call_end(context, partial(self._ended, who))
 
     def _ended(self, who: str, _: object) -> None:
         self._calls[who] -= 1
@@ -121,7 +120,7 @@ class LoginGuard(grpc.aio.ServerInterceptor):
         loop = asyncio.get_running_loop()
         call = _Admitted(context, loop.time() + seconds, self._logins.watch(context))
         self._admitted[id(context)] = call
-        context.add_done_callback(lambda _: self._admitted.pop(id(context), None))  # type: ignore[arg-type]
+        on_call_end(context, lambda _: self._admitted.pop(id(context), None))
         if self._next_look is None:
             self._next_look = loop.call_later(_LOOK_SECONDS, self._look)
         return call

@@ -24,7 +24,7 @@ from ...cluster.security.acls import normal_host
 from ...proto import broker_pb2
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import GRPC_LISTENER
-from ...transport.ended_calls import end_call
+from ...transport.ended_calls import end_call, on_call_end
 from ...transport.login_metadata import LoginMessage, bearer_token
 from ..listeners import ListenerSecurity
 from ..security.identity import ClientIdentity, identify
@@ -247,7 +247,7 @@ class GrpcLogins:
         is_first = id(context) not in self._later_tokens
         self._later_tokens[id(context)] = context, token
         if is_first:
-            context.add_done_callback(lambda _: self._later_tokens.pop(id(context), None))  # type: ignore[arg-type]
+            on_call_end(context, lambda _: self._later_tokens.pop(id(context), None))
         self.on_extended(context, (owner.expires_ms - now_ms) / 1000)
 
     def watch(self, context: Context) -> Callable[[], bool]:

@@ -21,7 +21,7 @@ from ...cluster.process.time_slice import TimeSlice
 from ...proto.broker_pb2 import ProduceRequest
 from ...proto.errors import InvalidRequestError, MessageSizeTooLargeError, ThrottlingQuotaExceededError
 from ...proto.identifiers import GRPC_MESSAGE_BYTES_MAX, USUAL_BATCH_BYTES_MAX
-from ...transport.ended_calls import end_call, read_next, read_single
+from ...transport.ended_calls import end_call, on_call_end, read_next, read_single
 from ...transport.pieces import PIECE_BYTES_KEY, Pace, PieceStream, is_frame
 from .client_memory import COPIES, GrpcConnection, GrpcMemory
 from .errors import Context, abort_with
@@ -138,8 +138,8 @@ class _Call:
         elif connection.is_expelled or not calls.take(connection, connection.user, 1):
             message = f"too many calls of {connection.user} are under way; try again"
             await end_call(context, grpc.StatusCode.UNAVAILABLE, message)
-        # gRPC holds a call until its client has taken the response. The stubs require a class, but any function works.
-        context.add_done_callback(self._end)  # type: ignore[arg-type]
+        # gRPC holds a call until its client has taken the response.
+        on_call_end(context, self._end)
         try:
             if method.is_limited:
                 await connection.wait_for_turn()

@@ -6,7 +6,6 @@ import time
 from collections.abc import AsyncGenerator, AsyncIterator, Iterator, Mapping
 from contextlib import aclosing, contextmanager
 from functools import partial
-from typing import Any
 
 import grpc
 
@@ -14,7 +13,7 @@ from ...cluster.clock import Clock
 from ...cluster.process.monitoring.metrics import Histogram
 from ...proto import broker_pb2, records_pb2, records_pb2_grpc
 from ...proto.errors import KafkaError
-from ...transport.ended_calls import end_call, read
+from ...transport.ended_calls import end_call, on_call_end, read
 from ..gateway import reading
 from ..gateway.caller import Caller
 from ..gateway.job_streams import JobStreams
@@ -84,7 +83,7 @@ class RecordsService(records_pb2_grpc.RecordsServicer):
         parts = self._broker.parts
         caller = self._caller(context)
         timed = partial(self._timed, "take_jobs")
-        when_done: Any = context.add_done_callback  # the stubs require a class, but grpc accepts any function
+        when_done = partial(on_call_end, context)
         try:
             with parts.callers.streaming(context):
                 async with (

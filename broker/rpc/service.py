@@ -27,6 +27,7 @@ from ...proto.identifiers import (
     optional_topic_id,
 )
 from ...transport.background import start_awaited
+from ...transport.ended_calls import on_call_end
 from ...transport.login_metadata import STREAM_ACCEPTED
 from ..access.client_warnings import ClientWarnings
 from ..access.denials import DENIALS_MAX
@@ -250,7 +251,7 @@ class BrokerService(
 
         self._streams[stream] = None
         # gRPC does not close a generator whose client has left during a write.
-        context.add_done_callback(close)  # type: ignore[arg-type]
+        on_call_end(context, close)
         try:
             yield
         finally:
@@ -447,8 +448,7 @@ class BrokerService(
     def hold_response(self, context: Context, peer: str, size_bytes: int) -> None:
         """Counts the records of a response until its call has ended."""
         release = self.memory.of(peer).hold(size_bytes)
-        # The stubs require a class, but grpc accepts any function.
-        context.add_done_callback(lambda _: release())  # type: ignore[arg-type]
+        on_call_end(context, lambda _: release())
 
     async def _read(
         self, partitions: ClientPartitions, fetch: ReplicaFetch, peer: str, positions: FetchPositions | None

@@ -197,6 +197,7 @@ class LeasedState:
     def close(self, error: ErrorCode) -> None:
         """Drops the state permanently; see `drop`."""
         self.drop(error)
+        self._changed = lambda: None  # its owner refers to this object
         if self._asking is not None:
             self._asking.cancel()
 

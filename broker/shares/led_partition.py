@@ -141,9 +141,11 @@ class LedPartition:
         self._end_log_watch()
         if self._dead_letters is not None:
             self._dead_letters[1].cancel()
-        for handle in (self._timer, self._settling, self.postponer.task):
+            self._dead_letters = None  # the writer refers to this object
+        for handle in (self._timer, self._settling):
             if handle is not None:
                 handle.cancel()
+        self.postponer.close()
         for member in self.waiting:
             self._loop.call_soon(member.retry)
 

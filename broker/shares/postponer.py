@@ -68,6 +68,12 @@ class Postponer:
         self.waiting: list[tuple[asyncio.Future[ErrorCode], list[int]]] = []
         self.problem = ""
 
+    def close(self) -> None:
+        """Stops copying, and forgets the owner, which refers to this object."""
+        self._on_change = lambda: None
+        if self.task is not None:
+            self.task.cancel()
+
     def ladder(self) -> TopicImage | None:
         """Returns the topic's ladder, or None if it has none or this group may not use it."""
         topic = self._partition.topic

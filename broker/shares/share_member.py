@@ -441,6 +441,7 @@ class ShareMember:
         on_close, self._on_close = self._on_close, None
         if on_close is not None:
             on_close()
+        self.gateway = None  # it refers to this object
 
 
 def _error_of(partition: LedPartition | ErrorCode) -> ErrorCode:

@@ -131,9 +131,7 @@ class LoggedInStub:
 
     def __getattr__(self, name: str) -> Any:
         method = getattr(self._stub, name)
-        wrapper = self._stream(method) if name in _STREAMS else self._call(method)
-        setattr(self, name, wrapper)
-        return wrapper
+        return self._stream(method) if name in _STREAMS else self._call(method)  # keeping it would be a cycle
 
     def _call(self, method: Callable[..., Awaitable[Any]]) -> Callable[..., Awaitable[Any]]:
         async def call(request: Any, timeout: float | None = None, **options: Any) -> Any:

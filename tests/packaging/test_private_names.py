@@ -36,6 +36,7 @@ from klamm.client.serialization.models import pydantic_survey
 from klamm.client.service import signals
 from klamm.cluster.process import grpc_threads, log_format, node_main
 from klamm.console import app
+from klamm.transport import ended_calls
 from klamm.transport.uvicorn_names import H11Protocol, ServerState
 from starlette.applications import Starlette
 from typer.core import TyperGroup
@@ -59,7 +60,7 @@ def test_the_files_of_the_inventory_exist() -> None:
         ("django.utils.text", {"Truncator"}),
         ("dramatiq.common", {"iter_queue"}),
         ("grpc._channel", set()),
-        ("grpc._cython.cygrpc", {node_main._TASK_OF_A_CALL}),
+        ("grpc._cython.cygrpc", {node_main._TASK_OF_A_CALL, ended_calls._STATE_OF_A_CALL}),
         ("grpc._utilities", set()),
         ("jwt.utils", {"base64url_decode", "base64url_encode"}),
         ("multiprocessing.process", {"BaseProcess"}),

@@ -485,6 +485,7 @@ class LogManager:
         is_renamed = self.failure is None and self._rename_folder(log, path)
         log.close_files()
         self._forget(key)
+        log.release()
         return path if is_renamed else None
 
     def _rename_folder(self, log: PartitionLog, path: str) -> bool:

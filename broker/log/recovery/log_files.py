@@ -79,7 +79,7 @@ class LogFiles:
                 if summary.base_offset != base_offset:
                     raise CorruptFileError(f"{path} describes another segment")
             except CorruptFileError as error:
-                self._summaries[base_offset] = error
+                self._summaries[base_offset] = CorruptFileError(str(error))  # its traceback would lead back here
         return self._summaries[base_offset]
 
     def summaries(self) -> Iterator[SegmentSummary]:

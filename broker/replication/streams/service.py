@@ -170,6 +170,7 @@ class ReplicationStreams:
             await _until_first_ends(self._receive(open_stream, session), open_stream.send(session))
         finally:
             open_stream.close()
+            open_stream.session = None  # they refer to each other
             if self._open.get(broker_id) is open_stream:
                 del self._open[broker_id]
             logger.info("replica_stream_closed follower=%d broker_epoch=%d", broker_id, broker_epoch)
