@@ -16,7 +16,6 @@ if sys.platform == "win32":  # before the other imports, which fail there
 from ..cluster.memory_scale import MEMORY_SCALE
 from ..cluster.process.allocator import keep_freed_memory
 from ..cluster.process.log_format import report_logs_loaded, report_to_starter, report_waiting
-from ..cluster.process.long_lived import LongLivedReplicas
 from ..cluster.process.memory_limit import fit_into_memory_limit
 from ..cluster.process.node_main import FAILED, NEEDS_A_HUMAN, Config, argument_parser, run_process, serve
 from ..proto.errors import InconsistentClusterIdError, KafkaConfigurationError, KafkaError
@@ -111,7 +110,6 @@ async def run(
     keep_freed_memory()
     server = BrokerServer(
         config,
-        on_replicas=LongLivedReplicas().counted,
         on_progress=report_logs_loaded,
         on_waiting=report_waiting,
         log_dir_lost=log_dir_lost,

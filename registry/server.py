@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-import gc
 import logging
 import ssl
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -53,7 +51,6 @@ _PATIENCE_S: Final = 3.0
 """How long brokers that start at the same time may need. Until then, the registry retries without a warning."""
 _REMIND_S: Final = 30.0
 _PROBE_S: Final = 2.0
-_NEW_OBJECTS_AT_START: Final = 1_000_000
 _NO_DESCRIBE: Final = "the registry's user needs Describe on the cluster, to ask for its clients' permissions"
 
 
@@ -178,8 +175,7 @@ class RegistryServer:
         while True:
             try:
                 await self._brokers.probe(with_permissions=not self._settings.is_open)
-                with _making_long_lived_objects():
-                    await self._store.start()
+                await self._store.start()
                 return
             except ClusterAuthorizationFailedError as error:
                 raise KafkaConfigurationError(f"{_NO_DESCRIBE} ({error}); add it with `klamm acls add`") from None
@@ -221,22 +217,6 @@ class RegistryServer:
                 logger.warning("registry_is_open url=%s reason=whoever reaches it may change and delete schemas", url)
             elif not is_open and url.scheme == "http" and not url.address.is_loopback:
                 logger.warning("registry_without_tls url=%s reason=passwords can be read on the network", url)
-
-
-@contextmanager
-def _making_long_lived_objects() -> Iterator[None]:
-    """Pauses garbage collection, which would take a quarter of the load time, and later stall requests.
-
-    Afterwards full collections are short, so they run more often than by default. Only they free the connections with
-    which logins were checked, and megabytes of those would pile up.
-    """
-    young, middle, _ = gc.get_threshold()
-    gc.set_threshold(_NEW_OBJECTS_AT_START)
-    try:
-        yield
-        gc.freeze()
-    finally:
-        gc.set_threshold(young, middle, 1)
 
 
 def _may_pass(error: KafkaError) -> bool:

@@ -90,8 +90,7 @@ class Backlogs:
         """Ends the round of this time: forgets what is over, and finds the largest growing backlogs."""
         lags: Counter[Subscription] = Counter()
         time_slice = TimeSlice(self._clock)
-        for key in tuple(self._known):  # not its items, which would be a new object for each backlog
-            backlog = self._known[key]
+        for key, backlog in tuple(self._known.items()):
             subscription, _ = key
             is_seen = backlog.seen_ms == now_ms
             if not is_seen and not backlog.survives_absence(now_ms):

@@ -53,11 +53,8 @@ _ANY_GROUP: Final = ""
 _MORE: Final = "More groups {} than the status names. `klamm groups list` and `klamm queues list` show all."
 
 Search = Callable[[Iterable[Place]], Awaitable[dict[Place, Place]]]
-_Positions = dict[Place, dict[str, int]]
-"""Committed offsets, by the search that finds the end of their partition, and by group.
-
-An object for each group would cause frequent full garbage collections, during which the broker stands still.
-"""
+_Positions = dict[Place, list[tuple[Subscription, int]]]
+"""Committed offsets, by the search that finds the end of their partition."""
 
 
 class _Stalls:
@@ -244,12 +241,10 @@ class ReaderWatch:
         limits_ms = set()
         time_slice = TimeSlice(self._clock)
         for start, end in ends.items():
-            for group_id, offset in positions[start].items():
-                limit_ms = self._groups.settings.of(group_id).stall_warning_ms
-                group = Subscription(group_id, start.topic, is_queue=False, limit_ms=limit_ms)
+            for group, offset in positions[start]:
                 lag = end.offset - offset
                 self._group_backlogs.observe(group, end.partition, end_offset=end.offset, lag=lag, now_ms=now_ms)
-                limits_ms.add(limit_ms)
+                limits_ms.add(group.limit_ms)
                 await time_slice.pause()
         await self._group_backlogs.finish(now_ms)
         if not count:
@@ -312,7 +307,7 @@ class ReaderWatch:
 
     async def _committed_positions(self) -> tuple[_Positions, int]:
         """Returns the offsets that are watched, and the number of all offsets."""
-        positions: _Positions = defaultdict(dict)
+        positions: _Positions = defaultdict(list)
         count = 0
         time_slice = TimeSlice(self._clock)
         with_members = {}
@@ -329,7 +324,8 @@ class ReaderWatch:
                 is_copy = self._image().topic_overrides(name.topic).get(COPY_OF)  # `copy_watch.py` covers that
                 position = self._position(name, offsets)
                 if position >= 0 and not has_left_topic and not is_copy:
-                    positions[Place(name.topic, name.partition, STABLE_END)][group_id] = position
+                    subscription = Subscription(group_id, name.topic, is_queue=False, limit_ms=limit_ms)
+                    positions[Place(name.topic, name.partition, STABLE_END)].append((subscription, position))
                 await time_slice.pause()
             await time_slice.pause()
         return positions, count

@@ -6,13 +6,14 @@ A node logs this on SIGUSR1. Compare two such lines to find a leak.
 from __future__ import annotations
 
 import asyncio
-import gc
 import logging
 import sys
 from collections import Counter, deque
 from collections.abc import Iterable, Sized
 from functools import cache
 from typing import Final
+
+from .garbage import all_objects
 
 logger = logging.getLogger(__name__)
 
@@ -25,7 +26,7 @@ def log_census() -> None:
     """Logs the census of this process. That blocks it for about as long as a full garbage collection."""
     kinds = [getattr(task.get_coro(), "__qualname__", "?") for task in asyncio.all_tasks()]
     counts = census(kinds, sys.getallocatedblocks())
-    logger.info("census %s tables=%s", counts, _largest(table_sizes(), TABLES_MAX))
+    logger.info("census %s tables=%s", counts, _largest(table_sizes(all_objects()), TABLES_MAX))
 
 
 def census(kinds: Iterable[str], allocated_blocks: int) -> str:
@@ -39,13 +40,10 @@ def census(kinds: Iterable[str], allocated_blocks: int) -> str:
     return f"tasks={counted.total()} blocks={allocated_blocks} kinds={_largest(counted, KINDS_MAX)}"
 
 
-def table_sizes() -> Counter[str]:
-    """Returns the number of entries in each `Class.attribute` that is a collection, summed over all Klamm's objects.
-
-    Objects that the garbage collector skips are left out (`long_lived.py`).
-    """
+def table_sizes(objects: Iterable[object]) -> Counter[str]:
+    """Returns the number of entries in each `Class.attribute` that is a collection, summed over Klamm's `objects`."""
     sizes: Counter[str] = Counter()
-    for owner in gc.get_objects():
+    for owner in objects:
         kind: type = type(owner)
         if (slots := _slots(kind)) is not None:
             for name in (*slots, *getattr(owner, "__dict__", ())):

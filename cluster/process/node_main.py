@@ -37,12 +37,14 @@ from .allocator import return_freed_memory
 from .census import log_census
 from .certificate_problems import check_certificates
 from .failed_tasks import FailedTasks
+from .garbage import GarbageCollector
 from .grpc_threads import read_without_pool
 from .log_format import log_to_stderr, print_error, report_to_starter
 from .loopback_names import warn_of_loopback_names
 from .monitoring.config import MonitoringConfig
 from .monitoring.http_listener import Monitored
 from .monitoring.monitor import Monitor
+from .pauses import PAUSES
 from .process_watch import ProcessWatch
 
 logger = logging.getLogger(__name__)
@@ -185,8 +187,9 @@ async def serve(
     traceback is logged as `failure_event`. `on_ready` is called once /readyz says so, too.
     """
     failed_tasks = FailedTasks(node.show_failed_tasks)
-    with watch_failures(asyncio.get_running_loop(), failed_tasks.note):
-        return await _serve(role, config, node, exit_code_of, failure_event, on_ready, failed_tasks)
+    collector = GarbageCollector(PAUSES)
+    with watch_failures(asyncio.get_running_loop(), failed_tasks.note), collector.installed():
+        return await _serve(role, config, node, exit_code_of, failure_event, on_ready, failed_tasks, collector)
 
 
 async def _serve(
@@ -197,6 +200,7 @@ async def _serve(
     failure_event: str,
     on_ready: Callable[[], None] | None,
     failed_tasks: FailedTasks,
+    collector: GarbageCollector,
 ) -> int:
     loop = asyncio.get_running_loop()
     for number in (signal.SIGTERM, signal.SIGINT):
@@ -224,6 +228,8 @@ async def _serve(
         await monitor.start()
         addresses = await node.start_or_stop()
         if addresses is not None:
+            collector.started()
+            tasks.append(keep_running(collector.watch_young_objects, name="watch-young-objects"))
             node.show_failed_tasks(failed_tasks.names)  # early in its start, a node has no list of problems yet
             tasks.append(keep_running(partial(ProcessWatch().run, lambda: node.problems), name="process-watch"))
             _report_certificates(node)

@@ -17,6 +17,7 @@ from typing import Final, NamedTuple
 from ...proto.problems_pb2 import ProblemKind
 from ...transport.local_sockets import open_descriptors
 from ..problems import Finding, Problems
+from .pauses import PAUSES, PROBE_S
 
 logger = logging.getLogger(__name__)
 
@@ -27,7 +28,7 @@ STALLS_MIN: Final = 3
 """One long pause, as when a virtual machine is moved, is over by the time anybody could act."""
 STALLED_S_MIN: Final = 10.0
 DESCRIPTORS_SHARE_MAX: Final = 0.9
-_LOOK_S: Final = 1.0
+_PROBES_PER_LOOK: Final = 10
 _LOOKS_PER_COUNT: Final = 5
 
 _STALLS: Final = (
@@ -54,9 +55,8 @@ class ProcessWatch:
         loop = asyncio.get_running_loop()
         while True:
             for _ in range(_LOOKS_PER_COUNT):
-                due_s = loop.time() + _LOOK_S
-                await asyncio.sleep(_LOOK_S)
-                self.woke_up(loop.time(), late_s=loop.time() - due_s)
+                for _ in range(_PROBES_PER_LOOK):
+                    await self._probe(loop)
                 if (problems := list_of_node()) is not None:
                     findings = list(self.check(loop.time()))
                     for finding in findings:
@@ -67,6 +67,13 @@ class ProcessWatch:
             if limit != resource.RLIM_INFINITY:
                 used = await asyncio.to_thread(count_descriptors)
                 self.counted_descriptors(loop.time(), used=used, limit=limit)
+
+    async def _probe(self, loop: asyncio.AbstractEventLoop) -> None:
+        due_s = loop.time() + PROBE_S
+        await asyncio.sleep(PROBE_S)
+        late_s = loop.time() - due_s
+        PAUSES.probed(late_s)
+        self.woke_up(loop.time(), late_s=late_s)
 
     def woke_up(self, now_s: float, *, late_s: float) -> None:
         """Takes how late the event loop has run a timer."""

@@ -17,7 +17,6 @@ from ...broker.server import BrokerServer, ServingAt
 from ...cluster.problems import Problems
 from ...cluster.process.file_system import FileSystem
 from ...cluster.process.log_format import report_logs_loaded, report_waiting
-from ...cluster.process.long_lived import LongLivedReplicas
 from ...cluster.process.monitoring.metrics import Family
 from ...cluster.process.system_clock import SystemClock
 from ...cluster.security.scram_credential import ScramCredential
@@ -80,7 +79,6 @@ class CombinedNode:
         self._broker = BrokerServer(
             config.broker,
             file_system=self._disks.broker,
-            on_replicas=LongLivedReplicas().counted,
             on_progress=report_logs_loaded,
             on_waiting=report_waiting,
             log_dir_lost=log_dir_lost,

@@ -99,12 +99,13 @@ class Histogram:
     def count(self) -> int:
         return sum(self._counts)
 
-    def samples(self, labels: str) -> Iterator[Sample]:
-        """Yields the samples of a family of kind HISTOGRAM. `labels` must not be empty."""
+    def samples(self, labels: str = "") -> Iterator[Sample]:
+        """Yields the samples of a family of kind HISTOGRAM."""
+        prefix = f"{labels}," if labels else ""
         *limited, count = accumulate(self._counts)
         for limit, below in zip(BUCKETS_S, limited, strict=True):
-            yield Sample(below, f'{labels},le="{limit}"', "_bucket")
-        yield Sample(count, f'{labels},le="+Inf"', "_bucket")
+            yield Sample(below, f'{prefix}le="{limit}"', "_bucket")
+        yield Sample(count, f'{prefix}le="+Inf"', "_bucket")
         yield Sample(self.total_s, labels, "_sum")
         yield Sample(count, labels, "_count")
 

@@ -13,6 +13,7 @@ from .... import __version__
 from ....proto.build_info import BUILD
 from ....transport.tls.certificates import expiry_times
 from ...memory_scale import MEMORY_SCALE
+from ..pauses import PAUSES
 from ..process_watch import count_descriptors
 from .config import MonitoringConfig
 from .dialect import translated
@@ -111,6 +112,7 @@ class ProcessMetrics:
             "When a certificate in use expires, in Unix time.",
             *(Sample(expires_at_s, label("file", name)) for name, expires_at_s in expiry_times().items()),
         )
+        yield from PAUSES.families()
         idle = self.idle()
         for name in (
             "kafka_network_socketserver_networkprocessoravgidle_percent",

@@ -79,7 +79,7 @@ def test_no_table_and_no_folder_keeps_what_has_gone() -> None:
             world.loop.tasks = [task for task in world.loop.tasks if not task.done()]
             world.network._ends = {end: None for end in world.network._ends if end.open}  # it drops them only later
             gc.collect()
-            sizes.append(table_sizes())
+            sizes.append(table_sizes(gc.get_objects()))
         assert churn.counts == {"completed": 2 * ROUNDS} and not any(await churn.leftovers())
         grown = {name: count for name, count in (sizes[1] - sizes[0]).items() if count >= ROUNDS // 2}
         assert "MetadataLog._records" in grown, "the census sees nothing"

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import gc
 import itertools
 from collections.abc import Callable
 from dataclasses import replace
@@ -393,30 +392,6 @@ async def test_a_transaction_hangs_if_it_alone_is_open_for_longer_than_allowed(l
     assert await hanging_at(2 * LIMIT_MS + 2) == [("t", 0)]
     await end_transaction(leader, 2, commits=False)
     assert await hanging_at(2 * LIMIT_MS + 3) == []
-
-
-def collections_so_far() -> int:
-    return sum(generation["collections"] for generation in gc.get_stats())
-
-
-@with_share_leader()
-async def test_idle_groups_do_not_keep_the_garbage_collector_busy(leader: ShareLeader) -> None:
-    """Objects that live for a whole round soon cause a full collection, during which the broker stands still."""
-    readers = Readers(leader)
-    await leader.fill(2)
-    readers.committed = {f"console-{number}": 1 for number in range(10_000)}
-    readers.without_members = set(readers.committed)
-    await readers.watch.check_backlogs()
-
-    thresholds = gc.get_threshold()
-    gc.set_threshold(2_000)  # that of the tests would hide them
-    collections_before = collections_so_far()
-    try:
-        count, shortest_limit_ms = await readers.watch.check_backlogs()
-    finally:
-        gc.set_threshold(*thresholds)
-    assert collections_so_far() - collections_before <= 1  # one may have been due anyway
-    assert (count, shortest_limit_ms) == (10_000, LIMIT_MS)
 
 
 @with_share_leader()

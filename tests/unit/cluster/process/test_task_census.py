@@ -28,8 +28,8 @@ def test_a_process_without_tasks() -> None:
 @pytest.mark.job("slow")
 def test_tables_are_counted_in_classes_with_and_without_slots() -> None:
     gc.collect()
-    before, traffic, recovery = table_sizes(), Traffic(), Recovery(unset_topics=frozenset("abc"))
+    before, traffic, recovery = table_sizes(gc.get_objects()), Traffic(), Recovery(unset_topics=frozenset("abc"))
     for topic in recovery.unset_topics:
         traffic.of(topic)
-    grown = table_sizes() - before
+    grown = table_sizes(gc.get_objects()) - before
     assert (grown["Traffic._topics"], grown["Recovery.unset_topics"]) == (3, 3)
