@@ -484,6 +484,10 @@ class BrokerTraffic(NamedTuple):
     time_ms: int
     """The broker's monotonic clock. Only the difference between two readings has a meaning."""
     topics: Mapping[str, TopicTraffic]
+    loop_lag_ms: float | None = None
+    """The longest that the broker's event loop was late in the last six seconds. None if the broker does not say."""
+    garbage_collection_ms: float | None = None
+    """The longest garbage collection in the last six seconds. None if the broker does not say."""
 
 
 class GroupListing(NamedTuple):

@@ -4728,9 +4728,14 @@ class DescribeTrafficResponse(_message.Message):
     TOPICS_FIELD_NUMBER: _builtins.int
     BROKER_EPOCH_FIELD_NUMBER: _builtins.int
     TIME_MS_FIELD_NUMBER: _builtins.int
+    LOOP_LAG_MS_FIELD_NUMBER: _builtins.int
+    GARBAGE_COLLECTION_MS_FIELD_NUMBER: _builtins.int
     broker_epoch: _builtins.int
     time_ms: _builtins.int
     """of a monotonic clock"""
+    loop_lag_ms: _builtins.float
+    """The longest in the last six seconds. They are absent if the broker has not measured them."""
+    garbage_collection_ms: _builtins.float
     @_builtins.property
     def topics(self) -> _containers.RepeatedCompositeFieldContainer[Global___DescribeTrafficResponse.Topic]:
         """those that the client may describe"""
@@ -4741,12 +4746,21 @@ class DescribeTrafficResponse(_message.Message):
         topics: _abc.Iterable[Global___DescribeTrafficResponse.Topic] | None = ...,
         broker_epoch: _builtins.int = ...,
         time_ms: _builtins.int = ...,
+        loop_lag_ms: _builtins.float | None = ...,
+        garbage_collection_ms: _builtins.float | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_garbage_collection_ms", b"_garbage_collection_ms", "_loop_lag_ms", b"_loop_lag_ms", "garbage_collection_ms", b"garbage_collection_ms", "loop_lag_ms", b"loop_lag_ms"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_epoch", b"broker_epoch", "time_ms", b"time_ms", "topics", b"topics"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_garbage_collection_ms", b"_garbage_collection_ms", "_loop_lag_ms", b"_loop_lag_ms", "broker_epoch", b"broker_epoch", "garbage_collection_ms", b"garbage_collection_ms", "loop_lag_ms", b"loop_lag_ms", "time_ms", b"time_ms", "topics", b"topics"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__garbage_collection_ms: _TypeAlias = _typing.Literal["garbage_collection_ms"]  # noqa: Y015
+    _WhichOneofArgType__garbage_collection_ms: _TypeAlias = _typing.Literal["_garbage_collection_ms", b"_garbage_collection_ms"]  # noqa: Y015
+    _WhichOneofReturnType__loop_lag_ms: _TypeAlias = _typing.Literal["loop_lag_ms"]  # noqa: Y015
+    _WhichOneofArgType__loop_lag_ms: _TypeAlias = _typing.Literal["_loop_lag_ms", b"_loop_lag_ms"]  # noqa: Y015
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__garbage_collection_ms) -> _WhichOneofReturnType__garbage_collection_ms | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__loop_lag_ms) -> _WhichOneofReturnType__loop_lag_ms | None: ...
 
 Global___DescribeTrafficResponse: _TypeAlias = DescribeTrafficResponse  # noqa: Y015
 

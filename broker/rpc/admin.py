@@ -13,6 +13,7 @@ from typing import Any, Final, Protocol
 
 from ...cluster.features import METADATA_VERSION
 from ...cluster.image import MetadataImage
+from ...cluster.process.pauses import PAUSES
 from ...cluster.process.time_slice import TimeSlice
 from ...cluster.security.acls import Operation, ResourceType
 from ...proto import broker_pb2, broker_pb2_grpc
@@ -188,13 +189,16 @@ class AdminCalls(broker_pb2_grpc.BrokerServicer):
     async def DescribeTraffic(
         self, _: broker_pb2.DescribeTrafficRequest, context: Context
     ) -> broker_pb2.DescribeTrafficResponse:
-        """Returns the traffic counters of the topics that the client may describe."""
+        """Returns the traffic counters of the topics that the client may describe, and the broker's pauses."""
         sees = self._parts.seen_by(context).permissions.sees_topic
         time_slice = TimeSlice()
         partitions = self._parts.replica_manager.partitions
         own = self._image().brokers.get(partitions.broker_id)
         response = broker_pb2.DescribeTrafficResponse(
-            broker_epoch=NONE_ID if own is None else own.broker_epoch, time_ms=round(partitions.clock.monotonic_ms())
+            broker_epoch=NONE_ID if own is None else own.broker_epoch,
+            time_ms=round(partitions.clock.monotonic_ms()),
+            loop_lag_ms=PAUSES.longest_recent_lag_ms,
+            garbage_collection_ms=PAUSES.longest_recent_collection_ms,
         )
         for name, traffic in partitions.traffic.topics():
             if sees is None or sees(name):

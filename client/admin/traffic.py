@@ -17,7 +17,7 @@ class AsyncTrafficAdmin:
 
     async def describe_traffic(self) -> dict[int, BrokerTraffic]:
         """Returns, by broker id, the records and bytes that each broker has counted for the topics that the user may
-        describe. A broker that does not respond is left out.
+        describe, and its recent pauses. A broker that does not respond is left out.
         """
         responses = await ask_each_broker_once(self._client(), "DescribeTraffic", pb.DescribeTrafficRequest())
         return {
@@ -29,4 +29,6 @@ class AsyncTrafficAdmin:
 
 def _traffic(response: pb.DescribeTrafficResponse) -> BrokerTraffic:
     topics = {topic.name: TopicTraffic(topic.records_in, topic.bytes_in, topic.bytes_out) for topic in response.topics}
-    return BrokerTraffic(response.broker_epoch, response.time_ms, topics)
+    loop_lag_ms = response.loop_lag_ms if response.HasField("loop_lag_ms") else None
+    collection_ms = response.garbage_collection_ms if response.HasField("garbage_collection_ms") else None
+    return BrokerTraffic(response.broker_epoch, response.time_ms, topics, loop_lag_ms, collection_ms)

@@ -51,6 +51,8 @@ async def lines(request: Request) -> Response:
         queues = {name for name, kind in sampler.group_types.items() if kind == SHARE}
         charts["groups"] = _highest(line for line in history.groups.items() if line[0] not in queues)
         charts["queues"] = _highest(line for line in history.groups.items() if line[0] in queues)
+        charts["loop_lag"] = _of_brokers(history.loop_lags)
+        charts["collections"] = _of_brokers(history.collections)
         if len(history.rates) > TOPICS_MAX or len(history.groups) == GROUPS_MAX:
             note = _NOT_KEPT.format(f"{TOPICS_MAX} topics and {GROUPS_MAX}", "groups and queues", "some may be")
     drawn: dict[str, Any] = {
@@ -62,6 +64,10 @@ async def lines(request: Request) -> Response:
 def _traffic(label: str, series: list[Series]) -> dict[str, Lines]:
     records, written, read = series
     return {"records": [(label, records)], "bytes": [("Written", written), ("Read", read)]}
+
+
+def _of_brokers(series: dict[int, Series]) -> Lines:
+    return _highest((f"Broker {broker_id}", line) for broker_id, line in series.items())
 
 
 def _highest(candidates: Iterable[tuple[str, Series]]) -> Lines:

@@ -1,4 +1,4 @@
-"""The last hour of traffic and lag, for the charts. Pure.
+"""The last hour of traffic, lag and pauses, for the charts. Pure.
 
 Rates come from the brokers' counters, not from offsets or log sizes, so retention and compaction cannot distort them.
 A value that is not known is a gap, never a zero.
@@ -60,18 +60,23 @@ class Series:
     def peak(self) -> float:
         return max((value for value in self._values if not isnan(value)), default=0)
 
+    def is_unknown(self) -> bool:
+        return all(map(isnan, self._values))
+
     def to_json(self) -> list[float | None]:
         return [None if isnan(value) else round(value, 2) for value in self._values]
 
 
 class History:
-    """The series of the cluster, its topics and its groups. Those of traffic are in the order of `Rates`."""
+    """The series of the cluster, its topics, groups and brokers. Those of traffic are in the order of `Rates`."""
 
     def __init__(self) -> None:
         self.times_ms: Final[list[int]] = []
         self.cluster: Final = [Series() for _ in Rates._fields]
         self.topics: dict[str, list[Series]] = {}
         self.groups: dict[str, Series] = {}
+        self.loop_lags: Final[dict[int, Series]] = {}
+        self.collections: Final[dict[int, Series]] = {}
         self.rates: dict[str, Rates] = {}
         """The newest rates of all topics, also of those whose series are not kept."""
         self.internal: set[str] = set()
@@ -111,6 +116,20 @@ class History:
             lag = sample.lags.get(name, Lag())
             # Jobs that retention has deleted must not look as if workers had finished them.
             lag_series.add(lag.records if lag.deleted == last.lags.get(name, lag).deleted else nan, len(times))
+        brokers = sample.traffic.items()
+        _add_pauses(self.loop_lags, {broker_id: broker.loop_lag_ms for broker_id, broker in brokers}, len(times))
+        _add_pauses(
+            self.collections, {broker_id: broker.garbage_collection_ms for broker_id, broker in brokers}, len(times)
+        )
+
+
+def _add_pauses(series: dict[int, Series], pauses_ms: Mapping[int, float | None], count_max: int) -> None:
+    """A broker that does not answer keeps its series while that has a value, which may show why it is silent."""
+    for broker_id in series.keys() | pauses_ms.keys():
+        pause_ms = pauses_ms.get(broker_id)
+        series.setdefault(broker_id, Series()).add(nan if pause_ms is None else pause_ms, count_max)
+        if series[broker_id].is_unknown():
+            del series[broker_id]
 
 
 def to_keep(kept: Iterable[str], present: Sequence[str], count_max: int) -> list[str]:

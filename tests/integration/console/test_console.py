@@ -131,6 +131,8 @@ def test_a_topic_has_its_records_its_size_and_its_groups(cluster: LocalCluster) 
             text = (await client.get(page)).text
             assert 'count">22<' in text and "/groups/billing" in text and re.search(r">[1-9][\d.]* k?B<", text)
         assert [label for label, _ in (await charts_of(client, "group=billing"))["lag"]] == ["Lag"]
+        charts = await charts_of(client)
+        assert "Broker 1" in dict(charts["loop_lag"]) and "Broker 1" in dict(charts["collections"])
 
     visit(cluster, test)
 

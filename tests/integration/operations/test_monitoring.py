@@ -66,6 +66,15 @@ def test_the_brokers_report_the_memory_limit_of_this_run(cluster: LocalCluster, 
         assert scrape.sum("klamm_memory_limit_bytes") == len(cluster.metrics_urls) * (limit_mib << 20)
 
 
+def test_nodes_report_their_pauses(cluster: LocalCluster) -> None:
+    cluster.wait_until(lambda: Scrape(cluster).sum("klamm_event_loop_lag_seconds_count") > 0)
+    assert Scrape(cluster).sum("klamm_garbage_collection_seconds_count", kind="full") == 0
+    with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
+        traffic = admin.describe_traffic()
+    assert traffic
+    assert all(None not in (broker.loop_lag_ms, broker.garbage_collection_ms) for broker in traffic.values())
+
+
 @pytest.mark.job("main-paths")
 def test_produced_and_consumed_records_are_counted(cluster: LocalCluster) -> None:
     with Producer(bootstrap_servers=cluster.bootstrap_servers) as producer:
