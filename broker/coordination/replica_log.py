@@ -179,7 +179,7 @@ class ReplicaStateLog:
     # --- reading ---
 
     def read(self, slice_bytes: int) -> AsyncGenerator[list[LogRecord] | TransactionMarker, None]:
-        return read_replica(self._led_replica, self._clock, slice_bytes)
+        return read_replica(self._led_replica, slice_bytes)
 
 
 def _hand_on(done: asyncio.Future[list[ProduceOutcome]], outcome: asyncio.Future[ErrorCode]) -> None:

@@ -305,7 +305,7 @@ class _Jobs:
         self._record_bytes_max = asked.record_bytes_max
         self._lock_duration_ms = settings.share_record_lock_duration_ms
         self._count_limit = settings.share_delivery_count_limit
-        self._time_slice = TimeSlice()
+        self._time_slice = TimeSlice(has_records=True)
         self._topic = ""
         self.partition = 0
         self.response: Final = ForwardedResponse()

@@ -70,7 +70,7 @@ class Publication:
         self._request = request
         self._now_ms = now_ms
         self._time = Retries(limit_wait(request.timeout_ms or TIMEOUT_MS))
-        self._time_slice = TimeSlice()
+        self._time_slice = TimeSlice(has_records=True)
         self._response = PublishResponse()
 
     async def publish(self) -> PublishResponse:

@@ -17,6 +17,7 @@ from typing import Final
 
 from ...cluster.clock import Clock
 from ...cluster.image import MetadataImage
+from ...cluster.process.time_slice import next_turn
 from ...cluster.settings.deleting import OFFSETS_RETENTION
 from ...proto.command_pb2 import Command
 from ...proto.errors import ErrorCode
@@ -161,7 +162,7 @@ class GroupCoordinator(Coordinator["GroupShard"]):
             for shard in tuple(self._shards.values()):
                 removal = OffsetRemoval(shard)
                 await (removal.expire() if checks_all else removal.remove_outdated())
-                await asyncio.sleep(0)  # a removal yields to other tasks only if it runs for a long time
+                await next_turn()  # a removal yields to other tasks only if it runs for a long time
             if checks_all:
                 next_check_s = loop.time() + interval_s
 

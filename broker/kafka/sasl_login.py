@@ -102,13 +102,9 @@ class SaslLogin:
         assert self._counted is not None
         self._sasl.unauthenticated.held(self._counted, size)
 
-    def served_at_once(self, serve: Callable[[int], None], byte_count: int) -> bool:
-        """Serves the bytes unless other connections wait; see `UnauthenticatedLimits.served_at_once`."""
-        return self._sasl.unauthenticated.served_at_once(serve, byte_count)
-
-    def wait_for_turn(self, serve: Callable[[], None]) -> None:
-        """Calls `serve` in this connection's turn."""
-        self._sasl.unauthenticated.wait_for_turn(serve, has_begun=self._exchange is not None)
+    def has_begun(self) -> bool:
+        """Returns True if the client is in the middle of its login."""
+        return self._exchange is not None
 
     def blocks_reading(self, is_serving: bool) -> bool:
         """Returns True after a failure, in the queue, and while a token is checked: that decides what the next bytes

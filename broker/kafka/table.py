@@ -24,6 +24,7 @@ class Api:
     max_version: int
     pipelined: bool = False  # may begin before earlier requests of the same API on its connection are answered
     by_hand: bool = False  # the handler decodes and encodes: `handle(frame, position, context)`, see dispatch.py
+    has_records: bool = False  # its connection never waits in a run queue, see cluster/process/scheduler.py
     bulky: bool = False  # carries user data, which may be large
     advertised_min_version: int | None = None  # what the ApiVersions response says instead of `min_version`
 
@@ -33,8 +34,8 @@ _ROWS: Final = (
     # or lz4, and sends everything uncompressed. So version 0 is advertised but not served, as in Apache Kafka 4
     # (KAFKA-18659).
     # client case: produce-version-0
-    Api(0, "produce", 3, 13, pipelined=True, by_hand=True, bulky=True, advertised_min_version=0),
-    Api(1, "fetch", 4, 18, by_hand=True),
+    Api(0, "produce", 3, 13, pipelined=True, by_hand=True, has_records=True, bulky=True, advertised_min_version=0),
+    Api(1, "fetch", 4, 18, by_hand=True, has_records=True),
     Api(2, "list_offsets", 0, 11),
     Api(3, "metadata", 0, 13),
     Api(8, "offset_commit", 0, 10),
@@ -96,8 +97,8 @@ _ROWS: Final = (
     Api(75, "describe_topic_partitions", 0, 0),
     Api(76, "share_group_heartbeat", 1, 1),
     Api(77, "share_group_describe", 1, 1),
-    Api(78, "share_fetch", 1, 2),
-    Api(79, "share_acknowledge", 1, 2),
+    Api(78, "share_fetch", 1, 2, has_records=True),
+    Api(79, "share_acknowledge", 1, 2, has_records=True),
     Api(80, "add_raft_voter", 0, 1),
     Api(81, "remove_raft_voter", 0, 0),
     Api(88, "streams_group_heartbeat", 0, 1),

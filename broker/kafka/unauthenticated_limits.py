@@ -6,16 +6,14 @@ requests of an honest login are small, so honest clients do not notice.
 An address has a limited number of places. Its further connections wait for one, in the order of their arrival: behind a
 load balancer, all clients have one address, and after a restart they all come at once.
 
-They also take turns. If thousands log in at once, a request of an authenticated client waits for a few of them, not for
-all. On a busy broker they still get their share of the time.
+Their time on the event loop is limited by the run queue for logins (`cluster/process/scheduler.py`).
 """
 
 from __future__ import annotations
 
 import asyncio
 import math
-import time
-from collections import Counter, OrderedDict, deque
+from collections import Counter, OrderedDict
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final, Protocol
@@ -27,10 +25,6 @@ BYTES_MAX: Final = 32 * 1024 * 1024
 """For the requests of all unauthenticated connections of a listener together."""
 SECONDS_MAX: Final = 10.0
 _SWEEP_SECONDS: Final = 1.0
-_SHARE: Final = 0.25
-"""A turn serves one connection, and more for this share of the time that others have had: a fifth of a busy broker."""
-_PAUSE: Final = 0.5
-"""A connection needs no turn if the broker has paused after the last one, for this share of the time that it took."""
 
 
 class UnauthenticatedConnection(Protocol):
@@ -60,11 +54,6 @@ class UnauthenticatedLimits:
         self._queues: dict[str, OrderedDict[UnauthenticatedConnection, _Entry]] = {}  # the others, by address
         self._queued = 0
         self._queued_max = waiting_logins_max() or math.inf
-        self._waiting: deque[Callable[[], None]] = deque()
-        self._waiting_first: deque[Callable[[], None]] = deque()
-        # These are by perf_counter. uvloop's clock counts whole milliseconds, and a request takes a tenth of one.
-        self._others_since: float | None = None  # since when others have had the event loop; None: no turn is due
-        self._pause_ends = 0.0
         self._sweep: asyncio.TimerHandle | None = None
 
     def __len__(self) -> int:
@@ -123,42 +112,6 @@ class UnauthenticatedLimits:
         self._loop.call_soon(entry.on_place)
         entry.on_place = None
         entry.since = max(entry.since, self._loop.time())
-
-    def served_at_once(self, serve: Callable[[int], None], byte_count: int) -> bool:
-        """Calls `serve(byte_count)` if no other connection is waiting. False: it has to wait for a turn."""
-        begun = time.perf_counter()
-        if self._others_since is not None or begun < self._pause_ends:
-            return False
-        serve(byte_count)
-        ended = time.perf_counter()
-        self._pause_ends = ended + (ended - begun) * _PAUSE
-        return True
-
-    def wait_for_turn(self, serve: Callable[[], None], *, has_begun: bool) -> None:
-        """Calls `serve` soon, but only a few connections in each turn of the event loop.
-
-        :param has_begun: the client is in the middle of its login. It goes first: if there are more logins than the
-            broker can serve, some must succeed, instead of all running out of time.
-        """
-        (self._waiting_first if has_begun else self._waiting).append(serve)
-        if self._others_since is None:
-            self._others_since = time.perf_counter()
-            self._loop.call_soon(self._take_turn)
-
-    def _take_turn(self) -> None:
-        assert self._others_since is not None
-        begun = time.perf_counter()
-        ends = begun + (begun - self._others_since) * _SHARE
-        try:
-            while waiting := self._waiting_first or self._waiting:
-                waiting.popleft()()
-                if time.perf_counter() >= ends:
-                    break
-        finally:
-            self._others_since = None
-            if self._waiting_first or self._waiting:
-                self._others_since = time.perf_counter()
-                self._loop.call_soon(self._take_turn)
 
     def held(self, connection: UnauthenticatedConnection, size: int) -> None:
         """Records how much memory the requests of one connection take now."""

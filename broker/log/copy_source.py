@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
-
+from ...cluster.process.time_slice import next_turn
 from ...proto.errors import KafkaError
 from ...proto.identifiers import Offset
 from ...proto.records.batch import Buffer
@@ -76,7 +75,7 @@ async def producers_at(log: PartitionLog, offset: int) -> ProducerStates:
         for damaged in replay_up_to(states, segments, offset):
             if damaged is not None and damaged.end_offset > log.log_start_offset:
                 raise LogCorruptError(log.topic_partition, log.directory, Offset(damaged.first_offset), damaged.reason)
-            await asyncio.sleep(0)
+            await next_turn()
             if log.closed or log.truncations != truncations or any(segment.removed for segment in segments):
                 raise LogChangedError(f"{log.topic_partition} has changed while it was read")
     except (OSError, CorruptFileError) as error:

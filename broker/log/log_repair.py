@@ -20,6 +20,7 @@ from dataclasses import replace
 from typing import Final
 
 from ...cluster.process.file_system import sync_file, write_all
+from ...cluster.process.time_slice import next_turn
 from ...proto.errors import KafkaStorageError
 from ...proto.identifiers import LeaderEpoch, Offset
 from ...proto.records.batch import HEADER_SIZE, MAGIC_V2, batches, filler
@@ -416,7 +417,7 @@ class LogRepair:
                     return
                 if segment.base_offset < end and not segment.removed:
                     log.aborted.rebuild(segment.base_offset)
-                    await asyncio.sleep(0)
+                    await next_turn()
             if is_outdated():
                 return
             log.aborted.write_out()

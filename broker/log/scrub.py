@@ -15,6 +15,7 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from ...cluster.process.file_system import FileSystem
+from ...cluster.process.time_slice import next_turn
 from ...transport.shielding import to_the_end
 from .checkpoints import PARTITION_METADATA, read_topic_id, restore_topic_id
 from .epoch_cache import EpochCache
@@ -75,7 +76,7 @@ async def scrub_log(
             done += step.size_bytes
             if on_progress is not None:
                 on_progress(min(done, total), total)
-            await asyncio.sleep(0)
+            await next_turn()
     if on_progress is not None and done < total:
         on_progress(total, total)
     return tuple(ranges)

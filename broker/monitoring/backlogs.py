@@ -12,7 +12,6 @@ from collections import Counter
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
-from ...cluster.clock import Clock
 from ...cluster.group_settings import STALL_WARNING
 from ...cluster.process.time_slice import TimeSlice
 from ...proto.turns import in_turns
@@ -67,8 +66,7 @@ class _Backlog:
 class Backlogs:
     """The backlogs that one task keeps current. A round is any number of calls of `observe`, and then `finish`."""
 
-    def __init__(self, clock: Clock, kept_max: int) -> None:
-        self._clock = clock
+    def __init__(self, kept_max: int) -> None:
         self._kept_max = kept_max
         self._known: dict[tuple[Subscription, int], _Backlog] = {}
         self.growing: Counter[Subscription] = Counter()
@@ -89,7 +87,7 @@ class Backlogs:
     async def finish(self, now_ms: int) -> None:
         """Ends the round of this time: forgets what is over, and finds the largest growing backlogs."""
         lags: Counter[Subscription] = Counter()
-        time_slice = TimeSlice(self._clock)
+        time_slice = TimeSlice()
         for key, backlog in tuple(self._known.items()):
             subscription, _ = key
             is_seen = backlog.seen_ms == now_ms

@@ -84,7 +84,7 @@ class _Stalls:
         """Ends a round of observations: asks what waits, forgets what is over, and finds the longest stalls."""
         to_search, self._to_search = self._to_search, defaultdict(list)
         ends = await search(to_search)
-        time_slice = TimeSlice(self._clock)
+        time_slice = TimeSlice()
         for start, end in ends.items():
             for stall in to_search[start]:
                 stall.searched(end.offset, is_record=end.is_record)
@@ -135,8 +135,8 @@ class ReaderWatch:
         self._clock = clock
         self._of_groups = _Stalls(clock)
         self._of_queues = _Stalls(clock)
-        self._group_backlogs = Backlogs(clock, _BACKLOGS_KEPT_MAX)
-        self._queue_backlogs = Backlogs(clock, _BACKLOGS_KEPT_MAX)
+        self._group_backlogs = Backlogs(_BACKLOGS_KEPT_MAX)
+        self._queue_backlogs = Backlogs(_BACKLOGS_KEPT_MAX)
 
     async def watch_groups(self) -> None:
         """Keeps observing consumer groups and streams groups. The more there are, the less often."""
@@ -162,7 +162,7 @@ class ReaderWatch:
         group_count = sum(1 for _ in self._groups.groups_with_members())
         share = math.ceil(UNCOMMITTED_MAX / max(1, group_count))
         with_members: set[str] = set()
-        time_slice = TimeSlice(self._clock)
+        time_slice = TimeSlice()
         for group, offsets in self._groups.groups_with_members():
             with_members.add(group.group_id)
             limit_ms = self._groups.settings.of(group.group_id).stall_warning_ms
@@ -198,7 +198,7 @@ class ReaderWatch:
         """Observes each queue once. Returns how many partitions they have."""
         seen = await self._queues.refresh()
         now_ms = self._clock.monotonic_ms()
-        time_slice = TimeSlice(self._clock)
+        time_slice = TimeSlice()
         # Workers that are busy with one partition may leave another one waiting, so the whole topic counts.
         finished: Counter[tuple[str, str]] = Counter()
         for (group_id, topic, _), progress in seen.items():
@@ -239,7 +239,7 @@ class ReaderWatch:
         ends = await self._search(list(positions))
         now_ms = self._clock.monotonic_ms()
         limits_ms = set()
-        time_slice = TimeSlice(self._clock)
+        time_slice = TimeSlice()
         for start, end in ends.items():
             for group, offset in positions[start]:
                 lag = end.offset - offset
@@ -293,7 +293,7 @@ class ReaderWatch:
     async def _check_dead_letter_topics(self) -> None:
         """Finds the topics that were changed after a queue had named them, before a dead letter has to wait."""
         findings: dict[str, Finding] = {}
-        time_slice = TimeSlice(self._clock)
+        time_slice = TimeSlice()
         for group in self._groups.groups():
             if group.type is GroupType.SHARE and len(findings) < STALLS_SHOWN_MAX:
                 settings = self._groups.settings.of(group.group_id)
@@ -309,7 +309,7 @@ class ReaderWatch:
         """Returns the offsets that are watched, and the number of all offsets."""
         positions: _Positions = defaultdict(list)
         count = 0
-        time_slice = TimeSlice(self._clock)
+        time_slice = TimeSlice()
         with_members = {}
         for group, _ in self._groups.groups_with_members():
             with_members[group.group_id] = group

@@ -91,7 +91,7 @@ class QueueMetrics:
     async def refresh(self) -> dict[QueuePartition, Progress]:
         """Asks the leaders, updates the metrics and the notices, and returns the answers."""
         members = {}
-        time_slice = TimeSlice(self._clock)
+        time_slice = TimeSlice()
         for group in self._groups.groups():
             if group.type is GroupType.SHARE:
                 members[group.group_id] = group.member_count

@@ -40,7 +40,7 @@ class TransactionWatch:
         )
         since_ms = {}
         findings = []
-        time_slice = TimeSlice(self._partitions.clock)
+        time_slice = TimeSlice()
         for partition in tuple(self._partitions.by_key.values()):
             first_offset = partition.log.producer_states.transactions.first_offset
             if first_offset is not None and not partition.config.klamm_copy_of:  # a copy's source ends it

@@ -56,7 +56,7 @@ class WaitingRecords:
     async def search(self, starts: Iterable[Place]) -> dict[Place, Place]:
         """Returns where each search has ended. Those whose leaders give no answer are left out."""
         by_leader: dict[BrokerId, list[Place]] = defaultdict(list)
-        time_slice = TimeSlice(self._partitions.clock)
+        time_slice = TimeSlice()
         for start in starts:
             topic = self._partitions.image.topics.get(start.topic)
             if topic is not None and start.partition < len(topic.partitions):
@@ -72,14 +72,14 @@ class WaitingRecords:
     async def handle(self, request: ForwardedRequest, _: Held) -> ForwardedResponse:
         """Serves the searches of a coordinator."""
         response = ForwardedResponse()
-        time_slice = TimeSlice(self._partitions.clock)
+        time_slice = TimeSlice()
         for start in request.record_searches.searches:
             response.record_searches.searches.append(self._search_here(start))
             await time_slice.pause()
         return response
 
     async def _ask(self, leader: BrokerId, starts: list[Place], ends: dict[Place, Place]) -> None:
-        time_slice = TimeSlice(self._partitions.clock)
+        time_slice = TimeSlice()
         for index in range(0, len(starts), _SEARCHES_PER_REQUEST):
             some = starts[index : index + _SEARCHES_PER_REQUEST]
             searches = RecordSearches(searches=[RecordSearch(**start._asdict()) for start in some])

@@ -56,7 +56,7 @@ class IndexedBatch:
 
         :raises CorruptRecordError: the bytes are not what the header says.
         """
-        time_slice = TimeSlice()
+        time_slice = TimeSlice(has_records=True)
         last = -1
         for number, (start, _, delta, _, _) in enumerate(scan_records(self._data, self._header.record_count), 1):
             if not last < delta <= self._header.last_offset_delta:

@@ -17,6 +17,7 @@ from typing import Any, Final
 from weakref import WeakValueDictionary
 
 from ...cluster.memory_scale import MEMORY_SCALE
+from ...cluster.process.scheduler import RunQueue
 from ...cluster.security.acls import normal_host
 from ...proto.identifiers import GRPC_MESSAGE_BYTES_MAX, USUAL_BATCH_BYTES_MAX
 from ...transport.budget import Budget
@@ -180,12 +181,17 @@ class GrpcConnection:
     def idle_since(self) -> float:
         return self._read_at
 
-    async def run_timed(self, work: Callable[[Any], Coroutine[Any, Any, Any]], argument: object) -> Any:
-        """Runs `work`, and pauses the user after each of its steps that blocks the event loop for long."""
-        return await self._timed(work(argument))
+    async def run_timed(
+        self, work: Callable[[Any], Coroutine[Any, Any, Any]], argument: object, run_queue: RunQueue | None = None
+    ) -> Any:
+        """Runs `work`, and pauses the user after each of its steps that blocks the event loop for long.
+
+        The time of each step is charged to `run_queue`. Work with records has none.
+        """
+        return await self._timed(work(argument), run_queue)
 
     @types.coroutine
-    def _timed(self, work: Coroutine[Any, Any, Any]) -> Generator[Any, Any, Any]:
+    def _timed(self, work: Coroutine[Any, Any, Any], run_queue: RunQueue | None) -> Generator[Any, Any, Any]:
         step: Callable[[Any], Any] = work.send
         value = None
         while True:
@@ -196,7 +202,10 @@ class GrpcConnection:
                 return end.value
             finally:
                 value = None  # an exception would keep this frame, and the frame the exception
-                if (seconds := monotonic() - began) > LONG_REQUEST_SECONDS:
+                seconds = monotonic() - began
+                if run_queue is not None:
+                    run_queue.charge(seconds)
+                if seconds > LONG_REQUEST_SECONDS:
                     self._memory.long_requests.pause_after(self.user, seconds, asyncio.get_running_loop().time())
             try:
                 step = work.send

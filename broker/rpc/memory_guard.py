@@ -17,6 +17,7 @@ from typing import Any, Final, NamedTuple
 import grpc
 import grpc.aio
 
+from ...cluster.process.scheduler import RunQueue, running_scheduler
 from ...cluster.process.time_slice import TimeSlice
 from ...proto.broker_pb2 import ProduceRequest
 from ...proto.errors import InvalidRequestError, MessageSizeTooLargeError, ThrottlingQuotaExceededError
@@ -37,6 +38,17 @@ _SINGLE_PRODUCES: Final = ("/klamm.v1.Broker/Produce", "/klamm.records.v1.Record
 _EXPECTED_PRODUCE_BYTES: Final = 1024 * 1024
 """A single produce request counts as this much until it has arrived. It is the default limit of Kafka's producers."""
 _FETCH_STREAM: Final = "/klamm.v1.Broker/FetchStream"
+_WITH_RECORDS: Final = (
+    *_SINGLE_PRODUCES,
+    _PRODUCE_STREAM,
+    _FETCH_STREAM,
+    "/klamm.v1.Broker/Fetch",
+    "/klamm.v1.Broker/AppendCopy",
+    "/klamm.v1.Broker/AppendLargeCopy",
+    "/klamm.records.v1.Records/Read",
+    "/klamm.records.v1.Records/TakeJobs",
+)
+_LOGINS: Final = ("/klamm.v1.Broker/Login", "/klamm.records.v1.Records/Login")
 _OF_NODES: Final = ("/klamm.v1.Forwarding/", "/klamm.v1.Links/", "/klamm.v1.Replication/")
 """In a cluster without security, other brokers call these at the port for clients. They are never refused."""
 _COMPRESSED: Final = (b"\x1f", b"\x78")
@@ -55,6 +67,7 @@ class _Method(NamedTuple):
     keeps_requests: bool  # until the call ends; otherwise each only until the next is read
     keeps_responses: bool  # each until the next one; otherwise only until it is sent
     is_single_produce: bool
+    run_queue: RunQueue | None  # None: it carries records, or is for other nodes
 
 
 class MemoryGuard(grpc.aio.ServerInterceptor):
@@ -84,6 +97,7 @@ class MemoryGuard(grpc.aio.ServerInterceptor):
                 keeps_requests=name != _PRODUCE_STREAM,
                 keeps_responses=handler.response_streaming and name != _FETCH_STREAM,
                 is_single_produce=name in _SINGLE_PRODUCES,
+                run_queue=_run_queue_of(name),
             )
             self._methods[name] = method
         piece_bytes = _piece_bytes_of(handler_call_details)
@@ -94,6 +108,13 @@ class MemoryGuard(grpc.aio.ServerInterceptor):
         if method.handler.response_streaming:
             return grpc.stream_stream_rpc_method_handler(call.serve, call.decode, call.encode)
         return grpc.stream_unary_rpc_method_handler(call.serve, call.decode, call.encode)
+
+
+def _run_queue_of(method_name: str) -> RunQueue | None:
+    if method_name in _WITH_RECORDS or method_name.startswith(_OF_NODES):
+        return None
+    scheduler = running_scheduler()
+    return scheduler.logins if method_name in _LOGINS else scheduler.requests
 
 
 def _piece_bytes_of(call: grpc.HandlerCallDetails) -> int | None:
@@ -126,7 +147,9 @@ class _Call:
 
     async def serve(self, _: object, context: Context) -> Any:
         connection = self._connection = self._memory.of(context.peer())
-        return await (connection.run_timed(self._serve, context) if self._method.is_limited else self._serve(context))
+        if not self._method.is_limited:
+            return await self._serve(context)
+        return await connection.run_timed(self._serve, context, self._method.run_queue)
 
     async def _serve(self, context: Context) -> Any:
         method = self._method
@@ -154,6 +177,8 @@ class _Call:
     async def _run_method(self, context: Context) -> Any:
         method = self._method
         request = self._requests(context) if method.handler.request_streaming else await read_single(context)
+        if method.run_queue is not None and not method.run_queue.is_free():
+            await method.run_queue.next_turn()
         if not method.is_generator:
             return await method.behaviour(request, context)
         async for response in method.behaviour(request, context):
@@ -208,7 +233,7 @@ class _Call:
         try:
             async with self._memory.decompressing.setdefault(connection.user, asyncio.Lock()):
                 await connection.wait_for_turn()
-                time_slice = TimeSlice()
+                time_slice = TimeSlice(has_records=self._method.run_queue is None)
                 for start in range(0, len(data), _PIECE_BYTES):
                     plain += stream.decompress(data[start : start + _PIECE_BYTES])
                     if len(plain) > GRPC_MESSAGE_BYTES_MAX:
@@ -218,7 +243,7 @@ class _Call:
                     if not self._fits(len(plain)):
                         raise self._no_room()
                     if stream.eof:
-                        await asyncio.sleep(0)  # the user's next request must not follow without a break
+                        await time_slice.end()  # the user's next request must not follow without a break
                         return self._parse(bytes(plain))
                     await time_slice.pause()
             raise zlib.error("it ends early")

@@ -7,6 +7,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
 from ...cluster.group_settings import GroupSettings
+from ...cluster.process.time_slice import next_turn
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import TopicId, TopicIdPartition
 from ..bucket.downloading import BROKER
@@ -218,7 +219,7 @@ class ShareMember:
             if isinstance(led, LedPartition):
                 led.load()
             if count % _ATTACHED_AT_ONCE == 0:
-                await asyncio.sleep(0)
+                await next_turn()
 
     async def acquire(self, limits: FetchLimits) -> list[Acquisition]:
         """Returns the partitions that have records or an error, or an empty list if the wait ends first.

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable
 from typing import Final
 
+from ...cluster.process.time_slice import next_turn
 from ...proto.identifiers import Offset
 from ...proto.records.batch import batches
 from ..bucket.objects import BLOCK_BYTES, ObjectWriter
@@ -67,7 +67,7 @@ async def fill_object(
         writer.data += data[:taken]
         if writer.open_bytes >= BLOCK_BYTES:
             end_block()
-        await asyncio.sleep(0)
+        await next_turn()
     check()
     end_block()
 

@@ -23,6 +23,7 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from ....cluster.config_key import LONG_MAX
+from ....cluster.process.time_slice import next_turn
 from ....proto.errors import ErrorCode, KafkaStorageError
 from ....proto.identifiers import TopicIdPartition
 from ....transport.shielding import to_the_end
@@ -119,7 +120,7 @@ class LogMover:
             self._wake.clear()
             for move in tuple(self._moves.values()):
                 await self._attempt(move)
-                await asyncio.sleep(0)
+                await next_turn()
             await (asyncio.sleep(_LOOK_AGAIN_SECONDS) if self._moves else self._wake.wait())
 
     def _end(self, move: _Move, reason: str) -> None:

@@ -24,6 +24,7 @@ from uuid import uuid4
 
 from ....cluster.clock import Clock
 from ....cluster.process.file_system import FileSystem, sync_file, write_all, write_file_atomically
+from ....cluster.process.time_slice import next_turn
 from ....proto.errors import KafkaStorageError, ResourceNotFoundError
 from ....proto.identifiers import Offset, TopicPartition
 from ..checkpoints import PARTITION_METADATA, write_topic_id
@@ -268,7 +269,7 @@ class SetAsideFolders:
                         _check_unchanged(log, truncations, part.segment)
                         data = _readable(part.segment, position, min(CHUNK_BYTES, part.end - position))
                         write_all(file_system, descriptor, data, position - part.begin)
-                        await asyncio.sleep(0)
+                        await next_turn()
                 finally:
                     file_system.close(descriptor)
                 await asyncio.to_thread(sync_file, file_system, target)

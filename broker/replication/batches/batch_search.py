@@ -6,9 +6,9 @@ searched in the background. So the look-up is aborted, and repeated once the res
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable
 
+from ....cluster.process.time_slice import next_turn
 from ....proto.errors import InvalidRecordError
 from ....proto.identifiers import USUAL_BATCH_BYTES_MAX
 from ....proto.records.batch import RecordBatchHeader
@@ -89,7 +89,7 @@ class BatchSearch:
             for timed_offset in search(header, records, timestamp_ms, offset_min):
                 if timed_offset is not None:
                     break
-                await asyncio.sleep(0)
+                await next_turn()
         self._known[_key(header, timestamp_ms, offset_min)] = timed_offset
 
 

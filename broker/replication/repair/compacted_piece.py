@@ -6,9 +6,9 @@ the piece has lost, and the piece must not need one that the rest of this log ha
 
 from __future__ import annotations
 
-import asyncio
 from typing import Final
 
+from ....cluster.process.time_slice import next_turn
 from ....proto.identifiers import Offset
 from ....proto.records.batch import Buffer, batches
 from ...log.damage import DamagedRange
@@ -52,7 +52,7 @@ async def _has_open_transaction(log: PartitionLog, end_offset: Offset) -> bool:
         if not records:
             break
         offset = _follow_transactions(records, producers)
-        await asyncio.sleep(0)
+        await next_turn()
     return bool(producers)
 
 

@@ -24,6 +24,7 @@ from urllib.parse import parse_qs
 
 from ...settings.node_config import Address
 from ..held_port import hold_port, release_port
+from ..time_slice import TimeSlice
 from .metrics import CONTENT_TYPE, Family, text_of
 
 logger = logging.getLogger(__name__)
@@ -184,9 +185,10 @@ def is_foreign_host(host: str, *own_names: str) -> bool:
 
 
 async def _chunks(pieces: Iterable[str]) -> AsyncIterator[bytes]:
-    """Joins the pieces to larger chunks. Other tasks run after each piece."""
+    """Joins the pieces to larger chunks. Other tasks run in between."""
     waiting: list[bytes] = []
     size = 0
+    time_slice = TimeSlice()
     for piece in pieces:
         waiting.append(piece.encode())
         size += len(waiting[-1])
@@ -194,6 +196,6 @@ async def _chunks(pieces: Iterable[str]) -> AsyncIterator[bytes]:
             yield b"".join(waiting)
             waiting.clear()
             size = 0
-        await asyncio.sleep(0)
+        await time_slice.pause()
     if waiting:
         yield b"".join(waiting)

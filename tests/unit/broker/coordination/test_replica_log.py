@@ -7,26 +7,18 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from harness.fake_clock import FakeClock
 from harness.kafka_listener import OneBroker
 from harness.three_replicas import cut_off, manager, simulated, topic
 from klamm.broker.coordination.effects import StateRecord
 from klamm.broker.coordination.replica_log import ReplicaStateLog, ReplicaStateLogs
 from klamm.broker.groups.offsets_topic import OFFSETS_TOPIC
 from klamm.cluster.clock import Clock
+from klamm.cluster.process.scheduler import Scheduler
 from klamm.cluster.process.system_clock import SystemClock
 from klamm.proto.errors import ErrorCode, KafkaStorageError
 from klamm.proto.identifiers import BrokerId, TopicPartition
 from klamm.proto.records.batch import COMPRESSION_NAMES, check_batch
 from simulator.worlds.replicas import ReplicaWorld
-
-
-class RushingClock(FakeClock):
-    """A clock that moves by a millisecond each time it is read."""
-
-    def monotonic_ms(self) -> int:
-        self.advance(1)
-        return super().monotonic_ms()
 
 
 async def opened(broker: OneBroker, clock: Clock, **configs: str) -> ReplicaStateLog:
@@ -58,10 +50,14 @@ def test_own_batches_get_the_compression_of_their_topic(tmp_path: Path, compress
 
 
 @pytest.mark.job("slow")
-def test_others_have_their_turn_while_many_small_batches_are_read(tmp_path: Path) -> None:
+def test_others_have_their_turn_while_many_small_batches_are_read(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(Scheduler, "slice_seconds", lambda _: 0)  # every step ends its time slice
+
     async def main() -> None:
         broker = OneBroker(tmp_path)
-        log = await opened(broker, RushingClock())
+        log = await opened(broker, SystemClock())
         for number in range(1_000):
             log.append([StateRecord(b"\x00\x63k", b"%d" % number)], 1_000)
         turns = 0

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import itertools
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
@@ -22,6 +21,7 @@ from klamm.broker.groups.share.group import ShareGroup
 from klamm.broker.groups.share_request import ShareHeartbeatRequest
 from klamm.broker.groups.streams.group import StreamsGroup
 from klamm.broker.groups.streams.topology import Subtopology, Topology
+from klamm.cluster.process.time_slice import next_turn
 from klamm.cluster.security.access_rules import AccessRules
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import TopicId
@@ -185,11 +185,10 @@ def test_idle_share_groups_forget_a_deleted_topic_in_several_time_slices() -> No
         for group_id in "ab":
             await world.beat("share", group_id, 0, "t", "u")
             await world.beat("share", group_id, -1)
-        ticks = itertools.count(world.clock.monotonic_ms(), 3)
-        with patch.object(type(world.clock), "monotonic_ms", lambda _: next(ticks)):
+        with patch("klamm.cluster.process.scheduler.TIME_SLICE_SECONDS", 0):
             await world.metadata({"t": 2})
         assert [world.stored_partitions(group_id) for group_id in "ab"] == [2, 3]
-        await asyncio.sleep(0)
+        await next_turn()
         assert [world.stored_partitions(group_id) for group_id in "ab"] == [2, 2]
 
     run(scenario)

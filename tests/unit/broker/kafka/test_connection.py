@@ -6,6 +6,7 @@ import asyncio
 import logging
 import socket
 import struct
+from collections.abc import Callable
 from contextlib import AsyncExitStack, ExitStack
 from dataclasses import replace
 from datetime import timedelta
@@ -26,6 +27,7 @@ from klamm.broker.kafka.typed.heartbeat import HeartbeatResponse
 from klamm.broker.kafka.typed.sync_group import SyncGroupResponse
 from klamm.broker.listeners import KafkaConfig, ListenerConfig
 from klamm.broker.replication.large_responses import UNREAD_MS_MAX, LargeResponses
+from klamm.cluster.process import scheduler
 from klamm.cluster.settings.node_config import Address
 from klamm.proto.errors import ErrorCode, KafkaError
 from klamm.proto.identifiers import USUAL_BATCH_BYTES_MAX
@@ -109,11 +111,51 @@ def test_many_requests_at_once_leave_others_their_turn(monkeypatch: pytest.Monke
             client.send_bytes(50 * (struct.pack(">i", len(frame)) + frame))
             assert [(await client.receive_frame())[:4] for _ in range(50)] == 50 * [struct.pack(">i", 7)]
 
-    monkeypatch.setattr(connection, "TIME_SLICE_SECONDS", 0)
+    monkeypatch.setattr(scheduler, "TIME_SLICE_SECONDS", 0)
     with handlers(heartbeat=handle):
         run(test)
     assert len(parked.begun) == 50
     assert begun_before_others[0] < 50
+
+
+def test_a_connection_with_records_overtakes_the_waiting_requests_of_others(monkeypatch: pytest.MonkeyPatch) -> None:
+    parked = Parked()
+
+    async def test(served: Serving) -> None:
+        turns: list[Callable[[], None]] = []
+        requests = scheduler.running_scheduler().requests
+        monkeypatch.setattr(requests, "is_free", lambda: False)
+        monkeypatch.setattr(requests, "call", lambda work, is_urgent: turns.append(work))
+        async with served.client() as member, served.client() as producer:
+            sent = [heartbeat(served, member, name) for name in ("now", "second")]
+            await soon(lambda: turns)
+            producer.send("produce", 3, transactional_id=None, acks=0, timeout=_ZERO, topic_data=())
+            await producer.call("heartbeat", 3, group_id="g", generation_id=1, member_id="now")
+            assert parked.begun == ["now"]
+
+            turns.pop()()
+            assert (await member.receive())[0] == sent[0]
+            await soon(lambda: turns)
+            turns.pop()()
+            assert parked.begun == ["now", "now", "second"]
+
+    with handlers(heartbeat=parked, produce=lambda *_: None):
+        run(test)
+
+
+def test_a_request_that_waits_for_its_turn_begins_if_its_client_closes(monkeypatch: pytest.MonkeyPatch) -> None:
+    parked = Parked()
+
+    async def test(served: Serving) -> None:
+        requests = scheduler.running_scheduler().requests
+        monkeypatch.setattr(requests, "is_free", lambda: False)
+        monkeypatch.setattr(requests, "call", lambda work, is_urgent: None)
+        async with served.client() as client:
+            heartbeat(served, client, "now")
+        await soon(lambda: parked.begun)
+
+    with handlers(heartbeat=parked):
+        run(test)
 
 
 @pytest.mark.interpreted
@@ -438,7 +480,7 @@ def test_a_client_that_does_not_read_is_bounded_and_closed_in_the_end(monkeypatc
 
 
 def test_an_answer_that_comes_while_others_are_not_read_counts_too(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(connection, "TIME_SLICE_SECONDS", 60)  # both requests begin in one time slice
+    monkeypatch.setattr(scheduler, "TIME_SLICE_SECONDS", 60)  # both requests begin in one time slice
 
     def large(request: Any, context: Any) -> Any:
         return b"\0" * 110_000

@@ -9,7 +9,6 @@ import time
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
 from dataclasses import replace
-from functools import partial
 from random import Random
 from typing import Any
 
@@ -28,6 +27,7 @@ from klamm.broker.kafka.typed.heartbeat import HeartbeatResponse
 from klamm.broker.listeners import KafkaConfig, ListenerConfig, ListenerSecurity
 from klamm.broker.security.sasl.config import OAuthConfig, SaslConfig
 from klamm.broker.security.sasl.key_set import KeySet
+from klamm.cluster.process import scheduler
 from klamm.cluster.security.scram_credential import ScramCredential, ScramMechanism
 from klamm.cluster.settings.node_config import Address
 from klamm.proto.command_pb2 import AlterScramCredentialsCommand
@@ -393,15 +393,10 @@ def test_when_memory_before_the_login_is_short_the_largest_holders_are_closed(mo
     run(test)
 
 
-@pytest.fixture
-def short_turns(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Turns of the event loop count as short, and so do pauses, however slow the machine is."""
-    monkeypatch.setattr(unauthenticated_limits, "_SHARE", 0)
-    monkeypatch.setattr(unauthenticated_limits, "_PAUSE", 1e9)
+def test_a_client_that_has_logged_in_does_not_wait_for_the_logins_of_others(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(scheduler, "turn_seconds", lambda *_: 0)  # one login in each turn, however fast the machine is
+    monkeypatch.setattr(scheduler, "TIME_SLICE_SECONDS", 0)
 
-
-@pytest.mark.usefixtures("short_turns")
-def test_a_client_that_has_logged_in_does_not_wait_for_the_logins_of_others() -> None:
     async def test(served: Serving) -> None:
         begun: list[int] = []
 
@@ -423,87 +418,6 @@ def test_a_client_that_has_logged_in_does_not_wait_for_the_logins_of_others() ->
         assert begun[0] <= 1
 
     run(test)
-
-
-def test_unauthenticated_connections_take_turns_and_begun_logins_go_first(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def test() -> None:
-        monkeypatch.setattr(time, "perf_counter", lambda: 0.0)
-        waiting, order = unauthenticated_limits.UnauthenticatedLimits(per_ip_max=1), list[int]()
-        for number in range(6):
-            waiting.wait_for_turn(partial(order.append, number), has_begun=number in (3, 5))
-        for turns in range(1, 7):
-            await asyncio.sleep(0)
-            assert order == [3, 5, 0, 1, 2, 4][:turns]
-
-    asyncio.run(test())
-
-
-def test_a_turn_does_not_last_until_the_event_loops_clock_ticks(monkeypatch: pytest.MonkeyPatch) -> None:
-    """That of uvloop counts whole milliseconds, in which ten connections would be served."""
-
-    async def test() -> None:
-        served, now = list[None](), [0.00099]
-        monkeypatch.setattr(asyncio.get_running_loop(), "time", lambda: int(now[0] * 1000) / 1000)
-        monkeypatch.setattr(time, "perf_counter", lambda: now[0])
-        waiting = unauthenticated_limits.UnauthenticatedLimits(per_ip_max=1)
-
-        def serve() -> None:
-            now[0] += 0.0001
-            served.append(None)
-
-        for _ in range(20):
-            waiting.wait_for_turn(serve, has_begun=False)
-        now[0] += 0.00002
-        await asyncio.sleep(0)
-        assert len(served) == 1
-
-    asyncio.run(test())
-
-
-def test_only_a_lone_unauthenticated_connection_is_served_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def test() -> None:
-        served, now = list[int](), [1.0]
-        monkeypatch.setattr(time, "perf_counter", lambda: now[0])
-        waiting = unauthenticated_limits.UnauthenticatedLimits(per_ip_max=1)
-
-        def serve(byte_count: int) -> None:
-            now[0] += 0.001
-            served.append(byte_count)
-
-        assert waiting.served_at_once(serve, 1)
-        now[0] += 0.0004
-        assert not waiting.served_at_once(serve, 2), "it is too close behind the first"
-        waiting.wait_for_turn(partial(serve, 2), has_begun=False)
-        now[0] += 1
-        assert not waiting.served_at_once(serve, 3), "it would overtake the second"
-        await asyncio.sleep(0)
-        assert waiting.served_at_once(serve, 4)
-        assert served == [1, 2, 4]
-
-    asyncio.run(test())
-
-
-@pytest.mark.parametrize("seconds_each", [0.0001, 0.002])
-def test_logins_get_their_share_of_a_busy_broker(monkeypatch: pytest.MonkeyPatch, seconds_each: float) -> None:
-    """With only a few of them in each turn, 400 clients could not log in within their time beside 100 producers."""
-
-    async def test() -> None:
-        served, now = list[None](), [0.0]
-        monkeypatch.setattr(time, "perf_counter", lambda: now[0])
-        waiting = unauthenticated_limits.UnauthenticatedLimits(per_ip_max=1)
-
-        def serve() -> None:
-            now[0] += seconds_each
-            served.append(None)
-
-        for _ in range(4 * 400):  # a login has four requests
-            waiting.wait_for_turn(serve, has_begun=False)
-        while len(served) < 4 * 400:
-            now[0] += 0.05  # what the producers take in each turn
-            await asyncio.sleep(0)
-        assert len(served) * seconds_each / now[0] == pytest.approx(0.2, abs=0.03)
-
-    asyncio.run(test())
 
 
 def test_an_unauthenticated_connection_has_only_a_few_requests() -> None:
@@ -538,14 +452,15 @@ def test_an_unauthenticated_connection_waits_for_a_turn_only_with_a_complete_req
 ) -> None:
     async def test(served: Serving) -> None:
         waiting, turns = served.listener.unauthenticated, list[bool]()
-        wait_for_turn = waiting.wait_for_turn
+        logins = scheduler.running_scheduler().logins
+        call = logins.call
 
-        def noting(serve: Callable[[], None], *, has_begun: bool) -> None:
-            turns.append(has_begun)
-            wait_for_turn(serve, has_begun=has_begun)
+        def noting(work: Callable[[], None], *, is_urgent: bool) -> None:
+            turns.append(is_urgent)
+            call(work, is_urgent=is_urgent)
 
-        monkeypatch.setattr(waiting, "wait_for_turn", noting)
-        monkeypatch.setattr(waiting, "served_at_once", lambda *_: False)  # as beside other logins
+        monkeypatch.setattr(logins, "call", noting)
+        monkeypatch.setattr(logins, "is_free", lambda: False)  # as beside other logins
         frame = struct.pack(">ihhih", 10, 18, 0, 7, -1)
         async with served.client() as client:
             client.send_bytes(frame[:-1])
@@ -554,6 +469,8 @@ def test_an_unauthenticated_connection_waits_for_a_turn_only_with_a_complete_req
             client.send_bytes(frame[-1:])
             await client.receive_frame()
             assert turns == [False]
+            await log_in(client)
+            assert turns[-1], "a login that has begun goes first"
 
     run(test)
 

@@ -7,7 +7,6 @@ from collections.abc import Callable
 from random import Random
 
 import pytest
-from harness.fake_clock import FakeClock
 from klamm.broker.monitoring.backlogs import Backlogs, Subscription
 
 MINUTE_MS = 60_000
@@ -18,7 +17,7 @@ History = Callable[[int], tuple[int, int] | None]
 
 def minutes_named(*partitions: History) -> list[int]:
     async def watch() -> list[int]:
-        backlogs = Backlogs(FakeClock(), kept_max=1)
+        backlogs = Backlogs(kept_max=1)
         named = []
         for minute in range(300):
             now_ms = minute * MINUTE_MS

@@ -9,6 +9,7 @@ import logging
 import pytest
 from harness.three_replicas import fetch, led, manager, partition, produce, replica, simulated, topic
 from klamm.broker.replication import partitions
+from klamm.cluster.process import scheduler
 from klamm.cluster.records import CONFIG_RESOURCE_BROKER
 from klamm.proto.command_pb2 import (
     ALTER_CONFIG_SET,
@@ -97,7 +98,7 @@ def test_others_have_their_turn_while_many_logs_are_made_later(monkeypatch: pyte
             cluster.brokers[BrokerId(1)].disk.fail_next("make_folder", errno.ENOSPC, path_end=f"t-{number}")
         cluster.create_topic("t", [[1]] * 100)
         await cluster.until(lambda: len(found._replicas_to_retry) == 100)
-        monkeypatch.setattr(partitions, "_WORK_MS_MAX", 0)  # every step ends its time slice
+        monkeypatch.setattr(scheduler, "TIME_SLICE_SECONDS", 0)  # every step ends its time slice
         trying = asyncio.ensure_future(found._retry_replicas(found.clock.monotonic_ms() + 60_000))
         for _ in range(3):
             await asyncio.sleep(0)
@@ -122,7 +123,7 @@ def test_others_have_their_turn_while_a_setting_of_all_topics_changes(monkeypatc
         def changed() -> int:
             return sum(replica.config.retention_ms == 7 for replica in found.by_key.values())
 
-        monkeypatch.setattr(partitions, "_WORK_MS_MAX", 0)  # every step ends its time slice
+        monkeypatch.setattr(scheduler, "TIME_SLICE_SECONDS", 0)  # every step ends its time slice
         applying = asyncio.ensure_future(found.on_metadata(before, cluster.image))
         for _ in range(3):
             await asyncio.sleep(0)

@@ -9,7 +9,7 @@ from harness.keyed_logs import keyed_batch
 from harness.three_replicas import delete, manager, partition, produce, simulated, topic
 from klamm.broker.replication.partition_request import PartitionProduce
 from klamm.broker.replication.record_deletion import RecordDeletion, RecordDeletionOutcome
-from klamm.cluster.process import time_slice
+from klamm.cluster.process import scheduler
 from klamm.proto.command_pb2 import Command, DeleteTopicsCommand, TopicReference
 from klamm.proto.delays import BINDING, DELIVER_AFTER, LADDER_SUFFIX, REQUIRED_SETTINGS
 from klamm.proto.errors import ErrorCode
@@ -136,7 +136,7 @@ def test_others_have_their_turn_while_many_partitions_are_cut(monkeypatch: pytes
                 replica.log.log_start_offset for number in numbers if (replica := first.partitions.get("t", number))
             )
 
-        monkeypatch.setattr(time_slice, "TIME_SLICE_SECONDS", -1)  # every step ends its time slice
+        monkeypatch.setattr(scheduler, "TIME_SLICE_SECONDS", 0)  # every step ends its time slice
         wanted = [RecordDeletion(TopicPartition("t", number), 1) for number in numbers]
         deleting = asyncio.ensure_future(first.delete_records(wanted, 60_000))
         for _ in range(3):
@@ -159,12 +159,12 @@ def test_a_deletion_that_is_given_up_leaves_no_listener_behind(monkeypatch: pyte
         )
         cluster.cut(1, 2, break_streams=False)
         leaders = [found.leader for number in numbers if (found := first.partitions.get("t", number)) and found.leader]
-        monkeypatch.setattr(time_slice, "TIME_SLICE_SECONDS", -1)
+        monkeypatch.setattr(scheduler, "TIME_SLICE_SECONDS", 0)
         wanted = [RecordDeletion(TopicPartition("t", number), 0) for number in numbers]
         for leader in leaders:
             leader.follower_log_starts.clear()
         most = 0
-        for steps in range(3 * len(numbers)):
+        for steps in range(4 * len(numbers)):
             deleting = asyncio.ensure_future(first.delete_records(wanted, 60_000))
             for _ in range(steps):
                 await asyncio.sleep(0)

@@ -24,6 +24,7 @@ from klamm.broker.rpc.client_memory import UNREAD_BYTES_MAX, GrpcMemory
 from klamm.broker.rpc.connection_watch import UNEXPLAINED_BYTES_MAX, ConnectionWatch, local_addresses
 from klamm.broker.rpc.memory_guard import MemoryGuard
 from klamm.broker.rpc.produce_stream import ProduceStream
+from klamm.cluster.process.scheduler import running_scheduler
 from klamm.proto import broker_pb2, records_pb2
 from klamm.proto.broker_pb2 import ProduceRequest, ProduceResponse
 from klamm.transport.channels import broker_server, client_channel, open_port
@@ -171,6 +172,26 @@ def test_after_a_long_request_the_next_of_its_user_waits_if_others_are_there(
         until = served.memory.long_requests.paused_until.get("127.0.0.1", 0.0)
         await echo(b"")
         assert bool(until) != is_alone and asyncio.get_running_loop().time() >= until - 0.001
+
+    run(test)
+
+
+def test_records_overtake_a_call_that_waits_for_its_turn(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def test(served: Served) -> None:
+        requests = running_scheduler().requests
+        turn = asyncio.get_running_loop().create_future()
+        next_turn = Mock(return_value=turn)
+        monkeypatch.setattr(requests, "is_free", lambda: False)
+        monkeypatch.setattr(requests, "next_turn", next_turn)
+        channel = await served.channel()
+        echo = channel.unary_unary(ECHO)(b"a")
+        await soon(lambda: next_turn.called)
+        stream = channel.stream_stream(STREAM)()
+        await stream.write(b"")
+        assert await stream.read() == b""
+        assert not echo.done()
+        turn.set_result(None)
+        assert await echo == b"a"
 
     run(test)
 

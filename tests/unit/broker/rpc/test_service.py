@@ -16,7 +16,7 @@ from klamm.broker.replication.partition_request import ProduceOutcome
 from klamm.broker.replication.transactions.verification import ProducerTransaction
 from klamm.broker.rpc import admin as grpc_admin
 from klamm.broker.rpc import service as broker_service
-from klamm.cluster.process import time_slice
+from klamm.cluster.process import scheduler
 from klamm.proto import broker_pb2
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import Offset
@@ -159,7 +159,7 @@ def described(resources: int) -> tuple[broker_pb2.DescribeConfigsResponse, int]:
 def test_others_have_their_turn_while_the_settings_of_many_topics_are_described(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(time_slice, "TIME_SLICE_SECONDS", -1.0)  # every step ends its time slice
+    monkeypatch.setattr(scheduler.Scheduler, "slice_seconds", lambda _: 0)  # every step ends its time slice
     response, others_ran = described(5)
     assert len(response.resources) == 5
     assert others_ran >= 5

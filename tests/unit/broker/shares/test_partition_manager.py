@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import itertools
 from dataclasses import replace
 from functools import partial
 from typing import Any
@@ -586,9 +585,8 @@ async def test_a_change_of_one_topic_visits_only_its_share_partitions_and_member
 async def test_new_settings_reach_all_share_partitions_in_several_time_slices(it: ShareLeader) -> None:
     taking = take(it.member("worker", it.partition(0), it.partition(1)))
     await waits(taking)
-    ticks = itertools.count(it.monotonic_ms(), 3)
 
-    with patch.object(it, "monotonic_ms", lambda: next(ticks)):
+    with patch("klamm.cluster.process.scheduler.TIME_SLICE_SECONDS", 0):
         it.configure(share_delivery_count_limit=9)
     assert sorted(led.settings.share_delivery_count_limit for led in it.share_manager.partitions) == [5, 9]
 

@@ -34,7 +34,7 @@ from klamm.broker.kafka.handlers.shared import authorized_operations
 from klamm.broker.kafka.messages import class_name, request_schema, response_class
 from klamm.broker.kafka.table import APIS
 from klamm.broker.security.identity import NOBODY
-from klamm.cluster.process import time_slice
+from klamm.cluster.process import scheduler
 from klamm.cluster.security.acls import ResourceType
 from klamm.proto.errors import ErrorCode
 
@@ -321,7 +321,7 @@ def test_list(version: int) -> None:
 
 
 def test_others_have_their_turn_while_many_groups_are_listed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(time_slice, "TIME_SLICE_SECONDS", -1.0)  # every step ends its time slice
+    monkeypatch.setattr(scheduler.Scheduler, "slice_seconds", lambda _: 0)  # every step ends its time slice
     groups = [ListedGroup(f"g{number}", "consumer", GroupState.STABLE, GroupType.CLASSIC) for number in range(100)]
     count = 0
 

@@ -13,7 +13,7 @@ from harness.record_batches import record_batch
 from harness.virtual_loop import VirtualLoop, run_virtual
 from kio.schema.errors import ErrorCode
 from klamm.broker.replication.partition_request import PartitionProduce
-from klamm.cluster.process import time_slice
+from klamm.cluster.process import scheduler
 from klamm.proto.identifiers import BrokerId
 from simulator.worlds.replicas import ReplicaWorld
 
@@ -227,7 +227,7 @@ def test_the_folder_and_its_logs(version: int) -> None:
 
 
 def test_others_have_their_turn_while_many_logs_are_told_of(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(time_slice, "TIME_SLICE_SECONDS", -1.0)  # every step ends its time slice
+    monkeypatch.setattr(scheduler.Scheduler, "slice_seconds", lambda _: 0)  # every step ends its time slice
 
     async def test(cluster: ReplicaWorld, handlers: Callable[[int], Handlers]) -> None:
         cluster.create_topic("many", [[2]] * 50)
@@ -264,7 +264,7 @@ def test_producers_of_a_partition() -> None:
 
 
 def test_others_have_their_turn_while_many_producers_are_told_of(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(time_slice, "TIME_SLICE_SECONDS", -1.0)  # every step ends its time slice
+    monkeypatch.setattr(scheduler.Scheduler, "slice_seconds", lambda _: 0)  # every step ends its time slice
 
     async def test(cluster: ReplicaWorld, handlers: Callable[[int], Handlers]) -> None:
         for producer_id in range(100, 150):

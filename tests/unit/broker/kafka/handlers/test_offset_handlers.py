@@ -27,7 +27,7 @@ from klamm.broker.groups.group_request import (
 )
 from klamm.broker.kafka.client_library import ClientLibrary
 from klamm.broker.replication.streams.lost_leaders import LostLeaders
-from klamm.cluster.process import time_slice
+from klamm.cluster.process import scheduler
 from klamm.cluster.security.authorization import Authorization
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import BrokerId, LeaderEpoch, Offset
@@ -376,7 +376,7 @@ def test_a_group_that_is_asked_for_twice_is_answered_once_and_refused_where_the_
 
 @pytest.mark.parametrize("version", [7, 8])
 def test_others_have_their_turn_while_many_offsets_are_written(version: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(time_slice, "TIME_SLICE_SECONDS", -1.0)  # every step ends its time slice
+    monkeypatch.setattr(scheduler.Scheduler, "slice_seconds", lambda _: 0)  # every step ends its time slice
     offsets = tuple(CommittedOffset(f"t{number}", 0, Offset(number)) for number in range(100))
     made, _ = handlers(fetch=OffsetFetchResult(NONE, offsets))
 

@@ -115,7 +115,10 @@ def watch(folder: Folder) -> None:
 
 
 def verify(folder: Folder) -> None:
-    run_in_line(LogDigest(folder.log(), DigestReplicaRequest(end_offset=4), Offset(4)).read())
+    async def read() -> None:
+        await LogDigest(folder.log(), DigestReplicaRequest(end_offset=4), Offset(4)).read()
+
+    run_in_line(read())
 
 
 @pytest.mark.rules("40")

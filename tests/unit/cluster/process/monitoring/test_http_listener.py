@@ -14,6 +14,7 @@ from klamm.cluster.process.monitoring.config import MonitoringConfig
 from klamm.cluster.process.monitoring.http_listener import CONNECTIONS_MAX, HttpListener, HttpListenerError
 from klamm.cluster.process.monitoring.metrics import Family, Kind, Sample, gauge, label
 from klamm.cluster.process.monitoring.monitor import Monitor
+from klamm.cluster.process.scheduler import Scheduler
 from klamm.cluster.settings.node_config import Address
 
 ANYWHERE = Address("127.0.0.1", 0)
@@ -88,7 +89,8 @@ def test_some_metrics_by_name() -> None:
 
 
 @pytest.mark.job("slow")
-def test_other_tasks_run_while_a_large_response_is_made() -> None:
+def test_other_tasks_run_while_a_large_response_is_made(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Scheduler, "slice_seconds", lambda _: 0)  # every piece ends its time slice
     node = Node()
     node.partitions = 50_000
 
