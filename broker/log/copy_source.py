@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 from ...cluster.process.time_slice import next_turn
 from ...proto.errors import KafkaError
 from ...proto.identifiers import Offset
@@ -9,9 +11,12 @@ from ...proto.records.batch import Buffer
 from .errors import CorruptFileError, LogCorruptError
 from .partition_log import PartitionLog
 from .producers.open_transactions import AbortMarker
-from .producers.producer_snapshots import replay_up_to
 from .producers.producer_state import ProducerStates
 from .segments.segment import Segment
+from .segments.segment_scan import DamagedRange
+
+_STEP_BYTES: Final = 2 << 20
+"""A replay lets other work run after this many bytes."""
 
 
 class LogChangedError(KafkaError):
@@ -69,15 +74,30 @@ async def producers_at(log: PartitionLog, offset: int) -> ProducerStates:
     :raises LogChangedError: see there.
     """
     truncations = log.truncations
+    snapshots = log.internals.snapshots
+    replay = log.producer_replay()
+    work_bytes = 0
     try:
-        states = log.internals.snapshots.read_latest(log.segments.base_offset, offset)
-        segments = log.segments.from_offset(states.end_offset)
-        for damaged in replay_up_to(states, segments, offset):
-            if damaged is not None and damaged.end_offset > log.log_start_offset:
-                raise LogCorruptError(log.topic_partition, log.directory, Offset(damaged.first_offset), damaged.reason)
-            await next_turn()
-            if log.closed or log.truncations != truncations or any(segment.removed for segment in segments):
-                raise LogChangedError(f"{log.topic_partition} has changed while it was read")
+        states = snapshots.read_latest(log.segments.base_offset, offset)
+        segments = [segment for segment in log.segments.from_offset(states.end_offset) if segment.base_offset < offset]
+        for segment in segments:
+            if states.end_offset >= offset:
+                break
+            end_offset = None if segment is log.segments.active else log.segments.end_of(segment)
+            for part in replay.run(states, segment, end_offset):
+                if isinstance(part, DamagedRange):
+                    if part.first_offset >= offset:
+                        break
+                    raise LogCorruptError(log.topic_partition, log.directory, Offset(part.first_offset), part.reason)
+                if part.next_offset > offset:
+                    break
+                work_bytes += part.size_bytes + snapshots.batch_weight
+                if work_bytes > _STEP_BYTES:
+                    work_bytes = 0
+                    await next_turn()
+                    if log.closed or log.truncations != truncations or any(each.removed for each in segments):
+                        raise LogChangedError(f"{log.topic_partition} has changed while it was read")
     except (OSError, CorruptFileError) as error:
         raise log.storage.error("cannot read the state of the producers", error) from error
+    states.advance_to(offset)
     return states

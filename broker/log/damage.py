@@ -318,10 +318,9 @@ class LogDamage:
 
         :raises OSError: the disk failed.
         """
-        if _is_visible(suspect, self._bounds()[0]):
-            self.lose_state(producers_from=begin)
-            self.save()
-            self.examine(max(suspect.first_offset, begin), suspect.end_position - suspect.position)
+        self.lose_state(producers_from=begin)
+        self.save()
+        self.examine(max(suspect.first_offset, begin), suspect.end_position - suspect.position)
 
     def check_rebuilt_aborts(self, snapshot_before: Callable[[int], int], base_offset: int) -> LogCorruptError | None:
         """Checks the source of a rebuilt index.

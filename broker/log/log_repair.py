@@ -27,6 +27,7 @@ from ...proto.records.batch import HEADER_SIZE, MAGIC_V2, batches, filler
 from ...transport.shielding import to_the_end
 from .errors import CorruptFileError, DamagedBatchError
 from .partition_log import PartitionLog
+from .producers.producer_replay import ignore_abort
 from .recovery.segment_facts import set_file_aside
 from .repair_piece import Piece, epochs_with
 from .segments.descriptor_pool import DescriptorPool
@@ -128,7 +129,13 @@ class LogRepair:
         log = self._log
         storage = self._log.storage
         base_offset = log.segments.base_offset
+        replay = log.producer_replay()
+        ranges = (damaged for segment in log.segments for damaged in segment.damage)
+        revealed = next((damaged for damaged in ranges if replay.drops_state(damaged, offset)), None)
         try:
+            if revealed is not None:  # the state from before it matters again
+                log.damage.lose_state(producers_from=revealed.first_offset)
+                log.damage.save()
             if offset < base_offset:
                 log.damage.lose_state(aborts=(offset, base_offset))
                 log.damage.save()
@@ -411,7 +418,7 @@ class LogRepair:
             if damage.producers_unknown_from is not None and not is_outdated():
                 trusted = Offset(damage.producers_unknown_from)
                 first, end = min(first, trusted), log.log_end_offset + 1
-                log.replay_producers(trusted, _ignore)
+                log.replay_producers(trusted, ignore_abort)  # the indexes are rebuilt segment by segment
             for segment in log.segments.from_offset(first):
                 if is_outdated():
                     return
@@ -433,7 +440,3 @@ class LogRepair:
 def _placeholder_at(offset: int) -> bytes:
     """Follows a piece. A scan believes a batch after damage only if the next header continues its offsets."""
     return _NO_BATCH.pack(offset, MAGIC_V2).ljust(HEADER_SIZE, b"\0")
-
-
-def _ignore(*_: object) -> None:
-    """Does nothing, because the aborted transactions are rebuilt segment by segment."""

@@ -17,7 +17,6 @@ It reaches its log directory and its replica through the two listeners in `liste
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
 from functools import partial
 from typing import NamedTuple, NoReturn
 
@@ -56,6 +55,7 @@ from .log_reader import LogReader
 from .log_storage import LogStorage
 from .lost_files import LostFiles
 from .producers.open_transactions import AbortedTransaction, AbortMarker
+from .producers.producer_replay import OnAbort, ProducerReplay
 from .producers.producer_snapshots import ProducerSnapshots
 from .producers.producer_state import ProducerStates
 from .segment_roller import SegmentRoller
@@ -152,7 +152,9 @@ class PartitionLog:
         )
         self._roller = SegmentRoller(storage, segments, parts.snapshots)
         storage.attach(self)
-        parts.aborted.log_opened(partial(self.damage.check_rebuilt_aborts, parts.snapshots.latest_up_to))
+        parts.aborted.log_opened(
+            self._find_abort_markers, partial(self.damage.check_rebuilt_aborts, parts.snapshots.latest_up_to)
+        )
 
         # What recovery found when the log was opened. The records from the log end up to `missing_up_to` were
         # committed, but only other replicas can still have them (rule 40). `missing_up_to` is 0 if none are missing.
@@ -770,13 +772,22 @@ class PartitionLog:
             self.begin_segment(end_offset, 0)
         logger.info("log_truncated partition=%s epoch=%s end=%d", self.topic_partition, self._epochs.latest, end_offset)
 
-    def replay_producers(self, trusted: Offset, on_abort: Callable[[int, AbortMarker], None]) -> None:
+    def producer_replay(self) -> ProducerReplay:
+        """Returns the replay for the log as it is now."""
+        may_end_in_gap = self.state.has_gaps and not self.segments.active.damage
+        gap_end = self.log_end_offset if may_end_in_gap else None
+        return ProducerReplay(self.log_start_offset, self.state.has_gaps, gap_end)
+
+    def _find_abort_markers(self, base_offset: int) -> list[AbortMarker]:
+        return self._snapshots.aborts_in(self.producer_replay(), self.segments, base_offset)
+
+    def replay_producers(self, trusted: Offset, on_abort: OnAbort) -> None:
         """Rebuilds the state of the producers; see `ProducerSnapshots.state_at`. Blocks.
 
         :raises OSError: the disk failed.
         """
         self.producer_states = self._snapshots.state_at(
-            self.segments, self.log_end_offset, trusted, on_abort, self.damage.missed_by_replay
+            self.producer_replay(), self.segments, self.log_end_offset, trusted, on_abort, self.damage.missed_by_replay
         )
 
     def invalidate_reads(self) -> None:

@@ -11,7 +11,7 @@ from ...proto.records.batch import batches
 from ..bucket.objects import BLOCK_BYTES, ObjectWriter
 from ..log.copy_source import abort_markers
 from ..log.partition_log import PartitionLog
-from ..log.producers.producer_snapshots import record_batch
+from ..log.producers.producer_replay import record_batch
 from ..log.producers.producer_state import ProducerStates
 from ..replication.guard import first_batch_offset
 

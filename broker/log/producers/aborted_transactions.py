@@ -57,11 +57,12 @@ class AbortedTransactions:
         """Rebuilds damaged indexes with `find_markers` from now on, because a start has settled the log's segments."""
         self._find_markers = find_markers
 
-    def log_opened(self, check_rebuilt: Callable[[int], Exception | None]) -> None:
-        """Checks each rebuilt index from now on.
+    def log_opened(self, find_markers: FindMarkers, check_rebuilt: Callable[[int], Exception | None]) -> None:
+        """Rebuilds indexes with the open log's `find_markers` from now on, and checks each of them.
 
         `check_rebuilt` takes the base offset of the index, and returns an error for readers if it may lack entries.
         """
+        self._find_markers = find_markers
         self._check_rebuilt = check_rebuilt
 
     def relocate(self, directory: str) -> None:

@@ -1,7 +1,7 @@
 """The `.snapshot` files of a log: the producer state at an offset, which is the name of the file.
 
 The log writes one at the start of each segment, and one at its end on a clean stop. To get the state at any offset,
-take the latest snapshot at or before it, and apply the headers of the batches in between.
+take the latest snapshot at or before it, and replay the batches in between (`producer_replay.py`).
 
 When a broker fails, hundreds of logs are truncated at once. To keep the reading short then, the active segment has
 extra snapshots until it is rolled: many near its end, where most truncations fall, and fewer further away.
@@ -14,21 +14,19 @@ from __future__ import annotations
 
 import logging
 from bisect import bisect_right, insort
-from collections.abc import Callable, Container, Iterator
+from collections.abc import Callable, Container
 from contextlib import suppress
 from typing import Final
 
 from ....cluster.process.file_system import FileSystem, is_out_of_space, remove_if_present, sync_file, write_all
 from ....proto.identifiers import Offset
-from ....proto.records.batch import RecordBatchHeader
-from ....proto.records.transaction_marker import MARKER_BYTES_MAX, read_marker
 from ..checked_file import read_small_file
 from ..errors import CorruptFileError
-from ..segments.batch_run import lacks_records
 from ..segments.segment import DELETED_SUFFIX, Segment, file_name
 from ..segments.segment_list import SegmentList
-from ..segments.segment_scan import DamagedRange, IntactBatch, SegmentScan
+from ..segments.segment_scan import DamagedRange
 from .open_transactions import AbortMarker
+from .producer_replay import OnAbort, ProducerReplay
 from .producer_state import ProducerStates
 
 logger = logging.getLogger(__name__)
@@ -47,7 +45,6 @@ _SUMMARY_WEIGHT: Final = 100
 """Like `_WEIGHT`, for the distance between two summaries."""
 _NEAREST_BYTES: Final = 256 << 10
 """A start that skips a segment's batches writes no extra snapshot closer to its end than this."""
-_STEP_BYTES: Final = 2 << 20
 _WITHIN_MAX: Final = 16
 """The most extra snapshots in the active segment. A roll has to rename them all while an append waits."""
 
@@ -234,58 +231,47 @@ class ProducerSnapshots:
 
     def state_at(
         self,
+        replay: ProducerReplay,
         segments: SegmentList,
         end_offset: Offset,
         trusted: Offset,
-        on_abort: Callable[[int, AbortMarker], None],
+        on_abort: OnAbort,
         on_damage: Callable[[DamagedRange, int], None],
         checked: Container[int] = (),
         without_producers: Container[int] = (),
     ) -> ProducerStates:
-        """Returns the producer state at the log end, from the latest snapshot up to `trusted` and the headers after
-        it. Calls `on_abort` with each aborted transaction that ended there, and the base offset of its segment.
-        Calls `on_damage` with each range that it has to skip, and the offset where the replay has begun.
+        """Returns the producer state at the log end, from the latest snapshot up to `trusted` and the batches after
+        it. Calls `on_abort` with each aborted transaction that ended there. Calls `on_damage` with each range that
+        waits for a repair, and the offset where the replay has begun.
 
         The batches are checked, except in the segments whose base offsets are in `checked`. Those in
         `without_producers` are not read at all.
         """
         first = segments.base_offset
         states = self.load_latest(first, min(max(trusted, first), end_offset))
-        begin = expected = states.end_offset
+        begin = states.end_offset
         self.due_in = _DISTANCE_BYTES
         if begin == end_offset:
             return states
+        is_complete = True  # a later start would trust a snapshot that lacks batches
         for segment in segments.from_offset(begin):
-            start = segment.position_before(expected)
-            end = end_offset if segment is segments.active else segments.end_of(segment)
-            if segment.base_offset in without_producers and expected >= segment.base_offset:
-                if segment is segments.active:
+            is_active = segment is segments.active
+            end = end_offset if is_active else segments.end_of(segment)
+            if segment.base_offset in without_producers:
+                if is_active and is_complete:
                     self._write_unchanged(states, segment)
-                expected = end
+                states.advance_to(end)
                 continue
             # If earlier segments had to be read, write a snapshot at once, so that they are not read again.
-            self.due_in = _DISTANCE_BYTES if expected == begin else 0
-            is_checked = segment.base_offset in checked
-            for position, header in (
-                segment.headers(start) if is_checked else _intact_batches(segment, start, begin, end, on_damage)
-            ):
-                if header.base_offset < states.end_offset:
+            self.due_in = _DISTANCE_BYTES if states.end_offset == begin else 0
+            for part in replay.run(states, segment, end, on_abort, is_checked=segment.base_offset in checked):
+                if isinstance(part, DamagedRange):
+                    is_complete = False
+                    on_damage(part, begin)
                     continue
-                if self.due_in <= 0 and segment is segments.active:
-                    states.advance_to(expected)
+                if self.due_in <= 0 and is_active and is_complete:
                     self.write_within(states, segment.base_offset)
-                self.due_in -= header.size_bytes + self.batch_weight
-                if header.base_offset != expected or lacks_records(header):
-                    states.batch_missing()  # compaction removed it after its producer was forgotten
-                if (
-                    header.producer_id >= 0
-                    and (aborted := replay_batch(states, segment.pread, position, header)) is not None
-                ):
-                    on_abort(segment.base_offset, aborted)
-                expected = header.next_offset
-        if expected != end_offset:
-            states.batch_missing()
-        states.advance_to(end_offset)
+                self.due_in -= part.size_bytes + self.batch_weight
         return states
 
     def _write_unchanged(self, states: ProducerStates, segment: Segment) -> None:
@@ -299,21 +285,24 @@ class ProducerSnapshots:
                 self.write_within(states, segment.base_offset)
             distance //= 2
 
-    def aborts_in(self, segments: SegmentList, base_offset: int) -> Iterator[AbortMarker]:
+    def aborts_in(self, replay: ProducerReplay, segments: SegmentList, base_offset: int) -> list[AbortMarker]:
         """Finds the aborted transactions whose markers lie in the segment that begins at `base_offset`, in its batches
         and those since the latest snapshot before it. Damaged batches are skipped; the caller must look for them.
         """
-        first = segments.base_offset
-        states = self.read_latest(first, base_offset)
+        markers: list[AbortMarker] = []
+
+        def on_abort(segment_base_offset: int, marker: AbortMarker) -> None:
+            if segment_base_offset == base_offset:
+                markers.append(marker)
+
+        states = self.read_latest(segments.base_offset, base_offset)
         for segment in segments.from_offset(states.end_offset):
             if segment.base_offset > base_offset:
                 break
-            scan = _scan(segment, None)
-            for position, header in (scanned for scanned in scan.run() if isinstance(scanned, IntactBatch)):
-                if header.producer_id >= 0 and header.base_offset >= states.end_offset:
-                    aborted = replay_batch(states, scan.read, position, header)
-                    if aborted is not None and segment.base_offset == base_offset:
-                        yield aborted
+            end = None if segment is segments.active else segments.end_of(segment)
+            for _ in replay.run(states, segment, end, on_abort):
+                pass
+        return markers
 
     def remove_all(self) -> None:
         """Removes every snapshot."""
@@ -355,65 +344,6 @@ class ProducerSnapshots:
             self._offsets.remove(offset)
             self._unsynced.discard(offset)
             remove_if_present(self._file_system, self.path(offset))
-
-
-def _scan(segment: Segment, end_offset: int | None) -> SegmentScan:
-    return SegmentScan(segment.pread, segment.size, base_offset=segment.base_offset, end_offset=end_offset, gaps=True)
-
-
-def _intact_batches(
-    segment: Segment, position: int, begin: int, end_offset: int, on_damage: Callable[[DamagedRange, int], None]
-) -> Iterator[IntactBatch]:
-    for item in _scan(segment, end_offset).run(position):
-        if not isinstance(item, DamagedRange):
-            yield item
-        elif item.end_offset > begin:
-            on_damage(item, begin)
-
-
-def replay_up_to(states: ProducerStates, segments: list[Segment], offset: int) -> Iterator[DamagedRange | None]:
-    """Brings `states` to `offset`. Yields the damage on the way, and None whenever other work should get its turn."""
-    work_bytes = 0
-    for segment in segments:
-        if states.end_offset >= offset:
-            break
-        scan = _scan(segment, None)
-        for item in scan.run(segment.position_before(states.end_offset)):
-            if isinstance(item, DamagedRange):
-                if item.end_offset > states.end_offset and item.first_offset < offset:
-                    yield item
-                continue
-            position, header = item
-            if header.next_offset > offset:
-                break
-            if header.base_offset >= states.end_offset:
-                record_batch(states, scan.read, position, header)
-            if (work_bytes := work_bytes + header.size_bytes + _DISTANCE_BYTES // _DISTANCE_BATCHES) > _STEP_BYTES:
-                work_bytes = 0
-                yield None
-    states.advance_to(offset)
-
-
-def record_batch(
-    states: ProducerStates, pread: Callable[[int, int], bytes], position: int, header: RecordBatchHeader
-) -> None:
-    """Brings `states` to the end of the next batch, whether or not that has a producer."""
-    if header.base_offset != states.end_offset or lacks_records(header):
-        states.batch_missing()
-    if header.producer_id >= 0:
-        replay_batch(states, pread, position, header)
-    states.advance_to(header.next_offset)
-
-
-def replay_batch(
-    states: ProducerStates, pread: Callable[[int, int], bytes], position: int, header: RecordBatchHeader
-) -> AbortMarker | None:
-    """Records a producer's batch that is in the log. Returns the aborted transaction that it ends."""
-    if not header.is_control:
-        states.record(header, header.base_offset, header.max_timestamp)
-        return None
-    batch = pread(position, header.size_bytes) if header.size_bytes <= MARKER_BYTES_MAX else b""
-    return states.record_marker(header, header.base_offset, read_marker(batch, header))
 
 
 def _most_spare(offsets: list[int]) -> int:

@@ -281,7 +281,7 @@ class ProducerStates:
         self.forgotten_up_to = max(self.forgotten_up_to, producer_id)
 
     def clear(self, end_offset: Offset) -> None:
-        """Forgets everything, because the log was emptied and begins again at `end_offset`."""
+        """Forgets everything, because no batch before `end_offset` is known, as in a log that begins there."""
         self._entries.clear()
         self.transactions.clear()
         self.end_offset = end_offset

@@ -17,7 +17,6 @@ from __future__ import annotations
 import logging
 import struct
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import NamedTuple
@@ -28,13 +27,14 @@ from ....proto.records.batch import HEADER_SIZE, parse_header
 from ..checkpoints import DAMAGE_FILE, write_topic_id
 from ..damage import DamagedRange, FoundDamage
 from ..epoch_cache import EpochCache
-from ..errors import CorruptFileError, DamagedBatchError
+from ..errors import CorruptFileError
 from ..log_config import LogConfig
 from ..log_parts import LogParts, Shortening
 from ..log_state import LogState
 from ..log_storage import LogStorage
 from ..partition_log import PartitionLog
 from ..producers.aborted_transactions import AbortedTransactions
+from ..producers.producer_replay import ProducerReplay
 from ..producers.producer_snapshots import SNAPSHOT_SUFFIX, ProducerSnapshots
 from ..producers.producer_state import ProducerStates
 from ..rebuilt_files import RebuiltFiles
@@ -106,8 +106,7 @@ def create_log(
     start = Offset(0)
     rows = SegmentList([segment])
     snapshots = ProducerSnapshots(file_system, place.directory, [], storage.note_rebuilt)
-    find_markers = partial(snapshots.aborts_in, rows)
-    aborted = AbortedTransactions(file_system, place.directory, find_markers, storage.note_rebuilt)
+    aborted = AbortedTransactions(file_system, place.directory, lambda _: (), storage.note_rebuilt)
     parts = LogParts(rows, EpochCache(), ProducerStates(), snapshots, aborted, start, start, start, state)
     return PartitionLog(storage, config, parts)
 
@@ -183,12 +182,13 @@ class LogLoader:
         snapshots = files.offsets[SNAPSHOT_SUFFIX]
         self._snapshots = ProducerSnapshots(file_system, place.directory, snapshots, storage.note_rebuilt)
         self._aborted = AbortedTransactions(file_system, place.directory, lambda _: (), storage.note_rebuilt)
+        self._replay = ProducerReplay(self._start, has_gaps=self._check.gaps_end is not None)
         self._recovery = SegmentRecovery(
             self._segments,
             self._snapshots,
             self._epochs.cache,
+            self._replay,
             gaps_end=self._check.gaps_end,
-            log_start_offset=self._start,
             unsynced_from=self._unsynced_from,
         )
         self._runs: list[EpochRun] = []
@@ -217,7 +217,7 @@ class LogLoader:
         if (was_at := max(offsets[SNAPSHOT_SUFFIX][-1:] + offsets[SUMMARY_SUFFIX][-1:], default=0)) > end:
             self._shorten(f"there are files for offset {was_at}")
         rows = SegmentList(segments)
-        self._aborted.segments_recovered(partial(self._snapshots.aborts_in, rows))
+        self._aborted.segments_recovered(partial(self._snapshots.aborts_in, self._replay, rows))
         is_synced = last_run.clean and (rows.active.base_offset not in self._scanned or end == last_run.recovery_point)
         unread = (segment for segment in segments if not self._was_read_from_start(segment))
         below = partial(epochs_below, self._runs, unread, self._check.gaps_end is not None)
@@ -226,7 +226,7 @@ class LogLoader:
         scanned_ranges = tuple(damaged for scanned in self._scanned.values() for damaged in scanned.ranges)
         ranges = [damaged for damaged in scanned_ranges if damaged.end_offset > max(damaged.first_offset, start)]
         aborts_unknown = self._settle_aborts(rows, end)
-        producers, unknown_from = self._producers(rows, end, scanned_ranges)
+        producers, unknown_from = self._producers(rows, end)
         self._snapshots.keep_only({segment.base_offset for segment in segments})
         recovery_point = end if is_synced else min(last_run.recovery_point, end)
         if was_truncated or ranges:
@@ -588,21 +588,17 @@ class LogLoader:
         self._aborted.truncate_to(end)
         return (min(unknown), max(unknown)) if unknown else None
 
-    def _producers(
-        self, rows: SegmentList, end: Offset, ranges: Sequence[DamagedRange]
-    ) -> tuple[ProducerStates, int | None]:
+    def _producers(self, rows: SegmentList, end: Offset) -> tuple[ProducerStates, int | None]:
         """Returns the state of the producers, and the offset from which damage has kept batches from it."""
         trusted = end if self._unsynced_from is None else self._unsynced_from
-        if not ranges:
-            unconcerned = {base for base, scanned in self._scanned.items() if not scanned.concerns_producers}
-            with suppress(DamagedBatchError):  # in a segment that was taken on trust, and whose snapshot is gone
-                states = self._snapshots.state_at(
-                    rows, end, trusted, self._aborted.add, self._stop_replay, self._scanned, unconcerned
-                )
-                return states, None
-        states = self._snapshots.load_latest(rows.base_offset, min(max(trusted, rows.base_offset), end))
-        return states, self._recovery.replay_to_end(states, self._segments, end)
+        intact = {base for base, scanned in self._scanned.items() if not scanned.ranges}
+        unconcerned = {base for base in intact if not self._scanned[base].concerns_producers}
+        missed: list[int] = []
 
-    def _stop_replay(self, damage: DamagedRange, _: int) -> None:
-        if damage.end_offset > self._start:
-            raise DamagedBatchError(damage.reason)
+        def on_damage(damaged: DamagedRange, begin: int) -> None:
+            missed.append(max(damaged.first_offset, begin))
+
+        states = self._snapshots.state_at(
+            self._replay, rows, end, trusted, self._aborted.add, on_damage, intact, unconcerned
+        )
+        return states, min(missed, default=None)

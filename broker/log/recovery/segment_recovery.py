@@ -2,19 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from ....proto.identifiers import Offset
 from ....proto.records.batch import TRANSACTIONAL_FLAG
 from ..epoch_cache import EpochCache
 from ..producers.open_transactions import AbortMarker
-from ..producers.producer_snapshots import ProducerSnapshots, replay_batch
+from ..producers.producer_replay import ProducerReplay, record_batch
+from ..producers.producer_snapshots import ProducerSnapshots
 from ..producers.producer_state import ProducerStates
 from ..segments.batch_run import lacks_records
 from ..segments.segment import Segment
-from ..segments.segment_scan import DamagedRange, IntactBatch, SegmentScan
+from ..segments.segment_scan import DamagedRange, SegmentScan
 from ..segments.segment_summary import SegmentSummary
 from .epoch_recovery import EpochRun, runs_of
 
@@ -75,9 +75,9 @@ class SegmentRecovery:
         segments: Sequence[Segment],
         snapshots: ProducerSnapshots,
         checkpoint: EpochCache | None,
+        replay: ProducerReplay,
         *,
         gaps_end: int | None,
-        log_start_offset: int,
         unsynced_from: int | None,
     ) -> None:
         """Prepares the recovery of a log's segments.
@@ -90,7 +90,7 @@ class SegmentRecovery:
         self._checkpoint = checkpoint or EpochCache()
         self._gaps = gaps_end is not None
         self._gaps_end = gaps_end
-        self._log_start_offset = log_start_offset
+        self._replay = replay
         self._unsynced_from = _NEVER if unsynced_from is None else unsynced_from
         # Only for aborted transactions, so other batches may be left out. None until there is a transaction.
         self._states: ProducerStates | None = None
@@ -136,6 +136,8 @@ class SegmentRecovery:
                     EpochRun(left.partition_leader_epoch, left.base_offset, left.base_offset, left.next_offset)
                     for left in scan.headers_in(part)
                 ]
+                if self._replay.drops_state(part):
+                    states = self._states = ProducerStates(part.end_offset)
                 run_limit = -1
                 segment.index_next_batch()
                 continue
@@ -153,7 +155,7 @@ class SegmentRecovery:
             scanned.concerns_producers |= header.producer_id >= 0 or self._gaps or lacks_records(header)
             if header.attributes & TRANSACTIONAL_FLAG and header.producer_id >= 0:
                 states = self._states_before(segment) if states is None else states
-                if (aborted := replay_batch(states, scan.read, position, header)) is not None:
+                if (aborted := record_batch(states, scan.read, position, header)) is not None:
                     scanned.aborts.append(aborted)
                 continue
             plain = scan.skim(position + header.size_bytes, scanned.end_offset, run.epoch, run_limit, segment.note)
@@ -175,7 +177,7 @@ class SegmentRecovery:
     def _settle_aborts(
         self, segment: Segment, scanned: ScannedSegment, states: ProducerStates | None, end_offset: int | None
     ) -> None:
-        hidden = [damaged for damaged in scanned.ranges if self._hides_records(damaged)]
+        hidden = [damaged for damaged in scanned.ranges if self._replay.needs_repair(damaged)]
         if states is not None and self._has_missed:
             scanned.aborts_unknown_from = segment.base_offset
         elif hidden:
@@ -185,9 +187,6 @@ class SegmentRecovery:
             self._has_missed = self._has_missed or bool(hidden)
         elif not hidden:
             self._without_transactions.add(segment.base_offset)
-
-    def _hides_records(self, damage: DamagedRange) -> bool:
-        return damage.end_offset > max(damage.first_offset, self._log_start_offset)
 
     def _states_before(self, segment: Segment) -> ProducerStates:
         """Returns the open transactions where this segment begins."""
@@ -200,35 +199,6 @@ class SegmentRecovery:
         for earlier, following in zip(self._segments, self._segments[1:], strict=False):
             is_owed = states.end_offset < following.base_offset <= segment.base_offset
             if is_owed and earlier.base_offset not in self._without_transactions:
-                missed = list(self._replay(states, earlier, following.base_offset))
-                self._has_missed = self._has_missed or bool(missed)
+                for part in self._replay.run(states, earlier, following.base_offset):
+                    self._has_missed |= isinstance(part, DamagedRange)
         return states
-
-    def replay_to_end(self, states: ProducerStates, segments: Sequence[Segment], end_offset: Offset) -> int | None:
-        """Brings the state of a snapshot to the end of a damaged log. Returns the first offset that it had to skip."""
-        ends = [*(segment.base_offset for segment in segments[1:]), end_offset]
-        missed = [
-            offset
-            for segment, end in zip(segments, ends, strict=True)
-            if states.end_offset < end
-            for offset in self._replay(states, segment, end)
-        ]
-        return min(missed, default=None)
-
-    def _replay(self, states: ProducerStates, segment: Segment, end_offset: int) -> Iterator[int]:
-        """Records the batches of a segment that `states` lacks. Yields where damage hides some of them."""
-        begin = expected = states.end_offset
-        scan = self.scan_of(segment, end_offset)
-        for part in scan.run():
-            if not isinstance(part, IntactBatch):
-                if part.end_offset > begin and self._hides_records(part):
-                    yield max(part.first_offset, begin)
-            elif part.header.base_offset >= begin:
-                if part.header.base_offset != expected or lacks_records(part.header):
-                    states.batch_missing()
-                if part.header.producer_id >= 0:
-                    replay_batch(states, scan.read, *part)
-                expected = part.header.next_offset
-        if expected != end_offset:
-            states.batch_missing()
-        states.advance_to(end_offset)

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from klamm.broker.log.state_file import SLOT_POSITIONS, STATE_FILE
 from klamm.proto.errors import KafkaError
-from klamm.proto.records.batch import batches
+from klamm.proto.records.batch import RecordBatchHeader, batches
 from simulator.damage.blackout import blackout
 from simulator.damage.copies import BROKER_FOLDER, is_segment, partition_named_by, segments_of
 from simulator.damage.injector import CONTROLLER_FOLDER, SECTOR_BYTES
@@ -121,10 +121,14 @@ def _last_digits(content: bytes) -> list[int]:
 
 
 def _batch_positions(content: bytes) -> list[int]:
+    return [position for position, _ in _batches_in(content)] or [0]
+
+
+def _batches_in(content: bytes) -> list[tuple[int, RecordBatchHeader]]:
     try:
-        return [position for position, _ in batches(content)] or [0]
+        return list(batches(content))
     except KafkaError:
-        return [0]
+        return []
 
 
 def _on_a_broker(
@@ -145,6 +149,38 @@ def damage_segment(world: ClusterWorld, random: Random) -> None:
         return is_segment(path) and bool(node.disk.files[path].data) and favorite in (None, partition_named_by(path))
 
     _on_a_broker(world, random, is_wanted, lambda node, path: _damage(world, node, path, random))
+
+
+def damage_deleted_records(world: ClusterWorld, random: Random) -> None:
+    """Zeroes a producer's batch that DeleteRecords has hidden, most often a marker, and now and then those after it.
+
+    A replay may have to begin before it, because the snapshots can be lost too.
+    """
+    topic = world.damage.image.topics.get("t")
+    if topic is None:
+        return
+    deleted_below = world.damage.copies.of(topic.partitions[0].topic_id_partition).deleted_below
+
+    def is_wanted(_: BrokerNode, path: str) -> bool:
+        return is_segment(path) and partition_named_by(path) == "t-0"
+
+    def strike(node: BrokerNode, path: str) -> bool:
+        found = _batches_in(node.disk.contents()[path])
+        deleted = [index for index, (_, header) in enumerate(found) if header.next_offset <= deleted_below]
+        markers = [index for index in deleted if found[index][1].is_control]
+        of_producers = [index for index in deleted if found[index][1].producer_id >= 0]
+        if not of_producers:
+            return False
+        first = random.choice(markers[-2:] if markers and random.random() < 0.7 else of_producers[-5:])
+        position, header = found[first : first + random.choice((1, 1, 3, 10))][-1]
+        if not world.damage.zero(node, path, found[first][0], position + header.size_bytes):
+            return False
+        if random.random() < 0.7:
+            for snapshot in world.damage.files(node, "t-0/*.snapshot"):
+                world.damage.lose(node, snapshot)
+        return True
+
+    _on_a_broker(world, random, is_wanted, strike)
 
 
 def damage_file(world: ClusterWorld, random: Random) -> None:
@@ -284,7 +320,7 @@ def cut_followers_off(world: ClusterWorld, random: Random) -> None:
 
 DAMAGE_FAULTS: Final = (
     *(halt_broker, halt_controller, halt_brokers, halt_all, start_one, start_all),
-    *(damage_segment, damage_file, lose_files, take_copies, restore_file, spoil_last_summary),
+    *(damage_segment, damage_deleted_records, damage_file, lose_files, take_copies, restore_file, spoil_last_summary),
     *(restore_partition, lose_partition, restore_broker, damage_controller, restore_controller),
     *(shift_clock, reset_clocks, churn, isolate_broker, cut_followers_off),
     *(lose_quorum, start_brokers, start_old_controllers, recover, blackout),

@@ -86,6 +86,12 @@ class Injector:
         content[bit // 8] ^= 1 << bit % 8
         return self._change(node, path, {path: bytes(content)}, f"flip_bit {bit // 8}.{bit % 8} of {len(content)}")
 
+    def zero(self, node: DiskNode, path: str, begin: int, end: int) -> bool:
+        """Fills these bytes with zeros, like pages that never reached the disk."""
+        content = node.disk.contents()[path]
+        zeroed = content[:begin] + bytes(end - begin) + content[end:]
+        return self._change(node, path, {path: zeroed}, f"zero {begin} to {end} of {len(content)}")
+
     def shorten(self, node: DiskNode, path: str, size: int) -> bool:
         content = node.disk.contents()[path]
         return self._change(node, path, {path: content[:size]}, f"shorten to {size} of {len(content)}")

@@ -51,7 +51,15 @@ def _strikes(random: Random, faults: tuple[str, ...], one: str = "halt_broker", 
 
 
 def _segments(random: Random) -> list[Step]:
+    if random.random() < 0.3:
+        return _among_deleted_records(random)
     return _strikes(random, ("damage_segment",))
+
+
+def _among_deleted_records(random: Random) -> list[Step]:
+    """The preferred leaders return at the end, because only a leader shows what it knows of the producers."""
+    deletion = [(random.choice((500, 1_500)), "delete_records"), (random.choice((100, 700)), "calm")]
+    return [*deletion, *_strikes(random, ("damage_deleted_records",)), (1_000, "preferred")]
 
 
 def _files(random: Random) -> list[Step]:

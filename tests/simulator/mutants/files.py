@@ -8,6 +8,7 @@ from klamm.broker.log.folder.checkpointer import Checkpointer
 from klamm.broker.log.folder.offset_checkpoints import OffsetCheckpoints
 from klamm.broker.log.log_state import LogState
 from klamm.broker.log.producers.aborted_transactions import AbortedTransactions
+from klamm.broker.log.producers.producer_replay import ProducerReplay
 from klamm.broker.log.recovery import loader
 from klamm.broker.log.recovery.file_check import FileCheck
 from klamm.broker.log.recovery.loader import LogLoader
@@ -127,6 +128,29 @@ MUTANTS: Final = (
         "If they are aborted later in that segment, consumers with read_committed get their records.",
         (40, "T3", "T18"),
         (rewrite(SegmentRecovery, "recover", ("= front.states", "= ProducerStates(summary.end_offset)")),),
+    ),
+    Mutant(
+        "replay_keeps_state_across_damage",
+        "A replay skips damage below the log start, and keeps what it knew of the producers before it.",
+        "A transaction whose marker was there stays open, and a producer whose last batch was there is refused.",
+        (17, "T9", "T17", "T18"),
+        (rewrite(ProducerReplay, "drops_state", ("return not is_gap and", "return False and")),),
+        damage=("segments",),
+    ),
+    Mutant(
+        "replay_drops_state_at_any_damage",
+        "A replay also drops the state of the producers at damage among readable records, and asks for no rebuild.",
+        "A transaction with readable records before the damage no longer counts as open.",
+        (17, 39, "T20"),
+        (rewrite(ProducerReplay, "drops_state", (" <= self.log_start_offset", "")),),
+        damage=("segments",),
+    ),
+    Mutant(
+        "replay_drops_state_at_gaps",
+        "A replay takes a gap of compaction for damage.",
+        "Below the log start, it then forgets producers and their open transactions, although nothing was lost.",
+        (17, "T20"),
+        (rewrite(ProducerReplay, "run", ("gaps=self.has_gaps", "gaps=False")),),
     ),
     Mutant(
         "running_checkpoint_ignored",
