@@ -213,12 +213,26 @@ class ActiveController:
             message = f"the quota controller_mutation_rate is exceeded; try again in {charge.refused_ms} ms"
             response = self._refused(ErrorCode.THROTTLING_QUOTA_EXCEEDED, message)
         else:
-            response = await self.propose(command, timeout_ms=timeout_ms)
+            response = await self._propose_past_shutdowns(command, timeout_ms)
         if kind == "unregister_broker" and not response.error_code:
             await self._publish_file_settings()
         pause_ms = charge.settle(response, self._clock.monotonic_ms())
         response.throttle_time_ms = charge.refused_ms if command.refuses_excess else pause_ms
         return response
+
+    async def _propose_past_shutdowns(self, command: Command, timeout_ms: int) -> CommandResponse:
+        """Proposes a command. If it has to wait for a stopping broker, proposes it again after each change."""
+        deadline_ms = self._clock.monotonic_ms() + timeout_ms
+        while True:
+            response = await self.propose(command, timeout_ms=max(1, deadline_ms - self._clock.monotonic_ms()))
+            if response.error_code != ErrorCode.BROKER_NOT_AVAILABLE:
+                return response
+            try:
+                async with asyncio.timeout((deadline_ms - self._clock.monotonic_ms()) / 1000):
+                    while self.is_active and self.image.end_offset == response.metadata_end_offset:
+                        await self._machine.log.wait_for_change()
+            except TimeoutError:
+                return self._refused(ErrorCode.REQUEST_TIMED_OUT, f"{response.error_message}; try again")
 
     async def propose(self, command: Command, *, timeout_ms: int = PROPOSE_TIMEOUT_MS) -> CommandResponse:
         """Stamps a command, and waits until it is committed and applied.

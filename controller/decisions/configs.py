@@ -3,7 +3,8 @@
 Either all changes of a resource are made, or none. Three keys also change partitions. If min.insync.replicas changes,
 the eligible leader replicas of partitions that have a leader lose their meaning (KIP-966), and are cleared before the
 new value becomes visible. If unclean.leader.election.enable becomes true, partitions without a leader get one
-afterwards. A new entry in klamm.restores raises the leader epochs (rule 51).
+afterwards. A new entry in klamm.restores raises the leader epochs (rule 51). While a stopping broker has yet to leave
+an ISR of that topic, the command changes nothing (rule 7), and the active controller proposes it again.
 """
 
 from __future__ import annotations

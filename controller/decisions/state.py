@@ -237,7 +237,11 @@ def _carry_out(state: ControllerState, command: Command) -> Applied:
         image = _replay(state.image, result.records) if result.records else state.image
     except MemoryError:
         raise  # another controller may have had enough memory, so the states would differ
-    except Exception:
+    except Exception as error:
+        if isinstance(error, _StoppingMemberError) and kind == "incremental_alter_configs":
+            # The note of a restore raises leader epochs and keeps the ISRs, so it must wait for the shutdown. Changing
+            # the ISRs here instead would need a new metadata.version: controllers of 0.1.0 drop this command.
+            return _unchanged(state, refused(ErrorCode.BROKER_NOT_AVAILABLE, "a broker of the topic is shutting down"))
         # This is the only place that catches everything, because a bug in a decision must not stop the quorum. Deciding
         # is a pure function of state and command, so every controller gets here with the same command, and the state is
         # unchanged. Raising would stop the log on all of them for good.
@@ -284,11 +288,17 @@ def _replay(image: MetadataImage, records: tuple[MetadataRecord, ...]) -> Metada
     return after
 
 
+class _StoppingMemberError(InvariantError):
+    """A changed partition has a broker in its ISR whose controlled shutdown has not reached it yet."""
+
+
 def _check_isr(image: MetadataImage, partition: PartitionImage) -> None:
     """Checks rule 7: after a change, the ISR has only active brokers, or a leader in shutdown that is alone."""
     for member in partition.isr:
         if not image.is_active(member) and not _leaves_alone(image, partition, member):
-            raise InvariantError(f"broker {member} is in the ISR and not active: {partition}")
+            broker = image.brokers.get(member)
+            kind = InvariantError if broker is None or broker.fenced else _StoppingMemberError
+            raise kind(f"broker {member} is in the ISR and not active: {partition}")
 
 
 def _leaves_alone(image: MetadataImage, partition: PartitionImage, member: BrokerId) -> bool:

@@ -310,3 +310,12 @@ def cluster_of(*broker_ids: int, racks: Mapping[int, str] | None = None) -> Meta
     assert not cluster.become_controller().error_code
     cluster.start_brokers(*broker_ids, racks=racks)
     return cluster
+
+
+def restore_note(topic: str, restored_ms: int) -> pb.IncrementalAlterConfigsCommand:
+    """Sets `klamm.restores` of a topic with one partition."""
+    config = pb.AlterableConfig(name="klamm.restores", operation=pb.ALTER_CONFIG_SET, value=f"{restored_ms}:0")
+    resource = pb.AlterConfigsResource(
+        resource_type=metadata_pb2.CONFIG_RESOURCE_TOPIC, resource_name=topic, configs=[config]
+    )
+    return pb.IncrementalAlterConfigsCommand(resources=[resource])

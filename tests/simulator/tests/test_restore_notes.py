@@ -8,8 +8,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from klamm.client import AsyncAdmin, NewTopic, TopicInfo
+from klamm.client import AsyncAdmin, ConfigResource, NewTopic, TopicInfo
 from klamm.client.operations.archive.restore import restore
+from klamm.controller import session_driver
+from klamm.proto.restores import RESTORES, id_floor
 from simulator.lone_client import simulate_client
 from simulator.worlds import bucket_backup
 from simulator.worlds.bucket_backup import Cluster
@@ -137,3 +139,29 @@ def test_a_tiered_topic_continues_at_its_end_after_two_restores_of_one_restore_p
             assert await cluster.values() == dict(enumerate([*range(20), *range(first, first + 20)]))
 
     bucket_backup.run(scenario)
+
+
+@pytest.mark.rules("7", "51")
+@pytest.mark.parametrize("replicas", [[1, 2], [2, 1]], ids=["follower", "leader"])
+def test_a_note_is_accepted_while_a_broker_leaves_its_partitions_in_steps(
+    replicas: list[int], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    restored_ms = 1_800_000_000_000
+    monkeypatch.setattr(session_driver, "SHUTDOWN_STEP_PARTITIONS", 1)
+
+    async def client(settings: dict[str, Any], world: ClusterWorld) -> None:
+        await world.until(lambda: all(node.serving for node in world.brokers.values()), "the brokers serve")
+        async with AsyncAdmin(**settings) as admin:
+            await admin.create_topics([NewTopic("many", replica_assignments={number: [2, 1] for number in range(30)})])
+            await admin.create_topics([NewTopic("restored", replica_assignments={0: replicas})])
+            await asyncio.sleep(1)
+            world.brokers[2].request_stop()
+            while 2 in (await admin.describe_topics(["many"], broker_id=1))[0].partitions[0].isr:
+                pass
+            (topic,) = await admin.describe_topics(["restored"], broker_id=1)
+            assert 2 in topic.partitions[0].isr
+            await admin.alter_configs([ConfigResource("topic", "restored", {RESTORES: f"{restored_ms}:0"})])
+            (topic,) = await admin.describe_topics(["restored"], broker_id=1)
+            assert topic.partitions[0].leader_epoch > id_floor(restored_ms)
+
+    simulate_client(client, 2)

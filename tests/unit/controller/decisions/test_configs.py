@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 from harness.compared_logs import compare_logs
-from harness.metadata_cluster import cluster_of
+from harness.metadata_cluster import cluster_of, restore_note
 from klamm.cluster.group_settings import AUTHOR_KEYS, DEAD_LETTER_COPY, DEAD_LETTER_TOPIC, GroupSettings
 from klamm.proto import command_pb2 as pb
 from klamm.proto import metadata_pb2
@@ -278,3 +278,24 @@ def test_a_partition_without_a_leader_gets_the_epoch_of_a_restore_at_its_electio
     assert cluster.partition("a") == leaderless
     cluster.unfence(1)
     assert cluster.partition("a").leader_epoch > id_floor(restored_ms)
+
+
+@pytest.mark.rules("7", "51")
+@pytest.mark.parametrize("replicas", [[1, 2], [2, 1]], ids=["follower", "leader"])
+def test_the_note_of_a_restore_changes_nothing_until_a_stopping_broker_has_left_the_isr(
+    replicas: list[int], caplog: pytest.LogCaptureFixture
+) -> None:
+    restored_ms = 1_800_000_000_000
+    cluster = cluster_of(1, 2)
+    cluster.create_topic("first", assignments=[[2, 1]])
+    cluster.create_topic("restored", assignments=[replicas])
+    cluster.shut_down(2, partitions_max=1)
+    before = cluster.state
+    note = restore_note("restored", restored_ms)
+    assert cluster.run(incremental_alter_configs=note).response.error_code == ErrorCode.BROKER_NOT_AVAILABLE
+    assert cluster.state is before, "controllers of 0.1.0 change nothing either"
+    assert not caplog.records
+    command = cluster.last_command
+    cluster.shut_down(2)
+    assert not cluster.send(command).response.error_code
+    assert cluster.partition("restored").leader_epoch > id_floor(restored_ms)
