@@ -53,6 +53,11 @@ def describe_plan(plan: RecoveryPlan, survey: Survey, voters: Sequence[int]) -> 
     ):
         if names:
             lines.append(f"{what}: {_listed(names)}.")
+    if topics.adopted or topics.grown:
+        lines.append(
+            "An adopted partition gets only the brokers that have its log as replicas, which may be fewer than it had. "
+            "Check that with `klamm topics describe` after the start, and add the missing replicas."
+        )
     if stalled := _without_enough_replicas(plan):
         lines.append(
             f"Too few replicas are left for min.insync.replicas of these topics: {_listed(stalled)}. Until new brokers "

@@ -392,7 +392,11 @@ class Oracles:
         """`klamm recover` has made a new quorum, with this state."""
         self.raft = RaftOracle(self._report_of_quorum)
         self.quorum.begin_again()
-        self.metadata.recovered(image, self.now_s)
+        self.metadata.recovered(image, self.now_s, self._has_records)
+
+    def _has_records(self, broker_id: int, name: str) -> bool:
+        files = self.world.brokers[broker_id].disk.files
+        return any(file.data for path, file in files.items() if f"/{name}/" in path and path.endswith(".log"))
 
     def starts(self, node: Node) -> None:
         """A process is about to start."""

@@ -19,6 +19,9 @@ from klamm.proto.command_pb2 import AlterPartitionCommand, Command, ReplicaFaile
 from klamm.proto.identifiers import BrokerId, TopicId, TopicIdPartition
 from simulator.oracles.breach import Report
 
+HasRecords = Callable[[int, str], bool]
+"""Tells whether a broker's disk has records of a partition, such as "t-0"."""
+
 PartitionChanged = Callable[[str, PartitionImage | None, PartitionImage, MetadataImage], None]
 
 
@@ -82,12 +85,16 @@ class MetadataOracle:
         self._on_image(image)
         self._take(old, image, command, now_s)
 
-    def recovered(self, image: MetadataImage, now_s: float) -> None:
-        """`klamm recover` has given the controllers this state, with which the metadata log begins again."""
+    def recovered(self, image: MetadataImage, now_s: float, has_records: HasRecords) -> None:
+        """`klamm recover` has given the controllers this state, with which the metadata log begins again.
+
+        If the assignment of a partition was lost, only the logs show its replicas. So a recovery may leave out a broker
+        that has no record of it, but no other.
+        """
         old, self.image = self.image, image
         self._records, self._begin_offset, self._images = [], image.end_offset, {}
         self._on_image(image)
-        self._take_topics(old, image, now_s)
+        self._take_topics(old, image, now_s, has_records)
 
     def restored(self, controller_id: int, image: MetadataImage) -> None:
         """A controller has restored its state from a snapshot."""
@@ -122,7 +129,9 @@ class MetadataOracle:
         elif parsed.WhichOneof("command") == "replica_failed":
             self._check_replica_failed(parsed.replica_failed, old, new)
 
-    def _take_topics(self, old: MetadataImage, new: MetadataImage, now_s: float) -> None:
+    def _take_topics(
+        self, old: MetadataImage, new: MetadataImage, now_s: float, has_records: HasRecords | None = None
+    ) -> None:
         for topic_id, name in old.topic_names.items():
             if topic_id not in new.topic_names:
                 self.removed.add(topic_id)
@@ -141,14 +150,18 @@ class MetadataOracle:
                 last = known[partition.partition] if partition.partition < len(known) else None
                 if last is not partition:
                     self._check_isr(partition, new, has_changed=last != partition)
-                    self._check_reassigned(last, partition, new)
+                    self._check_reassigned(last, partition, new, has_records)
                     gone = set() if last is None else set(last.replicas) - set(partition.replicas)
                     self.unassigned |= {(broker_id, partition.topic_id_partition) for broker_id in gone}
                     self._on_partition(name, last, partition, new)
 
-    def _check_reassigned(self, old: PartitionImage | None, new: PartitionImage, image: MetadataImage) -> None:
+    def _check_reassigned(
+        self, old: PartitionImage | None, new: PartitionImage, image: MetadataImage, has_records: HasRecords | None
+    ) -> None:
         """Replicas that a cancelled reassignment removes again do not count: nobody relied on them."""
         gone = set() if old is None else set(old.replicas) - set(new.replicas) - set(old.adding_replicas)
+        if has_records is not None:
+            gone = {broker_id for broker_id in gone if has_records(broker_id, self._name(image, new))}
         if gone and not set(new.replicas) <= set(new.isr):
             self._report(
                 8,

@@ -3,12 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+from dataclasses import replace
 from random import Random
 
 import pytest
+from klamm.client import NewTopic
+from klamm.proto.identifiers import BrokerId
 from klamm.proto.problems_pb2 import ProblemKind
 from simulator.damage.faults import DAMAGE_FAULTS
+from simulator.damage.lost_quorum import metadata_copies, recover_from_copies
 from simulator.damage.scripts import BLACKOUT, KINDS, draw_script
+from simulator.faults import operate
 from simulator.oracles.sight import replicas
 from simulator.run import run_script
 from simulator.schedule import SLOW_LINK_SETTINGS, draw, draw_mixed, with_bucket, with_slow_links, with_two_disks
@@ -91,6 +96,38 @@ def test_a_broker_without_a_name_that_has_the_last_copy_comes_back_with_log_dir_
     assert "log_dir_lost broker-1" in run_script(script, topic_configs={"min.insync.replicas": "1"}).transcript
 
 
+@pytest.mark.rules("8", "43")
+def test_a_recovery_adopts_a_new_topic_without_the_broker_that_never_heard_of_it() -> None:
+    async def script(world: ClusterWorld) -> None:
+        await first_segment(world)
+        copies = metadata_copies(world)
+        world.brokers[3].kill()
+        topic = NewTopic("fleeting", replica_assignments={0: [1, 2, 3]})
+        operate(world, "create fleeting", lambda admin: admin.create_topics([topic]))
+        holders = (world.brokers[1], world.brokers[2])
+        await world.until(lambda: all(world.damage.files(node, "fleeting-0/*.log") for node in holders), "it has logs")
+        for node in holders:
+            node.kill()
+        await asyncio.sleep(0.1)
+        recover_from_copies(world, copies)
+        assert world.damage.image.topics["fleeting"].partitions[0].replicas == (1, 2)
+
+    run_script(script)
+
+
+@pytest.mark.rules("8")
+def test_a_recovery_that_leaves_out_a_replica_with_records_is_noticed() -> None:
+    async def script(world: ClusterWorld) -> None:
+        await first_segment(world)
+        image = world.damage.image
+        (partition,) = image.topics["t"].partitions
+        without = replace(partition, replicas=(BrokerId(1), BrokerId(2)), isr=(), leader=None)
+        world.damage.on_recovered(image.replay([without.to_record()], image.end_offset))
+
+    with pytest.raises(AssertionError, match=r"rule 8: t-0 was taken from the brokers \[3\]"):
+        run_script(script)
+
+
 def test_damage_changes_no_run_without_it() -> None:
     plans = {seed: draw_mixed(seed) for seed in range(100)}
     for seed, plan in plans.items():
@@ -102,4 +139,6 @@ def test_damage_changes_no_run_without_it() -> None:
 def test_the_scripts_use_every_fault_of_damage() -> None:
     kinds = (*KINDS, BLACKOUT)
     used = {step for kind in kinds for seed in range(50) for _, step, _ in draw_script(Random(seed), kind)}
-    assert used - {"calm", "kill_all", "reconnect", "preferred"} == {fault.__name__ for fault in DAMAGE_FAULTS}
+    assert used - {"calm", "kill_all", "reconnect", "preferred", "delete_records"} == {
+        fault.__name__ for fault in DAMAGE_FAULTS
+    }
