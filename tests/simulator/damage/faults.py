@@ -152,7 +152,7 @@ def damage_segment(world: ClusterWorld, random: Random) -> None:
 
 
 def damage_deleted_records(world: ClusterWorld, random: Random) -> None:
-    """Zeroes a producer's batch that DeleteRecords has hidden, most often a marker, and now and then those after it.
+    """Zeroes a producer's deleted batch, most often a marker, and now and then the deleted ones after it.
 
     A replay may have to begin before it, because the snapshots can be lost too.
     """
@@ -161,21 +161,25 @@ def damage_deleted_records(world: ClusterWorld, random: Random) -> None:
         return
     deleted_below = world.damage.copies.of(topic.partitions[0].topic_id_partition).deleted_below
 
-    def is_wanted(_: BrokerNode, path: str) -> bool:
-        return is_segment(path) and partition_named_by(path) == "t-0"
+    aims_at_marker = random.random() < 0.7
+
+    def is_target(header: RecordBatchHeader) -> bool:
+        is_of_kind = header.is_control if aims_at_marker else header.producer_id >= 0
+        return is_of_kind and header.next_offset <= deleted_below
+
+    def is_wanted(node: BrokerNode, path: str) -> bool:
+        if not is_segment(path) or partition_named_by(path) != "t-0":
+            return False
+        return any(is_target(header) for _, header in _batches_in(bytes(node.disk.files[path].data)))
 
     def strike(node: BrokerNode, path: str) -> bool:
-        found = _batches_in(node.disk.contents()[path])
-        deleted = [index for index, (_, header) in enumerate(found) if header.next_offset <= deleted_below]
-        markers = [index for index in deleted if found[index][1].is_control]
-        of_producers = [index for index in deleted if found[index][1].producer_id >= 0]
-        if not of_producers:
-            return False
-        first = random.choice(markers[-2:] if markers and random.random() < 0.7 else of_producers[-5:])
-        position, header = found[first : first + random.choice((1, 1, 3, 10))][-1]
+        found = _batches_in(bytes(node.disk.files[path].data))
+        first = random.choice([index for index, (_, header) in enumerate(found) if is_target(header)][-2:])
+        following = found[first : first + random.choice((1, 1, 3, 10))]
+        position, header = [each for each in following if each[1].next_offset <= deleted_below][-1]
         if not world.damage.zero(node, path, found[first][0], position + header.size_bytes):
             return False
-        if random.random() < 0.7:
+        if random.random() < 0.9:
             for snapshot in world.damage.files(node, "t-0/*.snapshot"):
                 world.damage.lose(node, snapshot)
         return True

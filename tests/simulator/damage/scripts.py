@@ -57,9 +57,13 @@ def _segments(random: Random) -> list[Step]:
 
 
 def _among_deleted_records(random: Random) -> list[Step]:
-    """The preferred leaders return at the end, because only a leader shows what it knows of the producers."""
-    deletion = [(random.choice((500, 1_500)), "delete_records"), (random.choice((100, 700)), "calm")]
-    return [*deletion, *_strikes(random, ("damage_deleted_records",)), (1_000, "preferred")]
+    """The damage waits until a checkpoint has the new log start, or a killed broker would repair it.
+
+    The preferred leaders return at the end, because only a leader shows what it knows of the producers.
+    """
+    deletion = [(random.choice((500, 1_500)), "delete_records"), (6_000, "calm")]
+    strikes = _strikes(random, ("damage_deleted_records",), running=random.random() < 0.3)
+    return [*deletion, *strikes, (1_000, "preferred")]
 
 
 def _files(random: Random) -> list[Step]:
