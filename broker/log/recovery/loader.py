@@ -592,6 +592,8 @@ class LogLoader:
         """Returns the state of the producers, and the offset from which damage has kept batches from it."""
         trusted = end if self._unsynced_from is None else self._unsynced_from
         intact = {base for base, scanned in self._scanned.items() if not scanned.ranges}
+        # A replay begins at an index entry, which may lie in a front that nobody has checked.
+        checked = {base for base in intact if not self._scanned[base].has_trusted_front}
         unconcerned = {base for base in intact if not self._scanned[base].concerns_producers}
         missed: list[int] = []
 
@@ -599,6 +601,6 @@ class LogLoader:
             missed.append(max(damaged.first_offset, begin))
 
         states = self._snapshots.state_at(
-            self._replay, rows, end, trusted, self._aborted.add, on_damage, intact, unconcerned
+            self._replay, rows, end, trusted, self._aborted.add, on_damage, checked, unconcerned
         )
         return states, min(missed, default=None)

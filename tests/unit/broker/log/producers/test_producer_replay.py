@@ -189,3 +189,17 @@ def test_a_truncation_into_a_gap_below_the_log_start_keeps_the_state() -> None:
     _, log = with_gap(b"")
     log.truncate_to(Offset(START))
     assert log.log_end_offset == START and log.producer_states.open_transaction(OPEN) == 0
+
+
+@pytest.mark.rules("17")
+def test_a_wrong_base_offset_in_a_trusted_front_hides_no_later_batch() -> None:
+    disk, config = FakeFileSystem(), LogConfig(segment_bytes=100_000, index_interval_bytes=100_000)
+    log = new_log(disk, config)
+    for sequence in range(202):
+        if sequence == 200:
+            log.summarize_if_due()
+        append(log, producer_id=IDEMPOTENT, producer_epoch=0, base_sequence=sequence)
+    disk.flip_bit(log.segments.active.path, 8 * (log.internals.reader.locate(197)[1] + 2))
+    started = reopened(disk, config, log_start_offset=0, kept_power=True)
+    assert not started.damage, "the start has not read the front"
+    assert started.producer_states.encode() == log.producer_states.encode()
