@@ -250,6 +250,14 @@ class ClientPartitions:
         """
         return self._replicas.reader.wait_for_records(fetch, outcomes, positions)
 
+    def wait_for_disk(self, fetch: Fetch, outcomes: Sequence[FetchOutcome]) -> asyncio.Future[None] | None:
+        """Is like `wait_for_records`, but waits only for records that are already in the log."""
+        return self._replicas.reader.wait_for_disk(fetch, outcomes)
+
+    def read_ahead(self, fetch: Fetch) -> Awaitable[None]:
+        """Has a thread read what the next `read` would defer."""
+        return self._replicas.reader.read_ahead(fetch, self.read(fetch))
+
     def new_positions(self) -> FetchPositions:
         """Returns the state for a new fetch stream."""
         return self._replicas.reader.new_positions()

@@ -32,6 +32,7 @@ from ...proto.records.batch import COMPRESSION_MASK, COMPRESSION_NAMES, Buffer, 
 from ...proto.records.compression import DECOMPRESSED_BYTES_MAX
 from ...proto.records.scan import scan_records
 from ...transport.budget import Budget
+from ..log.deferred_reads import DeferredReads
 from ..peers.appends import compressed_to_fit
 from ..peers.decoding import uncompressed_records
 from ..peers.forwarder import Forwarder
@@ -150,6 +151,7 @@ class Mover:
         self._timeout_ms = int(_TIMEOUT_MS * host.partitions.timeout_factor)
         self._woken = asyncio.Event()
         self._watch: WaitingFetch | None = None
+        self._reads = DeferredReads()
         self._step_count = 0
         self._known_size: dict[int, int] = {}  # the last batch's uncompressed size, by its base offset
         self._refusal = ""
@@ -217,7 +219,11 @@ class Mover:
         if self._host.is_paused() or self._clock.monotonic_ms() < self.begins_ms:
             return PAUSE_MS
         wanted = PartitionFetch(self.topic, self.name.topic_id, self.name.partition, None, offset, STEP_BYTES)
-        (outcome,) = self._host.reader.read(Fetch((wanted,), 0, 0, STEP_BYTES, read_committed=True))
+        fetch = Fetch((wanted,), 0, 0, STEP_BYTES, read_committed=True, reads=self._reads)
+        (outcome,) = self._host.reader.read(fetch)
+        if (reading := self._host.reader.wait_for_disk(fetch, [outcome])) is not None:
+            await reading
+            return 0  # the next step checks everything again, and finds the bytes
         if outcome.error:
             raise error_for(outcome.error, outcome.message)
         try:

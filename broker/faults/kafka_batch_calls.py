@@ -179,6 +179,7 @@ class FetchCall(_BatchCall):
             return _response_of(fetch.write_response(context, request, error, NO_SESSION, ()))
         session = fetch.session_of(request, context)
         known, unknown = fetch.fetch_of(session.partitions, request, context)
+        known.reads.disable()
         outcomes = with_refused(context.partitions.read(known), unknown)
         answered = [
             (

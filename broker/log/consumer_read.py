@@ -12,6 +12,7 @@ from typing import Final
 
 from ...proto.identifiers import Offset
 from ...proto.records.batch import HEADER_SIZE, LENGTH_OVERHEAD, Buffer, batches
+from .deferred_reads import DeferredReads, ReadDeferred
 from .partition_log import PartitionLog
 
 SKIPPED_READS_MAX: Final = 100
@@ -27,24 +28,26 @@ def read_for_consumer(
     end_offset: Offset,
     min_one_batch: bool = True,
     large_bytes_max: int | None = None,
+    reads: DeferredReads | None = None,
 ) -> Buffer:
     """Reads like `PartitionLog.view`, but leaves out batches that hold no records.
 
     They are included only if there is nothing else up to `end_offset`, so that the consumer can continue after them.
 
-    :raises KafkaError, LargeBatchError: as `PartitionLog.view`.
+    :raises KafkaError, LargeBatchError, ReadDeferred: as `PartitionLog.view`.
     """
 
-    def read(start: Offset) -> Buffer:
+    def read(start: Offset, deferred: DeferredReads | None) -> Buffer:
         return log.view(
             start,
             max_bytes=max_bytes,
             end_offset=end_offset,
             min_one_batch=min_one_batch,
             large_bytes_max=large_bytes_max,
+            reads=deferred,
         )
 
-    data = read(offset)
+    data = read(offset, reads)
     if not log.state.has_gaps:
         return data  # only compaction makes such batches
     for _ in range(SKIPPED_READS_MAX):
@@ -53,9 +56,16 @@ def read_for_consumer(
         if _EMPTY_LENGTH not in data:
             break
         kept, next_offset = _with_records(data)
-        more = b"" if kept or next_offset >= end_offset else read(next_offset)
-        if not more:
+        if kept or next_offset >= end_offset:
             return kept or data
+        try:
+            more = read(next_offset, reads)
+        except ReadDeferred:
+            if reads is None or not reads.follows_thread:
+                raise
+            more = read(next_offset, None)  # the fetch has no further pass, and its next request would get no further
+        if not more:
+            return data
         data = more
     return data
 

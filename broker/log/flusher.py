@@ -52,6 +52,10 @@ class Flusher:
         self._pause: asyncio.Future[None] | None = None  # no flush begins until it is done
         # The lowest truncation since the last sync. The old tail may still be on disk.
         self._truncation: int | None = None
+        # The first segment for which `sync_first_name` has ended, and the error that it has met, if any.
+        self._named: Segment | None = None
+        self._name_error: OSError | None = None
+        self.is_first_name_wanted = False
 
     @property
     def truncation_pending(self) -> bool:
@@ -96,6 +100,51 @@ class Flusher:
         """
         with suppress(FileNotFoundError):
             sync_file(self._file_system, f"{self._storage.directory}/{name}")
+
+    # After a power cut, recovery notices a missing segment by the gap that it leaves. A missing first segment leaves no
+    # gap, so its name must be on disk before a second segment exists.
+
+    @property
+    def needs_first_name(self) -> bool:
+        """True if a roll would have to wait for a sync of the folder."""
+        segments = self._segments
+        return len(segments) == 1 and self.recovery_point <= segments.base_offset and self._named is not segments.active
+
+    def want_first_name(self) -> None:
+        """Notes that a roll was postponed, until the next call of `sync_first_name`."""
+        self.is_first_name_wanted = True
+
+    async def sync_first_name(self) -> None:
+        """Syncs the folder in a thread, if a roll needs that. If the disk fails, `require_first_name` reports it."""
+        self.is_first_name_wanted = False
+        if not self.needs_first_name or self._storage.closed:
+            return
+        segment = self._segments.active
+        try:
+            await asyncio.to_thread(self._file_system.sync_folder, self._storage.directory)
+        except FileNotFoundError:
+            self._storage.file_not_found()  # makes the folder again
+            return
+        except OSError as error:
+            if lacks_descriptors(error):
+                self._storage.pool.free_descriptors()
+                return
+            self._name_error = error.with_traceback(None)  # another sync would succeed: the kernel reports it once
+        self._named = segment
+
+    def require_first_name(self) -> None:
+        """Returns once a roll may create its segment. Blocks, unless `sync_first_name` has done the work.
+
+        :raises OSError: the disk failed, now or in `sync_first_name`.
+        """
+        error, self._name_error = self._name_error, None
+        try:
+            if error is not None:
+                raise error
+            if self.needs_first_name:
+                self._storage.pool.with_descriptor_retry(lambda: self._file_system.sync_folder(self._storage.directory))
+        finally:
+            self._named = None
 
     def truncated_to(self, offset: int) -> Callable[[], None]:
         """Notes that everything from `offset` on is about to be truncated. Returns a function that undoes this if the

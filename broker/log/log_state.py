@@ -17,16 +17,19 @@ Only compaction makes gaps in the offsets. In any other log, each batch begins w
 anything else is damage (rule 18). A log that is truncated below `cleaned_by` lacks records whose replacements are gone
 too. `cleaned_by_epoch`, the leader epoch of the last record below that offset, lets a later leader detect this.
 
-Methods that change a field block, and raise OSError if the disk fails. The field then keeps its old value.
+Methods that change a field block, and raise OSError if the disk fails. The field then keeps its old value. With
+`is_deferred`, they only write the file, and no record may be appended until `is_sync_deferred` is False again.
 """
 
 from __future__ import annotations
 
+import asyncio
 import logging
 
 from ...cluster.process.file_system import is_out_of_space, sync_file, write_all
 from ...proto.identifiers import LeaderEpoch, Offset, TopicId
 from .log_storage import LogStorage
+from .rolling import UnpreparedAppend
 from .state_file import NO_GAPS, STATE_FILE, Doubt, FoundState, StoredState, read_state
 
 logger = logging.getLogger(__name__)
@@ -48,6 +51,8 @@ class LogState:
         self._changes = 1  # counts those that need a sync; the last process may have left one
         self._changes_synced = 0
         self._is_name_synced = False
+        self.is_sync_deferred = False
+        self._has_deferred_sync_failed = False
 
     # -- the file
 
@@ -96,7 +101,39 @@ class LogState:
             raise
         self.durable_version = stored.version
         self._is_owed = False
+        self.is_sync_deferred = self._has_deferred_sync_failed = False
         self._storage.note_change()
+
+    def _change(self, stored: StoredState, is_deferred: bool) -> None:
+        if is_deferred and not self._has_deferred_sync_failed:
+            if stored != self.stored:
+                self.write(stored)
+                self.is_sync_deferred = True
+        elif stored != self.stored or self.is_sync_deferred:
+            self.store(stored)
+
+    def require_synced(self, *, may_wait: bool) -> None:
+        """Makes sure that no change waits for its sync. Blocks, unless the caller `may_wait`.
+
+        :raises UnpreparedAppend: a thread must sync the file first.
+        """
+        if self.is_sync_deferred:
+            if may_wait and not self._has_deferred_sync_failed:
+                raise UnpreparedAppend(self._sync_deferred)
+            self.store(self.stored)
+
+    async def _sync_deferred(self) -> None:
+        changes = self._changes
+        version = self.stored.version
+        try:
+            await asyncio.to_thread(self.sync)
+        except OSError:
+            self._has_deferred_sync_failed = True  # the append then writes the file again, and reports an error
+            return
+        if changes == self._changes:
+            self.durable_version = version
+            self.is_sync_deferred = False
+            self._storage.note_change()
 
     def store_if_space(self, stored: StoredState) -> None:
         """Stores the state.
@@ -247,14 +284,16 @@ class LogState:
     def copied_clean_below(self) -> int:
         return self.stored.copied_clean_below
 
-    def allow_gaps(self, cleaned_by: int, epoch: int = 0) -> None:
+    def allow_gaps(self, cleaned_by: int, epoch: int = 0, *, is_deferred: bool = False) -> None:
         """Notes that records may be missing because later ones, below `cleaned_by`, replaced them."""
+        stored = self.stored
         if cleaned_by > self.stored.cleaned_by:
-            self.store(self.stored._replace(cleaned_by=cleaned_by, cleaned_by_epoch=epoch))
+            stored = stored._replace(cleaned_by=cleaned_by, cleaned_by_epoch=epoch)
+        self._change(stored, is_deferred)
 
-    def set_removal_marks(self, removed_below: int, copied_clean_below: int) -> None:
-        if (removed_below, copied_clean_below) != (self.removed_below, self.copied_clean_below):
-            self.store(self.stored._replace(removed_below=removed_below, copied_clean_below=copied_clean_below))
+    def set_removal_marks(self, removed_below: int, copied_clean_below: int, *, is_deferred: bool = False) -> None:
+        stored = self.stored._replace(removed_below=removed_below, copied_clean_below=copied_clean_below)
+        self._change(stored, is_deferred)
 
     def note_removed(self, below: int) -> None:
         """Notes that tombstones or markers below this offset are removed. Call this before they are."""

@@ -1,6 +1,7 @@
 """One partition's log, with appends, reads and truncation.
 
-All calls come from one thread. Reads and writes go to the page cache, and do not wait for the disk.
+All calls come from one thread. Appends go to the page cache. `rolling.py` and `deferred_reads.py` say how rolls and
+large reads avoid waiting for the disk.
 
 A log is a sequence of segments. It knows nothing about leaders, followers or the high watermark; `replication/` decides
 who may append what. This class moves the log's start and end, and updates everything that is derived from the batches:
@@ -21,6 +22,7 @@ from functools import partial
 from typing import NamedTuple, NoReturn
 
 from ...cluster.process.file_system import is_out_of_space
+from ...cluster.process.time_slice import TimeSlice, next_turn
 from ...proto.errors import (
     CorruptRecordError,
     KafkaStorageError,
@@ -40,6 +42,7 @@ from ...proto.records.transaction_marker import TransactionMarker, encode_marker
 from .checkpoints import PARTITION_METADATA, restore_topic_id
 from .compaction.progress import NO_LIMIT, CompactionProgress
 from .damage import LogDamage
+from .deferred_reads import DeferredReads
 from .disk_gauge import DiskGauge
 from .epoch_cache import EpochEntry
 from .errors import CorruptFileError
@@ -58,6 +61,7 @@ from .producers.open_transactions import AbortedTransaction, AbortMarker
 from .producers.producer_replay import OnAbort, ProducerReplay
 from .producers.producer_snapshots import ProducerSnapshots
 from .producers.producer_state import ProducerStates
+from .rolling import Rolling, UnpreparedAppend
 from .segment_roller import SegmentRoller
 from .segments.batch_run import lacks_records
 from .segments.batch_time import FindFirst, first_record_at
@@ -151,6 +155,7 @@ class PartitionLog:
             storage, segments, self._reader, parts.snapshots, parts.aborted, parts.state
         )
         self._roller = SegmentRoller(storage, segments, parts.snapshots)
+        self._prepared_to_roll: Segment | None = None
         storage.attach(self)
         parts.aborted.log_opened(
             self._find_abort_markers, partial(self.damage.check_rebuilt_aborts, parts.snapshots.latest_up_to)
@@ -348,6 +353,7 @@ class PartitionLog:
         log_append_time: bool = False,
         header: RecordBatchHeader | None = None,
         is_own_state: bool = False,
+        rolling: Rolling = Rolling.AT_ONCE,
     ) -> AppendedBatch:
         """Appends one batch that `check_produced_batch` has accepted. `batch` is modified in place.
 
@@ -356,6 +362,7 @@ class PartitionLog:
             meaningless
         :raises OutOfOrderSequenceNumberError, InvalidProducerEpochError, InvalidRecordError, InvalidTxnStateError: see
             `ProducerStates.check`.
+        :raises UnpreparedAppend: see `Rolling`; the batch is unchanged.
         :raises RecordListTooLargeError: the batch is larger than a segment.
         :raises KafkaStorageError: the disk failed; nothing was appended.
         """
@@ -381,13 +388,9 @@ class PartitionLog:
             raise RecordListTooLargeError(
                 f"the record batch has {size} bytes, but segment.bytes is {self.config.segment_bytes}"
             )
-        max_timestamp = header.max_timestamp
-        if log_append_time:
-            set_log_append_time(batch, now_ms)
-            max_timestamp = now_ms
+        max_timestamp = now_ms if log_append_time else header.max_timestamp
         base_offset = self.log_end_offset
         last_offset = base_offset + header.last_offset_delta
-        set_offset_and_epoch(batch, base_offset, leader_epoch)
         if self.storage.failure is not None:
             raise self.storage.failed()
         segment = self.segments.active
@@ -397,7 +400,13 @@ class PartitionLog:
             if leader_epoch != self._epochs.latest:
                 self._epochs.assign(leader_epoch, base_offset)
             if segment.must_roll(size, max_timestamp, last_offset, now_ms, self.config):
-                segment = self.begin_segment(base_offset, now_ms)
+                if rolling is Rolling.WHEN_PREPARED and not is_marker:
+                    self._require_prepared_roll()
+                if self._may_roll(rolling, last_offset, is_marker=is_marker):
+                    segment = self.begin_segment(base_offset, now_ms)
+            if log_append_time:
+                set_log_append_time(batch, now_ms)
+            set_offset_and_epoch(batch, base_offset, leader_epoch)
             segment.append(batch, size)
             segment.note(segment.size, size, last_offset, max_timestamp)
         except (OSError, CorruptFileError) as error:
@@ -411,7 +420,13 @@ class PartitionLog:
         return AppendedBatch(base_offset, Offset(last_offset), False, now_ms if log_append_time else None)
 
     def append_marker(
-        self, marker: TransactionMarker, transaction_version: int, *, leader_epoch: LeaderEpoch, now_ms: int
+        self,
+        marker: TransactionMarker,
+        transaction_version: int,
+        *,
+        leader_epoch: LeaderEpoch,
+        now_ms: int,
+        rolling: Rolling = Rolling.AT_ONCE,
     ) -> AppendedBatch:
         """Appends the marker that ends a transaction.
 
@@ -426,7 +441,9 @@ class PartitionLog:
         if self.producer_states.check_marker(marker, transaction_version):
             last_offset = Offset(self.log_end_offset - 1)
             return AppendedBatch(last_offset, last_offset, True, None)
-        appended = self.append_as_leader(encode_marker(marker, now_ms), leader_epoch=leader_epoch, now_ms=now_ms)
+        appended = self.append_as_leader(
+            encode_marker(marker, now_ms), leader_epoch=leader_epoch, now_ms=now_ms, rolling=rolling
+        )
         self.producer_states.marked(marker)
         return appended
 
@@ -443,6 +460,7 @@ class PartitionLog:
         gaps: bool = False,
         cleaned_by: int = 0,
         cleaned_by_epoch: LeaderEpoch | None = None,
+        rolling: Rolling = Rolling.AT_ONCE,
     ) -> None:
         """Appends batches as the leader wrote them. All are checked before the first byte is written.
 
@@ -454,6 +472,7 @@ class PartitionLog:
         begun later. Otherwise a replica that asks where the previous epoch ends could be told to keep its own records
         in the gap.
 
+        :raises UnpreparedAppend: see `Rolling`; nothing was appended.
         :raises CorruptRecordError: a batch fails its checks, or does not begin where the log ends; nothing was
             appended.
         :raises KafkaStorageError: the disk failed. Some of the batches may have been appended, but none in part.
@@ -470,7 +489,8 @@ class PartitionLog:
         if not headers:
             return
         log_start_offset = self.log_start_offset
-        if headers[0].base_offset < self.log_end_offset:
+        restarts = headers[0].base_offset < self.log_end_offset
+        if restarts:
             # The log is still empty and begins in the middle of this batch, because the leader's log start is there.
             self.truncate_fully_and_start_at(Offset(headers[0].base_offset))
         view = memoryview(records)
@@ -479,12 +499,19 @@ class PartitionLog:
         try:
             if self.segments.active.indexes_unloaded:
                 self._reader.load_indexes(self.segments.active)
-            if has_gap or (gaps and any(map(lacks_records, headers))):
-                self.producer_states.batch_missing()
+            may_wait = rolling is Rolling.WHEN_PREPARED and not restarts  # a restart has changed the log already
+            if may_wait and self._would_roll(headers, len(records), now_ms):
+                self._require_prepared_roll()
+            lacks_batches = has_gap or (gaps and any(map(lacks_records, headers)))
+            if lacks_batches:
                 last = headers[-1]
                 if cleaned_by <= last.next_offset or cleaned_by_epoch is None:
                     cleaned_by_epoch = LeaderEpoch(last.partition_leader_epoch)
-                self.compaction.will_be_cleaned_by(Offset(max(cleaned_by, last.next_offset)), cleaned_by_epoch)
+                cleaned_by = max(cleaned_by, last.next_offset)
+                self.compaction.will_be_cleaned_by(Offset(cleaned_by), cleaned_by_epoch, is_deferred=may_wait)
+            self.state.require_synced(may_wait=may_wait)
+            if lacks_batches:
+                self.producer_states.batch_missing()
             for header in headers:
                 size = header.size_bytes
                 pending = end - begin
@@ -498,7 +525,8 @@ class PartitionLog:
                     run = []
                     if new_epoch:
                         self._epochs.assign(LeaderEpoch(header.partition_leader_epoch), self.log_end_offset)
-                    if segment.must_roll(size, header.max_timestamp, header.last_offset, now_ms, self.config):
+                    must_roll = segment.must_roll(size, header.max_timestamp, header.last_offset, now_ms, self.config)
+                    if must_roll and self._may_roll(rolling, header.last_offset, is_marker=False):
                         # A segment normally begins where the previous one ends. After a very large gap it begins at the
                         # batch instead, because its relative offsets would overflow.
                         far = header.last_offset - self.log_end_offset > RELATIVE_OFFSET_MAX
@@ -514,6 +542,17 @@ class PartitionLog:
             self.log_start_offset = min(log_start_offset, self.log_end_offset)
             if headers[0].base_offset < log_start_offset:
                 self._epochs.truncate_from_start(self.log_start_offset)
+
+    def _would_roll(self, headers: list[RecordBatchHeader], size: int, now_ms: int) -> bool:
+        """Returns True if one of these batches, which have `size` bytes together, is likely to need a new segment."""
+        segment = self.segments.active
+        first = headers[0]
+        last = headers[-1]
+        newest = first.max_timestamp if last is first else max([header.max_timestamp for header in headers])
+        if not segment.size and 0 <= first.max_timestamp < newest - self.config.segment_ms:
+            return True
+        pending = size - last.size_bytes
+        return segment.must_roll(last.size_bytes, newest, last.last_offset, now_ms, self.config, pending=pending)
 
     def _append_run(self, data: memoryview, run: list[RecordBatchHeader]) -> None:
         if not run:
@@ -575,17 +614,47 @@ class PartitionLog:
             except (OSError, CorruptFileError) as error:
                 raise self.storage.error("cannot begin a new segment", error) from error
 
+    async def prepare_roll(self) -> None:
+        """Does the slow parts of the next roll beside other work, and returns when it is this log's turn to roll.
+
+        The append that follows reports a failure of the disk.
+        """
+        segment = self.segments.active
+        if self.flusher.needs_first_name:
+            await next_turn()
+            await self.flusher.sync_first_name()
+        await next_turn()
+        time_slice = TimeSlice()
+        while self.producer_states.draft_snapshot():
+            await time_slice.pause()
+        self._prepared_to_roll = segment
+
+    def _require_prepared_roll(self) -> None:
+        if self._prepared_to_roll is not self.segments.active:
+            raise UnpreparedAppend(self.prepare_roll)
+
+    def _may_roll(self, rolling: Rolling, last_offset: int, *, is_marker: bool) -> bool:
+        """Returns False if a batch that needs a new segment goes into the old one, because it cannot wait."""
+        active = self.segments.active
+        if rolling is Rolling.AT_ONCE or last_offset - active.base_offset > RELATIVE_OFFSET_MAX:
+            return True
+        if is_marker:
+            return False
+        if not self.flusher.needs_first_name or self._prepared_to_roll is active:
+            return True
+        self.flusher.want_first_name()
+        self.want_flush()
+        return False
+
     def begin_segment(self, base_offset: int, now_ms: int, *, to_delete: bool = False) -> Segment:
         """Begins a new segment. Set `to_delete` if the old one is about to be deleted.
 
         :raises OSError: the disk failed; the old segment stays active.
         """
         self.lost_files.restore_folder()
-        if len(self.segments) == 1 and self.flusher.recovery_point <= self.segments.base_offset and not to_delete:
-            # After a power cut, recovery notices a missing segment by the gap that it leaves. A missing first segment
-            # leaves no gap, so its directory entry must be on disk before a second segment exists.
-            storage = self.storage
-            storage.pool.with_descriptor_retry(lambda: storage.file_system.sync_folder(storage.directory))
+        self._prepared_to_roll = None
+        if not to_delete:
+            self.flusher.require_first_name()
         old = self.segments.active
         segment = self._roller.roll(self.producer_states, base_offset, self.config, now_ms, to_delete=to_delete)
         if not to_delete:
@@ -645,6 +714,7 @@ class PartitionLog:
         end_offset: Offset,
         min_one_batch: bool = True,
         large_bytes_max: int | None = None,
+        reads: DeferredReads | None = None,
     ) -> Buffer:
         """Returns about `max_bytes` of complete batches, from the one that holds `offset` up to `end_offset`.
 
@@ -653,6 +723,7 @@ class PartitionLog:
 
         The result may be a slice of a buffer up to twice its size, which it keeps in memory.
 
+        :raises ReadDeferred: `reads` was given, and has noted what a thread must read first.
         :raises LargeBatchError: the first batch is a large one, and exceeds both `max_bytes` and `large_bytes_max`.
         :raises OffsetOutOfRangeError: `offset` is below the log start or past the log end.
         :raises LogCorruptError: `offset` is in a damaged range. (Intact batches before one are returned.)
@@ -672,6 +743,7 @@ class PartitionLog:
                 min_one_batch,
                 log_end_offset=self.log_end_offset,
                 large_bytes_max=large_bytes_max,
+                reads=reads,
             )
         except OSError as error:
             raise self.storage.error(f"read at offset {offset} failed", error) from error
@@ -960,8 +1032,9 @@ class PartitionLog:
 
     @property
     def flush_due(self) -> bool:
-        """True if flush.messages records, or a rolled segment, are waiting for a flush."""
-        return self.log_end_offset >= self._flush_at or self.segments.active.base_offset > self.flusher.recovery_point
+        """True if flush.messages records, a rolled segment or a postponed roll are waiting for a flush."""
+        has_rolled = self.segments.active.base_offset > self.flusher.recovery_point
+        return self.log_end_offset >= self._flush_at or has_rolled or self.flusher.is_first_name_wanted
 
     @property
     def owes_flush(self) -> bool:
@@ -993,6 +1066,8 @@ class PartitionLog:
 
     async def flush_if_due(self) -> None:
         """Flushes the whole log after flush.messages records; otherwise only the segments that were rolled."""
+        if self.flusher.is_first_name_wanted:
+            await self.flusher.sync_first_name()
         if self.log_end_offset >= self._flush_at:
             await self.flush()
         elif self.segments.active.base_offset > self.flusher.recovery_point:

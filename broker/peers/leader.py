@@ -90,10 +90,10 @@ class LeaderRequests:
     async def _fetch(self, fetch: Fetch, requester: Requester) -> FetchOutcome:
         reader = self._replicas.reader
         (outcome,) = reader.read(fetch, requester=requester)
-        while (waiting := reader.wait_for_records(fetch, [outcome])) is not None:  # for a confirmation or a download
+        while (waiting := reader.wait_for_records(fetch, [outcome])) is not None:  # a confirmation, download or thread
             await waiting
             (outcome,) = reader.read(fetch, requester=requester)
-            if not outcome.is_downloading:
+            if not outcome.is_downloading and not outcome.deferred_bytes:
                 break
         if outcome.error is OffsetOutOfRangeError.error_code:
             limits = f"it begins at {outcome.log_start_offset} and ends at {outcome.high_watermark}"

@@ -226,6 +226,8 @@ class CoordinatedCompaction:
     def check(self, action: AppendRecords, data: ReplicaPartitionData) -> Action:
         """Returns `action` if this log may be continued with the leader's, and else the next step of copying it again.
 
+        The append waits until the removal marks that this writes are on the disk.
+
         :raises KafkaStorageError: the disk failed; nothing may be appended.
         """
         partition = self._partition
@@ -246,7 +248,7 @@ class CoordinatedCompaction:
             removed_below = data.removed_below if data.removed_below > end_offset else 0
             clean_below = data.clean_below if is_empty else min(marks.copied_clean_below, data.clean_below)
             try:
-                marks.set_removal_marks(max(marks.removed_below, removed_below), clean_below)
+                marks.set_removal_marks(max(marks.removed_below, removed_below), clean_below, is_deferred=True)
             except OSError as error:
                 raise log.storage.error("cannot write the removal marks", error) from error
         return action

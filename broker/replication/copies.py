@@ -25,6 +25,7 @@ from ...proto.identifiers import LeaderEpoch, Offset, ProducerEpoch, ProducerId,
 from ...proto.records.batch import RecordBatchHeader, check_batch, filler, set_offset_and_epoch
 from ...proto.records.transaction_marker import TransactionMarker, encode_marker
 from ..log.partition_log import PartitionLog
+from ..log.rolling import Rolling, UnpreparedAppend
 from ..log.segments.segment import RELATIVE_OFFSET_MAX
 from .leader_replica import LeaderReplica
 from .partition import Partition
@@ -71,7 +72,11 @@ async def append_copy(
     if partition.log.log_end_offset == request.expected_end and (request.batches or jumps):
         if jumps or not leader.produced_batches:
             audit()
-        _append(partition, leader, request)
+        try:
+            _append(partition, leader, request)
+        except UnpreparedAppend as unprepared:
+            await unprepared.prepare()
+            return await append_copy(replicas, request, timeout_ms)
     end_offset = await _committed_end(replicas, leader, timeout_ms)
     # Also in a retry, whose first attempt may have ended before this.
     if jumps and request.start_offset <= end_offset and not request.keep_records:
@@ -100,11 +105,13 @@ def _append(partition: Partition, leader: LeaderReplica, request: CopyAppend) ->
     if max(request.start_offset, headers[-1].next_offset if headers else 0) > _OFFSET_MAX:
         raise InvalidRecordError(f"offsets must be below {_OFFSET_MAX}")
     jump_to = min(request.start_offset, headers[0].base_offset) if headers else request.start_offset
+    # After a jump, the log no longer ends where the request expects, so the request could not be repeated.
+    rolling = Rolling.WHEN_SYNCED if jump_to > log.log_end_offset else Rolling.WHEN_PREPARED
     try:
         if jump_to > log.log_end_offset:
             has_gap = jump_to - log.log_end_offset > _FILLED_MAX
             leader.append_copy(_jump(log, jump_to, leader.leader_epoch), gaps=has_gap)
-        leader.append_copy(batches, gaps=True)
+        leader.append_copy(batches, gaps=True, rolling=rolling)
     except KafkaStorageError as error:
         partition.suspend(error)
         raise

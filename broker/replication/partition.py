@@ -32,6 +32,7 @@ from ..log.listeners import NO_MORE_ROLE
 from ..log.log_config import LogConfig
 from ..log.log_repair import LogRepair
 from ..log.partition_log import PartitionLog
+from ..log.rolling import Rolling
 from .bucket_view import BucketView
 from .coordinated_compaction import CoordinatedCompaction
 from .epoch_state import EpochState
@@ -436,11 +437,14 @@ class Partition:
 
     # --- copying from the leader -----------------------------------------------------------------------------
 
-    def apply_leader_response(self, data: ReplicaPartitionData, records: bytes | None = None) -> Action:
+    def apply_leader_response(
+        self, data: ReplicaPartitionData, records: bytes | None = None, rolling: Rolling = Rolling.AT_ONCE
+    ) -> Action:
         """Applies a response of the leader as `rules/follower.py` decides, and returns the action that was taken.
 
         A caller that has already read `data.records` passes them as `records`, because protobuf copies them each time.
 
+        :raises UnpreparedAppend: see `Rolling`. The response can be applied again.
         :raises CorruptRecordError: the records are incomplete, or do not continue this log.
         :raises KafkaStorageError: the disk failed.
         """
@@ -460,7 +464,7 @@ class Partition:
             return Discard()
         old_high_watermark = self._high_watermark
         if isinstance(action, AppendRecords):
-            self._append(data, records, response)
+            self._append(data, records, response, rolling)
         elif isinstance(action, TruncateTo):
             self._remove_diverged_records(action.offset, response.log_start_offset)
             self._note_epoch(response.leader_epoch)
@@ -494,13 +498,13 @@ class Partition:
         """Asks the controllers to stop counting this follower as electable, because it must copy its log again."""
         self.host.replica_failed(self, KafkaStorageError(f"{self}: the log must be copied again"))
 
-    def _append(self, data: ReplicaPartitionData, records: bytes, response: LeaderResponse) -> None:
+    def _append(self, data: ReplicaPartitionData, records: bytes, response: LeaderResponse, rolling: Rolling) -> None:
         """Appends the leader's records, and then follows its high watermark and its log start offset."""
         log = self.log
         if log.log_start_offset == log.log_end_offset:
             self._take_producers(data, response.fetch_offset)
         if response.has_records:
-            self._take_space(len(records))
+            self._check_space(len(records))
             now_ms = self.host.clock.wall_ms()
             try:
                 log.append_as_follower(
@@ -510,12 +514,14 @@ class Partition:
                     # Each change of `cleaned_by` is written to disk, so prefer the leader's, which changes less often.
                     cleaned_by=data.cleaned_by or response.high_watermark,
                     cleaned_by_epoch=LeaderEpoch(data.cleaned_by_epoch) if data.cleaned_by else response.leader_epoch,
+                    rolling=rolling,
                 )
             except KafkaStorageError:
                 self._clamp_high_watermark()  # an empty log may have moved its start offset for the first batch
                 if log.segments.is_empty:
                     self._start_over_later()
                 raise
+            log.disk.note_written(len(records))
             self.failure = None
             if log.owes_flush:
                 self.host.flush_first(self)
@@ -766,7 +772,7 @@ class Partition:
         self.epoch_state.stop_waiting_for_space()
         self.fetch_again()
 
-    def _take_space(self, size_bytes: int) -> None:
+    def _check_space(self, size_bytes: int) -> None:
         disk = self.log.disk
         try:
             disk.admit(size_bytes, is_copy=True, is_own_state=self.topic in INTERNAL_TOPICS)
@@ -774,7 +780,6 @@ class Partition:
             self.epoch_state.disk_filled(is_follower=True)
             disk.note_waiting()
             raise
-        disk.note_written(size_bytes)
 
     def _offer_role(self, error: DiskFullError) -> None:
         """Asks the controllers to let a replica with free space take over from this one."""

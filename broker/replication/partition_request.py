@@ -16,6 +16,7 @@ from ...proto.errors import ErrorCode, KafkaError
 from ...proto.identifiers import KAFKA_LISTENER, BrokerId, LeaderEpoch, Offset, TopicId
 from ...proto.records.batch import Buffer, batches
 from ...proto.value import Value
+from ..log.deferred_reads import DeferredReads
 from .batches.record_validation import DivisibleBatchError, InvalidRecordsError, InvalidTimestampsError
 
 if TYPE_CHECKING:
@@ -133,6 +134,7 @@ class Fetch(Value):
         beside_aborted: list[str] | None = None,
         caught_up: dict[int, Any] | None = None,
         min_one_batch: bool = True,
+        reads: DeferredReads | None = None,
     ) -> None:
         self.partitions: Final = partitions
         self.max_wait_ms: Final = max_wait_ms
@@ -151,6 +153,7 @@ class Fetch(Value):
         self.beside_aborted: Final = [] if beside_aborted is None else beside_aborted
         # The reader's notes on partitions without new records, by their places. Filled in when it begins to wait.
         self.caught_up: Final = {} if caught_up is None else caught_up
+        self.reads: Final = DeferredReads() if reads is None else reads  # what a thread must read, or has read
 
 
 def end_of(records: Buffer) -> int:
@@ -176,6 +179,7 @@ class FetchOutcome(Value):
         to_be_confirmed: bool = False,
         lacks_memory: bool = False,
         is_downloading: bool = False,
+        deferred_bytes: int = 0,
     ) -> None:
         self.error: Final = error
         self.message: Final = message
@@ -191,6 +195,7 @@ class FetchOutcome(Value):
         self.to_be_confirmed: Final = to_be_confirmed  # the offset is out of range if this broker still leads
         self.lacks_memory: Final = lacks_memory  # for the next batch, which is large (`large_responses.py`)
         self.is_downloading: Final = is_downloading  # the records are on their way from the bucket
+        self.deferred_bytes: Final = deferred_bytes  # a thread must read this much first (`log/deferred_reads.py`)
 
     def without_records(self) -> FetchOutcome:
         """Returns the outcome for a client that has exceeded its quota."""

@@ -453,23 +453,25 @@ class BrokerService(
     async def _read(
         self, partitions: ClientPartitions, fetch: ReplicaFetch, peer: str, positions: FetchPositions | None
     ) -> Sequence[FetchOutcome]:
-        """Reads, and again after a wait for records. Each time, the connection must first be within its budget."""
+        """Reads, and again after a wait for records or the disk. Each time, the connection must be in its budget."""
         connection = self.memory.of(peer)
         await connection.admit()
         if positions is not None:
             positions.include_active()
         outcomes = partitions.read(self._within_share(fetch, connection.user))
         waiting = partitions.wait_for_records(fetch, outcomes, positions)
-        if waiting is None:
-            return outcomes
-        del outcomes  # frees their memory during the wait
-        await waiting
-        await connection.admit()
-        if positions is not None:
-            if positions.is_superseded:
-                return ()
-            positions.include_active()
-        return partitions.read(self._within_share(fetch, connection.user))
+        while waiting is not None:
+            del outcomes  # frees their memory during the wait
+            await waiting
+            await connection.admit()
+            if positions is not None:
+                if positions.is_superseded:
+                    return ()
+                positions.include_active()
+            outcomes = partitions.read(self._within_share(fetch, connection.user))
+            has_news = any(outcome.records or outcome.is_urgent for outcome in outcomes)
+            waiting = None if has_news else partitions.wait_for_disk(fetch, outcomes)
+        return outcomes
 
     def _within_share(self, fetch: ReplicaFetch, user: str) -> ReplicaFetch:
         max_bytes = self.memory.responses.bytes_for_one(user)

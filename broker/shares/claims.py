@@ -109,7 +109,10 @@ class Claims:
         retry copy from the ladder has already had.
         """
         offset = core.end_offset
-        read = self._reader.read(offset, end_offset - offset, READ_BYTES_MAX, BROKER, min_one_batch=True)
+        # If this waited for a thread, the claimed records could be delivered to other members in the meantime.
+        read = self._reader.read(
+            offset, end_offset - offset, READ_BYTES_MAX, BROKER, min_one_batch=True, may_wait=False
+        )
         if isinstance(read, Read):
             core.take_in(with_copies(core, read, self._group_id), end_offset)
         return core.end_offset > offset

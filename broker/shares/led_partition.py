@@ -91,7 +91,7 @@ class LedPartition:
             is_confirmed=context.replicas.reader.is_confirmed,
             on_change=self.changed,
         )
-        self.reader: Final = ShareReader(context.replicas.reader, partition, context.cut_batches)
+        self.reader: Final = ShareReader(context.replicas.reader, partition, context.cut_batches, self.changed)
         self.claims: Final = Claims(context, group_id, partition, self.reader)
         self.members: Final[dict[AttachedMember, None]] = {}
         self.waiting: Final[dict[AttachedMember, None]] = {}  # the one that has waited longest is first
@@ -146,6 +146,7 @@ class LedPartition:
             if handle is not None:
                 handle.cancel()
         self.postponer.close()
+        self.reader.close()
         for member in self.waiting:
             self._loop.call_soon(member.retry)
 

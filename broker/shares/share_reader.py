@@ -7,8 +7,9 @@ because a member that does not report them as gaps would use up their attempts.
 
 from __future__ import annotations
 
+import asyncio
 from bisect import bisect_left
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from operator import itemgetter
 from typing import TYPE_CHECKING, Final, NamedTuple
@@ -21,6 +22,7 @@ from ...proto.records_pb2 import ReadRequest, Record
 from ..bucket.downloading import Requester
 from ..delays.ladder import RETRY_FLAG
 from ..delays.retry_copy import attempts_in
+from ..log.deferred_reads import DeferredReads, ReadDeferred
 from ..log.errors import LargeBatchError
 from ..replication.partition_request import Fetch, FetchOutcome, PartitionFetch, end_of
 from .batch_excerpt import RECORDS_BYTES_MAX, BatchExcerpts, record_ranges
@@ -63,7 +65,11 @@ def with_copies(core: SharePartition, read: Read, group_id: str) -> LogSlice:
 class ShareReader:
     """One per share partition."""
 
-    def __init__(self, reader: Reader, partition: Partition, cut: CutBatches) -> None:
+    def __init__(self, reader: Reader, partition: Partition, cut: CutBatches, on_read: Callable[[], None]) -> None:
+        """`on_read` is called when a thread has read records for which `read` has returned None."""
+        self._on_read = on_read
+        self._reads = DeferredReads()
+        self._reading: asyncio.Future[None] | None = None
         self._reader = reader
         self._partition = partition
         self._cut = cut
@@ -87,23 +93,38 @@ class ShareReader:
         """The end of what may be delivered."""
         return self._partition.last_stable_offset if self._is_committed_only else self._partition.high_watermark
 
+    def close(self) -> None:
+        """Frees what was read, and ends the calls of `on_read`, whose owner refers to this object."""
+        self._on_read = lambda: None
+        self._reads.end_pass()
+
     def forget(self) -> None:
         """Frees the batch that is kept for further excerpts."""
         self._cut.discard(self)
 
     def read(
-        self, offset: int, record_count: int, max_bytes: int, requester: Requester, *, min_one_batch: bool
+        self,
+        offset: int,
+        record_count: int,
+        max_bytes: int,
+        requester: Requester,
+        *,
+        min_one_batch: bool,
+        may_wait: bool = True,
     ) -> Read | ErrorCode | None:
         """Reads batches with about this many records from `offset` on.
 
-        Returns None if there is nothing now, or nothing that fits.
+        Returns None if there is nothing now, or nothing that fits. Unless `may_wait` is False, it also returns None
+        while a thread reads old records.
         """
         kept = self._cut.get(self)
         if kept is not None and kept.header.base_offset <= offset <= kept.header.last_offset:
             fits = min_one_batch or len(kept.batch) <= max_bytes
             return _read_of_kept(offset, kept) if fits else None
         wanted_bytes = min((record_count - 1) * self._record_bytes + self._batch_bytes, READ_BYTES_MAX, max_bytes)
-        outcome = self._fetch(offset, wanted_bytes, requester)
+        if may_wait and self._reading is not None and not self._reading.done():
+            return None
+        outcome = self._fetch(offset, wanted_bytes, requester, may_wait=may_wait)
         self.lacks_memory = outcome.lacks_memory
         if outcome.error:
             return outcome.error
@@ -115,11 +136,18 @@ class ShareReader:
         self._record_bytes = -(-len(outcome.records) // (last.next_offset - located_batches[0][1].base_offset))
         return _read_of(offset, last.next_offset, list(_deliverable(outcome, located_batches)))
 
-    def _fetch(self, offset: int, max_bytes: int, requester: Requester) -> FetchOutcome:
+    def _fetch(self, offset: int, max_bytes: int, requester: Requester, *, may_wait: bool) -> FetchOutcome:
         partition = self._partition
         topic_id, number = partition.topic_id_partition
         request = PartitionFetch(partition.topic, topic_id, number, None, Offset(offset), max_bytes)
-        (outcome,) = self._reader.read(Fetch((request,), 0, 0, max_bytes, self._is_committed_only), requester=requester)
+        reads = self._reads if may_wait else DeferredReads()
+        if not may_wait:
+            reads.disable()
+        fetch = Fetch((request,), 0, 0, max_bytes, self._is_committed_only, reads=reads)
+        (outcome,) = self._reader.read(fetch, requester=requester)
+        if outcome.deferred_bytes and (reading := self._reader.wait_for_disk(fetch, [outcome])) is not None:
+            self._reading = reading
+            reading.add_done_callback(lambda _: self._on_read())
         partition.traffic.not_sent(len(outcome.records))  # only what is sent counts
         return outcome
 
@@ -128,9 +156,13 @@ class ShareReader:
         end_offset = Offset(self.end_offset)
         try:
             data = self._partition.log.view(
-                Offset(offset), max_bytes=min(enough_bytes, READ_BYTES_MAX), end_offset=end_offset, large_bytes_max=0
+                Offset(offset),
+                max_bytes=min(enough_bytes, READ_BYTES_MAX),
+                end_offset=end_offset,
+                large_bytes_max=0,
+                reads=DeferredReads(),
             )
-        except (KafkaError, LargeBatchError):
+        except (KafkaError, LargeBatchError, ReadDeferred):
             return enough_bytes  # `read` deals with it
         return enough_bytes if data and end_of(data) < end_offset else len(data)
 

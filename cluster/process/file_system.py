@@ -26,6 +26,7 @@ _READ_BYTES: Final = 64 * 1024
 """Python allocates this much for each read, however small the file is."""
 _NO_ACCESS_TIME: Final[int] = getattr(os, "O_NOATIME", 0)
 """Otherwise the first read after each write changes the inode, and a start would write tens of thousands of them."""
+_NO_WAIT: Final[int] = getattr(os, "RWF_NOWAIT", 0)
 _FILE_MODE: Final = 0o600
 _FOLDER_MODE: Final = 0o700
 """Data belongs to the user of the node. It includes what helps to guess passwords."""
@@ -63,6 +64,9 @@ class FileSystem(Protocol):
 
     def drop_cache(self, descriptor: int, position: int, size: int, /) -> None:
         """Tells the system that these bytes will not be read again soon."""
+
+    def is_cached(self, descriptor: int, position: int, /) -> bool:
+        """Returns False if reading this byte would wait for the disk, and True if not or if the system cannot tell."""
 
     def sync(self, descriptor: int, /) -> None:
         """Returns once the file's data and size are on disk."""
@@ -133,6 +137,14 @@ class RealFileSystem:
     def drop_cache(self, descriptor: int, position: int, size: int, /) -> None:
         if sys.platform == "linux":
             os.posix_fadvise(descriptor, position, size, os.POSIX_FADV_DONTNEED)
+
+    def is_cached(self, descriptor: int, position: int, /) -> bool:
+        if _NO_WAIT:
+            try:
+                os.preadv(descriptor, [bytearray(1)], position, _NO_WAIT)
+            except OSError as error:  # some file systems refuse the flag
+                return error.errno != errno.EAGAIN
+        return True
 
     def sync_folder(self, path: str) -> None:
         descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)

@@ -53,6 +53,7 @@ class FakeFileSystem:
         self.bytes_until_kill: int | None = None
         self.changes_until_kill: int | None = None  # the process is killed at the change after this many others
         self.sector_bytes = 0
+        self.has_cache = True  # False: every read would wait for the disk
         self.dead_folders: set[str] = set()  # every call that can fail does so in these, as on a disk that has died
         self.syncs = 0
         self.sync_gate = threading.Event()  # while this is cleared, syncs of segments wait for it
@@ -291,6 +292,9 @@ class FakeFileSystem:
 
     def drop_cache(self, descriptor: int, position: int, size: int, /) -> None:
         """There is no cache."""
+
+    def is_cached(self, descriptor: int, position: int, /) -> bool:
+        return self.has_cache
 
     def sync_folder(self, path: str) -> None:
         self._maybe_fail("sync_folder", path)

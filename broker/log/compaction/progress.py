@@ -41,15 +41,18 @@ class CompactionProgress:
         """Ends what `give_up` began, because the log was emptied."""
         self.uncleanable = None
 
-    def will_be_cleaned_by(self, offset: Offset, epoch_of_last: LeaderEpoch | None = None) -> None:
+    def will_be_cleaned_by(
+        self, offset: Offset, epoch_of_last: LeaderEpoch | None = None, *, is_deferred: bool = False
+    ) -> None:
         """Notes on disk that records may be missing from now on, because later ones below `offset` replaced them.
-        `epoch_of_last` is the leader epoch of the last of those, if they are not all here yet. Blocks.
+        `epoch_of_last` is the leader epoch of the last of those, if they are not all here yet. Blocks, unless the
+        sync `is_deferred`; see `LogState`.
 
         :raises OSError: the disk failed.
         """
         offset = max(self.cleaned_to, offset)
         epoch = epoch_of_last if epoch_of_last is not None else self._epochs.epoch_for_offset(offset - 1)
-        self._state.allow_gaps(offset, epoch or 0)
+        self._state.allow_gaps(offset, epoch or 0, is_deferred=is_deferred)
 
     def is_complete_below(self, offset: Offset) -> bool:
         """Returns False if records below `offset` may be missing because records at or after it replaced them.

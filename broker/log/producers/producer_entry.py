@@ -25,6 +25,8 @@ NO_EPOCH: Final = -1
 SEQUENCE_MASK: Final = 0x7FFFFFFF
 
 BATCHES_RETAINED: Final = 5
+CHUNK_PRODUCERS: Final = 256
+"""A draft encodes this many producers together, and again if one of them changes."""
 _SNAPSHOT_VERSION: Final = 1
 _PREFIX: Final = struct.Struct(">hI")
 _COUNT: Final = struct.Struct(">i")
@@ -121,34 +123,111 @@ Producers = OrderedDict[int, ProducerEntry]
 """By producer id, in the order of their latest batches."""
 
 
-def encode_snapshot(producers: Producers, forgotten_up_to: int) -> bytes:
-    """Returns the content of a snapshot file."""
-    parts = [_COUNT.pack(len(producers))]
-    earlier = []
-    for producer_id, entry in producers.items():
-        batches = entry.batches
-        last = batches[-1] if batches else ProducedBatch(-1, -1, -1, -1, -1)
-        parts.append(
-            _ENTRY.pack(
-                producer_id,
-                entry.epoch,
-                last.last_sequence,
-                last.last_offset,
-                last.last_offset - last.first_offset,
-                entry.last_timestamp_ms,
-                entry.coordinator_epoch,
-                -1 if entry.transaction_start is None else entry.transaction_start,
-            )
+class _Chunk:
+    """Consecutive producers of a draft, and their two parts of the snapshot."""
+
+    def __init__(self) -> None:
+        self.producer_ids: list[int] = []
+        self.latest = b""
+        self.earlier = b""
+
+    def encode(self, producers: Producers) -> None:
+        entries = [(producer_id, producers[producer_id]) for producer_id in self.producer_ids]
+        self.latest = b"".join([_encode_latest(producer_id, entry) for producer_id, entry in entries])
+        self.earlier = b"".join(
+            [_encode_earlier(producer_id, entry) for producer_id, entry in entries if len(entry.batches) > 1]
         )
-        if len(batches) > 1:
-            earlier.append(_EARLIER.pack(producer_id, len(batches) - 1))
-            earlier.extend(
-                _BATCH.pack(b.last_sequence, b.last_offset, b.last_offset - b.first_offset, b.timestamp_ms)
-                for b in batches[:-1]
+
+
+class SnapshotDraft:
+    """Encodes a snapshot in short steps. The producers may change between them, if the draft is told of each change."""
+
+    def __init__(self, producers: Producers) -> None:
+        self._producers = producers
+        self._unplaced = list(producers)  # those from `_next` on are in no chunk yet
+        self._next = 0
+        self._left: set[int] = set()  # those whose place in `_unplaced` no longer counts
+        self._moved: dict[int, None] = {}  # those that follow all of `_unplaced`, and are in no chunk yet
+        self._chunks: list[_Chunk] = []
+        self._chunk_of: dict[int, _Chunk] = {}
+        self._stale: dict[_Chunk, None] = {}
+
+    def changed(self, producer_id: int) -> None:
+        """Notes that a producer has changed, and kept its place."""
+        chunk = self._chunk_of.get(producer_id)
+        if chunk is not None:
+            self._stale[chunk] = None
+
+    def removed(self, producer_id: int) -> None:
+        self._left.add(producer_id)
+        self._moved.pop(producer_id, None)
+        chunk = self._chunk_of.pop(producer_id, None)
+        if chunk is not None:
+            chunk.producer_ids.remove(producer_id)
+            self._stale[chunk] = None
+
+    def moved_to_end(self, producer_id: int) -> None:
+        """Notes that a producer is new, or has appended a batch."""
+        self.removed(producer_id)
+        self._moved[producer_id] = None
+
+    def place_next(self) -> bool:
+        """Encodes the next chunk of the producers with which the draft began. Returns True if more are left."""
+        producer_ids = self._unplaced[self._next : self._next + CHUNK_PRODUCERS]
+        self._next += len(producer_ids)
+        self._add_chunk([producer_id for producer_id in producer_ids if producer_id not in self._left])
+        return self._next < len(self._unplaced)
+
+    def _add_chunk(self, producer_ids: list[int]) -> None:
+        if producer_ids:
+            chunk = _Chunk()
+            chunk.producer_ids = producer_ids
+            chunk.encode(self._producers)
+            self._chunks.append(chunk)
+            self._chunk_of.update(dict.fromkeys(producer_ids, chunk))
+
+    def finish(self, forgotten_up_to: int) -> bytes:
+        """Encodes what is left or has changed, and returns the content of a snapshot file."""
+        while self.place_next():
+            pass
+        self._add_chunk(list(self._moved))
+        for chunk in self._stale:
+            chunk.encode(self._producers)
+        body = [
+            _COUNT.pack(len(self._producers)),
+            *(chunk.latest for chunk in self._chunks),
+            *(chunk.earlier for chunk in self._chunks),
+            _EARLIER.pack(forgotten_up_to, _FORGOTTEN),
+        ]
+        crc = 0
+        for part in body:
+            crc = crc32c(part, crc)
+        return b"".join([_PREFIX.pack(_SNAPSHOT_VERSION, crc), *body])
+
+
+def _encode_latest(producer_id: int, entry: ProducerEntry) -> bytes:
+    last = entry.batches[-1] if entry.batches else ProducedBatch(-1, -1, -1, -1, -1)
+    return _ENTRY.pack(
+        producer_id,
+        entry.epoch,
+        last.last_sequence,
+        last.last_offset,
+        last.last_offset - last.first_offset,
+        entry.last_timestamp_ms,
+        entry.coordinator_epoch,
+        -1 if entry.transaction_start is None else entry.transaction_start,
+    )
+
+
+def _encode_earlier(producer_id: int, entry: ProducerEntry) -> bytes:
+    return _EARLIER.pack(producer_id, len(entry.batches) - 1) + b"".join(
+        [
+            _BATCH.pack(
+                batch.last_sequence, batch.last_offset, batch.last_offset - batch.first_offset, batch.timestamp_ms
             )
-    earlier.append(_EARLIER.pack(forgotten_up_to, _FORGOTTEN))
-    body = b"".join(parts + earlier)
-    return _PREFIX.pack(_SNAPSHOT_VERSION, crc32c(body)) + body
+            for batch in entry.batches[:-1]
+        ]
+    )
 
 
 def decode_snapshot(data: bytes) -> tuple[Producers, int | None]:

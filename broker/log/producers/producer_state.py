@@ -56,7 +56,7 @@ from ....proto.identifiers import Offset, ProducerEpoch, ProducerId
 from ....proto.records.batch import TRANSACTIONAL_FLAG, RecordBatchHeader
 from ....proto.records.transaction_marker import TransactionMarker
 from .open_transactions import AbortMarker, OpenTransactions
-from .producer_entry import NO_EPOCH, SEQUENCE_MASK, ProducedBatch, Producers, decode_snapshot, encode_snapshot
+from .producer_entry import NO_EPOCH, SEQUENCE_MASK, ProducedBatch, Producers, SnapshotDraft, decode_snapshot
 from .producer_entry import ProducerEntry as ProducerEntry  # re-exported for code that shows it
 
 PRODUCERS_MAX: Final = 100_000
@@ -80,6 +80,7 @@ class ProducerStates:
         # producer.
         self.forgotten_up_to = NO_PRODUCER if end_offset == 0 else ANY_PRODUCER
         self._any_sequence: set[int] = set()
+        self._draft: SnapshotDraft | None = None
 
     def __len__(self) -> int:
         return len(self._entries)
@@ -214,6 +215,8 @@ class ProducerStates:
             entry = self._add(producer_id)
         else:
             entries.move_to_end(producer_id)
+            if self._draft is not None:
+                self._draft.moved_to_end(producer_id)
         entry.batch_appended(header, base_offset, timestamp_ms)
         if header.attributes & TRANSACTIONAL_FLAG and entry.transaction_start is None:
             entry.begin_transaction(Offset(base_offset))
@@ -234,6 +237,8 @@ class ProducerStates:
         entry = self._entries.get(header.producer_id) or self._add(header.producer_id)
         first_offset = entry.transaction_start
         entry.marker_appended(header, marker)
+        if self._draft is not None:
+            self._draft.changed(header.producer_id)
         if first_offset is None:
             return None
         last_stable_offset = self.transactions.end(first_offset, offset)
@@ -248,10 +253,13 @@ class ProducerStates:
             self._forget_oldest(min(excess, 2))
         entry = self._entries[producer_id] = ProducerEntry()
         self._any_sequence.discard(producer_id)
+        if self._draft is not None:
+            self._draft.moved_to_end(producer_id)
         return entry
 
     def expire(self, monotonic_ms: int, expiration_ms: int) -> int:
         """Forgets producers that were idle for `expiration_ms`, and returns how many. Call it every few minutes."""
+        self._draft = None  # its roll may never come; one that is being prepared begins another draft
         expired = []
         for producer_id, entry in self._entries.items():
             if entry.seen:
@@ -278,11 +286,14 @@ class ProducerStates:
     def forget(self, producer_id: int) -> None:
         """Forgets a known producer that has no open transaction."""
         del self._entries[producer_id]
+        if self._draft is not None:
+            self._draft.removed(producer_id)
         self.forgotten_up_to = max(self.forgotten_up_to, producer_id)
 
     def clear(self, end_offset: Offset) -> None:
         """Forgets everything, because no batch before `end_offset` is known, as in a log that begins there."""
         self._entries.clear()
+        self._draft = None
         self.transactions.clear()
         self.end_offset = end_offset
         # A log that starts at offset 0 copies every batch again. If compaction has removed one, `batch_missing` is
@@ -297,9 +308,17 @@ class ProducerStates:
         """Notes that a batch is missing from the log, so that any producer may have been forgotten."""
         self.forgotten_up_to = ANY_PRODUCER
 
+    def draft_snapshot(self) -> bool:
+        """Does a short step of the work of the next `encode`. Returns True if there are further steps."""
+        if self._draft is None:
+            self._draft = SnapshotDraft(self._entries)
+        return self._draft.place_next()
+
     def encode(self) -> bytes:
         """Returns the content of a snapshot file."""
-        return encode_snapshot(self._entries, self.forgotten_up_to)
+        draft = self._draft or SnapshotDraft(self._entries)
+        self._draft = None
+        return draft.finish(self.forgotten_up_to)
 
     @classmethod
     def decode(cls, data: bytes, end_offset: Offset) -> ProducerStates:

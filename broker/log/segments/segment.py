@@ -243,7 +243,7 @@ class Segment:
         self.close_file()
 
     def pin(self) -> int:
-        """Returns the open file for a thread that syncs it. It stays valid until `unpin`."""
+        """Returns the open file for a thread that syncs or reads it. It stays valid until `unpin`."""
         with self._pool.lock:  # another thread may be closing this file to open one of its own
             self._pins += 1
         try:

@@ -5,12 +5,15 @@ current state, which may have changed since the request (rule 11). `rules/follow
 
 If the replication quota is exceeded (KIP-73), a throttled partition asks for no records until a pause has passed. The
 leader still sends records to replicas that are in sync.
+
+Records that begin a new segment are set aside until their log has prepared that (`log/rolling.py`). They keep their
+credit in that time, which limits their memory.
 """
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass, field
 from random import Random
 from typing import TYPE_CHECKING, Final
@@ -20,6 +23,7 @@ from ....proto.identifiers import NONE_ID, BrokerEpoch, BrokerId
 from ....proto.replication_pb2 import ReplicaFetchRequest, ReplicaFetchResponse, ReplicaPartitionData, ReplicaPosition
 from ....transport.backoff import equal_jitter
 from ...log.errors import DiskFullError
+from ...log.rolling import Rolling, UnpreparedAppend
 from ..rules.follower import BackOff, Discard
 from ..rules.replication_quota import ReplicationQuota
 
@@ -41,12 +45,23 @@ def credit_for(window_bytes: int) -> int:
     return max(CREDIT_BYTES, 2 * window_bytes)
 
 
+@dataclass(frozen=True, slots=True)
+class PostponedRecords:
+    """One partition of a response. Await `prepare`, and then pass this to `FollowerSession.resume`."""
+
+    key: PartitionKey
+    data: ReplicaPartitionData
+    size_bytes: int
+    prepare: Callable[[], Awaitable[None]]
+
+
 @dataclass(slots=True)
 class Received:
     """The partitions to fetch again after a response, at once or after some milliseconds, and the credit to return."""
 
     ask: list[PartitionKey] = field(default_factory=list)
     ask_later: list[tuple[PartitionKey, int]] = field(default_factory=list)
+    postponed: list[PostponedRecords] = field(default_factory=list)
     credit_bytes: int = 0
 
 
@@ -54,13 +69,20 @@ class FollowerSession:
     """The partitions that this broker follows on one leader."""
 
     def __init__(
-        self, broker_id: BrokerId, leader_id: BrokerId, random: Random, quota: ReplicationQuota | None = None
+        self,
+        broker_id: BrokerId,
+        leader_id: BrokerId,
+        random: Random,
+        quota: ReplicationQuota | None = None,
+        rolling: Rolling = Rolling.AT_ONCE,
     ) -> None:
         """Creates the session. `quota` is shared by the sessions with all leaders."""
         self._broker_id = broker_id
         self._leader_id = leader_id
         self._random = random
         self._quota = quota
+        self._rolling = rolling
+        self._postponed: dict[PartitionKey, PostponedRecords] = {}
         self.partitions: Final[dict[PartitionKey, Partition]] = {}
         self.throttled: Final[set[PartitionKey]] = set()  # partitions that ask for no records until their pause ends
 
@@ -93,20 +115,43 @@ class FollowerSession:
         """Applies the leader's response, partition by partition."""
         received = Received()
         for data in response.partitions:
-            records = data.records  # read once, because protobuf copies them each time
-            received.credit_bytes += len(records)
-            key = (data.topic_id, data.partition)
-            partition = self.partitions.get(key)
-            if partition is None or partition.leader_id != self._leader_id or partition.leader is not None:
-                continue
-            self._receive_one(key, partition, data, records, received)
+            self._receive_data(data, received)
         return received
+
+    def resume(self, postponed: PostponedRecords) -> Received:
+        """Applies records whose roll is prepared, unless a newer response has taken their place."""
+        received = Received()
+        if self._postponed.get(postponed.key) is postponed:
+            self._receive_data(postponed.data, received)
+        else:
+            received.credit_bytes = postponed.size_bytes
+        return received
+
+    def forget_postponed(self) -> None:
+        """Drops all postponed records, because their stream has ended."""
+        self._postponed.clear()
+
+    def _receive_data(self, data: ReplicaPartitionData, received: Received) -> None:
+        records = data.records  # read once, because protobuf copies them each time
+        key = (data.topic_id, data.partition)
+        self._postponed.pop(key, None)
+        partition = self.partitions.get(key)
+        if partition is not None and partition.leader_id == self._leader_id and partition.leader is None:
+            try:
+                self._receive_one(key, partition, data, records, received)
+            except UnpreparedAppend as roll:
+                kept = ReplicaPartitionData()
+                kept.CopyFrom(data)  # a part of a message would keep all of it in memory
+                postponed = self._postponed[key] = PostponedRecords(key, kept, len(records), roll.prepare)
+                received.postponed.append(postponed)
+                return
+        received.credit_bytes += len(records)
 
     def _receive_one(
         self, key: PartitionKey, partition: Partition, data: ReplicaPartitionData, records: bytes, received: Received
     ) -> None:
         try:
-            action = partition.apply_leader_response(data, records)
+            action = partition.apply_leader_response(data, records, self._rolling)
         except DiskFullError as error:
             partition.suspend(error)
             received.ask.append(key)  # this withdraws the position

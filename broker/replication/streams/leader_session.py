@@ -14,7 +14,8 @@ On a full link, partitions whose writes wait for this follower go before those t
 and only as much is in flight as the link carries in a short time (`in_flight.py`).
 
 Memory is bounded: positions hold no records, the number of positions for unknown partitions is limited, and records are
-read from the log only when the stream can take the next message.
+read from the log only when the stream can take the next message. For replicas that are catching up, a thread reads
+them, one partition at a time (`log/deferred_reads.py`). The in-sync replicas do not wait for that.
 
 While the replication quota is exceeded (KIP-73), throttled replicas that are not in sync get no records. Their
 positions *rest*: they get a response only if there is something other than records to send.
@@ -22,6 +23,7 @@ positions *rest*: they get a response only if there is something other than reco
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Mapping
 from enum import Enum, auto
 from typing import TYPE_CHECKING, Final
@@ -38,6 +40,7 @@ from ....proto.replication_pb2 import (
     ReplicaPosition,
 )
 from ....proto.value import Value
+from ...log.deferred_reads import DeferredReads, ReadDeferred
 from ..guard import first_batch_offset
 from ..rules.replication_quota import ReplicationQuota
 from .encoded_response import EncodedResponse
@@ -46,6 +49,7 @@ from .in_flight import InFlight
 from .send_queue import BEHIND, LARGE, SMALL, SendQueue
 
 if TYPE_CHECKING:
+    from ...log.read_threads import ReadThreads
     from ..leader_replica import LeaderReplica, PartitionKey
     from ..partition import Partition
 
@@ -151,8 +155,12 @@ class LeaderSession:
         wake_later: Callable[[int], None],
         high_watermark_delay_ms: int = HIGH_WATERMARK_DELAY_MS,
         quota: ReplicationQuota | None = None,
+        read_threads: ReadThreads | None = None,
     ) -> None:
-        """Creates the session. `quota` is shared by the sessions of all followers."""
+        """Creates the session. `quota` is shared by the sessions of all followers.
+
+        Without `read_threads`, the session reads all records itself, and needs no event loop.
+        """
         self.broker_id: Final = broker_id
         self.broker_epoch: Final = broker_epoch
         self._partitions = partitions
@@ -176,6 +184,9 @@ class LeaderSession:
         self._unanswered: set[PartitionKey] = set()  # partitions of the last small response that await a request
         self._response_due_ms = 0
         self._gathering = Gathering()
+        self._read_threads = read_threads
+        self._reads = DeferredReads()
+        self._reading: asyncio.Future[None] | None = None  # for the first partition of the lane BEHIND
 
     @property
     def armed_count(self) -> int:
@@ -323,6 +334,9 @@ class LeaderSession:
         """Forgets all positions, because the stream is gone."""
         for key in tuple(self._positions):
             self._forget(key)
+        if self._reading is not None:
+            self._reading.cancel()
+        self._reads.end_pass()
 
     # --- what partitions report (ArmedStream) ----------------------------------------------------------------
 
@@ -389,6 +403,7 @@ class LeaderSession:
         is_catching_up = False
         response = EncodedResponse()
         with_records: list[Partition] = []
+        self._reads.begin_pass()
         while response.partition_count < RESPONSE_PARTITIONS_MAX:
             lane = self._next_lane(now_ms)
             if lane is None:
@@ -400,8 +415,14 @@ class LeaderSession:
             if sent_bytes >= budget or is_catching_up != (lane == BEHIND):
                 break
             key = self._ready.first(lane)
+            try:
+                size_bytes = self._answer(key, response, budget - sent_bytes, lane)
+            except ReadDeferred:
+                if sent_bytes:
+                    break  # the partition begins the next response, so that the thread can read a full one
+                self._start_reading()
+                continue
             self._ready.remove(key)
-            size_bytes = self._answer(key, response, budget - sent_bytes)
             if not size_bytes:
                 continue
             partition = self._partitions[key]
@@ -418,13 +439,24 @@ class LeaderSession:
         self._note_sent(with_records, sent_bytes, now_ms)
         return response.to_bytes()
 
+    def _start_reading(self) -> None:
+        assert self._read_threads is not None
+        self._reading = self._read_threads.read(self._reads)
+        self._reading.add_done_callback(self._end_reading)
+
+    def _end_reading(self, _: asyncio.Future[None]) -> None:
+        self._reading = None
+        self._wake_if_ready()
+
     def _next_lane(self, now_ms: int) -> int | None:
         """Returns the lane to serve next, or None.
 
         A position is assigned to its lane only when its turn comes, because more records may arrive while it waits.
         """
         while True:
-            lane = self._ready.next_lane(has_late_records=self._in_flight.has_late_records)
+            lane = self._ready.next_lane(
+                has_late_records=self._in_flight.has_late_records, skips_behind=self._reading is not None
+            )
             if lane != SMALL:
                 return lane
             key = self._ready.first(SMALL)
@@ -458,8 +490,11 @@ class LeaderSession:
             limit_bytes //= SHARED_RESPONSES
         return min(RESPONSE_BYTES_MAX * self._size_factor, self._credit_bytes, limit_bytes)
 
-    def _answer(self, key: PartitionKey, response: EncodedResponse, max_bytes: int) -> int:
-        """Adds the answer to a position to the response, unless it must rest. Returns the size of its records."""
+    def _answer(self, key: PartitionKey, response: EncodedResponse, max_bytes: int, lane: int) -> int:
+        """Adds the answer to a position to the response, unless it must rest. Returns the size of its records.
+
+        :raises ReadDeferred: the position still waits for its answer.
+        """
         position = self._positions[key]
         partition = self._partitions.get(key)
         if partition is not None and not position.log_start_only:
@@ -484,7 +519,16 @@ class LeaderSession:
         elif partition is None:
             data.error_code = ErrorCode.UNKNOWN_TOPIC_ID
         else:
-            records = self._fill(data, partition, position, max_bytes)
+            # An in-sync replica lacks only records that were just written, and producers wait for it.
+            reads = self._reads if lane == BEHIND and self._read_threads is not None else None
+            try:
+                records = self._fill(data, partition, position, max_bytes, reads)
+            except ReadDeferred:
+                self._positions[key] = position
+                raise
+            finally:
+                if reads is not None:
+                    reads.end_pass()
             if records:
                 self._count(partition, len(records))
         response.add(data, records)
@@ -572,7 +616,14 @@ class LeaderSession:
         self._unanswered.clear()
         return False
 
-    def _fill(self, data: ReplicaPartitionData, partition: Partition, position: Position, max_bytes: int) -> Buffer:
+    def _fill(
+        self,
+        data: ReplicaPartitionData,
+        partition: Partition,
+        position: Position,
+        max_bytes: int,
+        reads: DeferredReads | None,
+    ) -> Buffer:
         """Answers one position, and returns the records that go with `data`. There are none if `max_bytes` is 0."""
         leader = partition.leader
         if partition.log.log_start_offset:
@@ -616,6 +667,7 @@ class LeaderSession:
                 max_bytes=min(max_bytes, PARTITION_BYTES_MAX * self._size_factor),
                 end_offset=log.log_end_offset,
                 min_one_batch=True,
+                reads=reads,
             )
         except OffsetOutOfRangeError:
             data.error_code = ErrorCode.OFFSET_OUT_OF_RANGE

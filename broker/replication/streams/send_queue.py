@@ -78,13 +78,14 @@ class SendQueue:
         """Returns the partition that has waited longest in this lane, which must not be empty."""
         return next(iter(self._lanes[lane]))
 
-    def next_lane(self, *, has_late_records: bool) -> int | None:
+    def next_lane(self, *, has_late_records: bool, skips_behind: bool = False) -> int | None:
         """Returns the lane whose turn it is, or None if nothing should be sent now.
 
         :param has_late_records: whether a lagging in-sync partition has records in flight. It cannot queue again
             before they arrive, so BEHIND must not fill the link beyond its share in that time.
+        :param skips_behind: whether BEHIND has nothing to send yet, because it waits for the disk
         """
-        has_behind = bool(self._lanes[BEHIND])
+        has_behind = bool(self._lanes[BEHIND]) and not skips_behind
         has_large = bool(self._lanes[LARGE])
         if has_behind and self._owed_to_behind_bytes > 0:
             return BEHIND

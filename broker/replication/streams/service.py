@@ -29,6 +29,7 @@ from ....proto.replication_pb2 import (
 )
 from ....transport.background import start_awaited
 from ....transport.local_sockets import widen_local_sockets
+from ...log.read_threads import ReadThreads
 from ..repair.source import serve_range
 from ..rules.replication_quota import ReplicationQuota
 from .leader_session import LeaderSession
@@ -119,6 +120,7 @@ class ReplicationStreams:
         registered_epoch: Callable[[BrokerId], BrokerEpoch | None],
         high_watermark_delay_ms: int,
         quota: ReplicationQuota | None = None,
+        read_threads: ReadThreads | None = None,
     ) -> None:
         """Starts without any stream.
 
@@ -129,6 +131,7 @@ class ReplicationStreams:
         self._registered_epoch = registered_epoch
         self._high_watermark_delay_ms = high_watermark_delay_ms
         self._quota = quota or ReplicationQuota(clock)
+        self._read_threads = read_threads
         self._open: dict[BrokerId, _OpenStream] = {}
         self._metadata_changed = asyncio.Event()  # set for a moment when the metadata have changed
 
@@ -161,6 +164,7 @@ class ReplicationStreams:
             wake_later=open_stream.wake_later,
             high_watermark_delay_ms=self._high_watermark_delay_ms,
             quota=self._quota,
+            read_threads=self._read_threads,
         )
         open_stream.session = session
         self._open[broker_id] = open_stream

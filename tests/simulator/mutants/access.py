@@ -45,6 +45,12 @@ MUTANTS: Final = (
         "A fetch that has waited for records is answered without another look at the ACLs.",
         "Rule 29: a client gets records that were written after it has lost the permission to read.",
         (29,),
-        (rewrite(BrokerService, "_read", ("return partitions.read(", "return partitions._replicas.reader.read(")),),
+        (
+            rewrite(
+                BrokerService,
+                "_read",
+                ("        outcomes = partitions.read(", "        outcomes = partitions._replicas.reader.read("),
+            ),
+        ),
     ),
 )

@@ -21,6 +21,7 @@ from klamm.broker.log.disks.log_dirs import LogDirs
 from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.recovery.log_files import placeholder_id
+from klamm.broker.log.rolling import UnpreparedAppend
 from klamm.broker.membership.producer_ids import ProducerIds
 from klamm.broker.replication.fetch import Reader
 from klamm.broker.replication.leader_replica import LeaderReplica
@@ -144,13 +145,15 @@ class _Logs:
         end_offset = log.log_end_offset
         try:
             result = append(log, batch, **named)
-        except Exception:
+        except Exception as error:
             if log.log_end_offset != end_offset:
                 self._oracles.findings.report(
                     27,
                     f"an append to {log.topic_partition} on broker {current_node_id()} failed, and its end moved from "
                     f"{end_offset} to {log.log_end_offset}",
                 )
+            if isinstance(error, UnpreparedAppend):  # the batch is not refused, and comes again
+                raise
             header = parse_header(batch)
             self._oracles.log_oracle.refused(
                 current_node_id(), self._key(log), header.producer_id, header.producer_epoch

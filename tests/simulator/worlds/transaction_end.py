@@ -92,6 +92,7 @@ def _check_reads(world: TransactionWorld, place: Place, records: Sequence[FatedR
                 manager = world.brokers[broker_id].manager
                 assert manager is not None
                 fetch = Fetch([request], 0, 1, limit, read_committed=True, from_any_replica=True)
+                fetch.reads.disable()  # this check cannot wait for a thread
                 [outcome] = manager.reader.read(fetch)
                 if outcome.error is not ErrorCode.NONE or not outcome.records:
                     world.report("T18", f"{place} on broker {broker_id} gives nothing at {next_offset}: {outcome}")

@@ -25,6 +25,7 @@ def read(node: BrokerNode, replica: Partition, offset: int, max_bytes: int = _AL
     assert node.server is not None and node.process is not None
     request = PartitionFetch(replica.topic, None, replica.topic_id_partition.partition, None, Offset(offset), max_bytes)
     fetch = Fetch([request], 0, 0, max_bytes, read_committed=True, from_any_replica=True)
+    fetch.reads.disable()  # an oracle cannot wait for a thread
     outcome: FetchOutcome = node.process.run(node.server.components.replica_manager.reader.read, fetch)[0]
     return outcome
 

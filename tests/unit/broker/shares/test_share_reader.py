@@ -41,7 +41,7 @@ class Queue:
         self.core = SharePartition(Snapshot(0), DeliveryRules(delivery_count_limit=2, has_dead_letters=True))
         self.log = Mock()
         self.log.read.side_effect = self._read_log
-        self._reader = ShareReader(self.log, Mock(topic_id_partition=(None, 0)), CutBatches())
+        self._reader = ShareReader(self.log, Mock(topic_id_partition=(None, 0)), CutBatches(), Mock())
 
     def _read_log(self, fetch: Mock, requester: object) -> list[Mock]:
         offset = fetch.partitions[0].fetch_offset
