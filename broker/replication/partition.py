@@ -309,6 +309,7 @@ class Partition:
         if leader is not None:
             self._high_watermark = leader.state.high_watermark
             leader.resign(error)
+            leader.release()
         if self._follower_fetches is not None:
             self._follower_fetches.finish_all()
             self._follower_fetches = None
