@@ -25,6 +25,7 @@ from klamm.broker.log.folder.config import LogManagerConfig
 from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.partition_log import PartitionLog
+from klamm.broker.log.rolling import UnpreparedAppend
 from klamm.broker.replication.leader_replica import LeaderReplica
 from klamm.broker.replication.partition import Partition
 from klamm.broker.replication.problems import ReplicaProblems
@@ -259,7 +260,12 @@ class History:
             for _ in range(other % 4 + 1):
                 self._values += 1
                 values.append(b"%d" % self._values + b"." * (other % 50))
-            leader.append(bytes(record_batch(values)), self.config, self.clock.monotonic_ms(), self.clock.wall_ms())
+            arguments = (bytes(record_batch(values)), self.config, self.clock.monotonic_ms(), self.clock.wall_ms())
+            try:
+                leader.append(*arguments)
+            except UnpreparedAppend as roll:
+                run_in_line(_prepare(roll))
+                leader.append(*arguments)
 
     def _fetch(self, broker: Broker, one: int, other: int) -> None:
         for _ in range(one % 3 + 1):
@@ -574,6 +580,10 @@ class History:
             for broker in self._brokers.values()
             if broker.running is not None
         )
+
+
+async def _prepare(roll: UnpreparedAppend) -> None:
+    await roll.prepare()
 
 
 def draw(seed: int, count: int = 60) -> tuple[int, list[Step]]:
