@@ -16,6 +16,8 @@ from .deferred_reads import DeferredReads, FileRange
 THREADS: Final = 4
 BYTES_MAX: Final = 64 << 20
 """The limit for the reads that run, and again for those whose fetches have not come back. One read may exceed it."""
+FILES_MAX: Final = 16
+"""A thread gets this many files at a time. They must stay open, and a fetch may name thousands of partitions."""
 
 # In asyncio's own pool, a read would wait behind the syncs of all logs that have just rolled.
 _POOL: Final = ThreadPoolExecutor(THREADS, "fetch")
@@ -66,31 +68,43 @@ class ReadThreads:
         return not self._running or (self._running < THREADS and fits)
 
     def _start(self, job: _Job) -> None:
+        self._running += 1
+        self._running_bytes += job.size_bytes
+        self._read_from(job, 0)
+
+    def _read_from(self, job: _Job, first: int) -> None:
+        """Has a thread read the next few ranges of the job."""
+        end = first + FILES_MAX
         pinned = []
-        for file_range in job.ranges:
+        for file_range in job.ranges[first:end]:
             if file_range.is_current():
                 with suppress(OSError):  # the next pass opens the file itself, and handles the error
                     pinned.append((file_range, file_range.file.pin()))
-        self._running += 1
-        self._running_bytes += job.size_bytes
         thread = asyncio.get_running_loop().run_in_executor(_POOL, _read_all, pinned)
-        thread.add_done_callback(partial(self._finish, job, pinned))
+        thread.add_done_callback(partial(self._go_on, job, end, pinned))
 
-    def _finish(self, job: _Job, pinned: list[tuple[FileRange, int]], thread: asyncio.Future[None]) -> None:
-        self._running -= 1
-        self._running_bytes -= job.size_bytes
-        if job.done.cancelled():
-            job.release()
-        elif (error := thread.exception()) is not None:
-            job.done.set_exception(error)
-        else:
-            self._keep(job)
-            job.done.set_result(None)
+    def _go_on(self, job: _Job, end: int, pinned: list[tuple[FileRange, int]], thread: asyncio.Future[None]) -> None:
         try:
             for file_range, _ in pinned:
                 file_range.file.unpin()
         finally:
-            self._start_waiting()
+            error = thread.exception()
+            if end < len(job.ranges) and error is None and not job.done.cancelled():
+                self._read_from(job, end)
+            else:
+                self._finish(job, error)
+
+    def _finish(self, job: _Job, error: BaseException | None) -> None:
+        self._running -= 1
+        self._running_bytes -= job.size_bytes
+        if job.done.cancelled():
+            job.release()
+        elif error is not None:
+            job.done.set_exception(error)
+        else:
+            self._keep(job)
+            job.done.set_result(None)
+        self._start_waiting()
 
     def _keep(self, job: _Job) -> None:
         """Keeps the bytes for the fetch's next pass, and frees the oldest ones of fetches that are slow to come back.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Any
 
@@ -11,11 +12,12 @@ from harness.held_threads import HeldThreads
 from harness.log_builder import DIRECTORY, append, new_log, offsets
 from harness.virtual_loop import run_virtual
 from klamm.broker.log import read_threads
-from klamm.broker.log.deferred_reads import DeferredReads, ReadDeferred
+from klamm.broker.log.deferred_reads import LOOP_BYTES_MAX, DeferredReads, ReadDeferred
 from klamm.broker.log.errors import LogCorruptError
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.read_threads import ReadThreads
+from klamm.broker.log.segments.descriptor_pool import DescriptorPool
 from klamm.proto.identifiers import Offset
 
 OLD = b"o" * 50_000
@@ -174,3 +176,33 @@ def test_the_memory_of_reads_is_limited(monkeypatch: pytest.MonkeyPatch) -> None
         assert [len(offsets(read(log, reads) or b"")) for reads in fetches] == [6] * 5
 
     run(test)
+
+
+@pytest.mark.parametrize("is_cancelled", [False, True], ids=["finished", "cancelled"])
+def test_a_fetch_of_many_partitions_keeps_few_files_open(is_cancelled: bool) -> None:
+    async def test() -> None:
+        pool = DescriptorPool(40)
+        logs = [new_log(FakeFileSystem(), LogConfig(), pool=pool) for _ in range(100)]
+        reads = DeferredReads()
+        assert reads.admits(LOOP_BYTES_MAX)
+        for log in logs:
+            append(log)
+            with pytest.raises(ReadDeferred):
+                log.view(Offset(0), max_bytes=1_000, end_offset=log.log_end_offset, reads=reads)
+        ranges = reads.wanted
+        threads = HeldThreads()
+        threads.is_holding = True
+        reading = ReadThreads().read(reads)
+        if is_cancelled:
+            reading.cancel()
+        while threads.held:
+            assert pool.open_count <= 40
+            threads.held.pop()()
+            await asyncio.sleep(0)
+        assert reading.done()
+        assert {file_range.data is None for file_range in ranges} == {is_cancelled}
+        for log in logs:
+            log.close_files()
+        assert pool.open_count == 0
+
+    run_virtual(lambda _: test())
