@@ -19,7 +19,7 @@ from __future__ import annotations
 
 import logging
 from functools import partial
-from typing import NamedTuple, NoReturn
+from typing import Final, NamedTuple, NoReturn
 
 from ...cluster.process.file_system import is_out_of_space
 from ...cluster.process.time_slice import TimeSlice, next_turn
@@ -70,6 +70,9 @@ from .state_file import Doubt
 from .summaries import Summaries
 
 logger = logging.getLogger(__name__)
+
+_POSITION_MAX: Final = 2**31 - 1
+"""An index cannot point to a batch that begins later in its segment."""
 
 
 class LogInternals(NamedTuple):
@@ -636,7 +639,8 @@ class PartitionLog:
     def _may_roll(self, rolling: Rolling, last_offset: int, *, is_marker: bool) -> bool:
         """Returns False if a batch that needs a new segment goes into the old one, because it cannot wait."""
         active = self.segments.active
-        if rolling is Rolling.AT_ONCE or last_offset - active.base_offset > RELATIVE_OFFSET_MAX:
+        exceeds_index = last_offset - active.base_offset > RELATIVE_OFFSET_MAX or active.size > _POSITION_MAX
+        if rolling is Rolling.AT_ONCE or exceeds_index:
             return True
         if is_marker:
             return False

@@ -3,22 +3,28 @@
 from __future__ import annotations
 
 import asyncio
+from dataclasses import replace
 from functools import partial
+from pathlib import Path
 from random import Random
 
 import pytest
 from harness.fake_file_system import FakeFileSystem
 from harness.held_threads import HeldThreads
-from harness.log_builder import DIRECTORY, NOW_MS, append, end, new_log, reopened, write
+from harness.log_builder import DIRECTORY, NOW_MS, PLACE, append, end, new_log, reopened, write
 from harness.record_batches import record_batch
 from harness.virtual_loop import run_virtual
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.producers import producer_entry
+from klamm.broker.log.recovery.loader import create_log
 from klamm.broker.log.rolling import Rolling, UnpreparedAppend
+from klamm.broker.log.segments.descriptor_pool import DescriptorPool
+from klamm.cluster.process.file_system import RealFileSystem
 from klamm.proto.errors import KafkaStorageError
-from klamm.proto.identifiers import LeaderEpoch
+from klamm.proto.identifiers import LeaderEpoch, ProducerEpoch, ProducerId
 from klamm.proto.records.batch import set_offset_and_epoch
+from klamm.proto.records.transaction_marker import TransactionMarker
 
 
 def add(log: PartitionLog, rolling: Rolling) -> None:
@@ -78,6 +84,19 @@ def test_a_failed_sync_in_the_thread_fails_the_append() -> None:
         assert log.flusher.needs_first_name
 
     run_virtual(test)
+
+
+def test_markers_do_not_grow_a_segment_beyond_what_its_index_can_hold(tmp_path: Path) -> None:
+    config = LogConfig(segment_bytes=2**31 - 1, index_interval_bytes=0)
+    place = replace(PLACE, directory=str(tmp_path / "topic-0"))
+    log = create_log(RealFileSystem(), DescriptorPool(10), place, config, NOW_MS)
+    append(log)
+    log.segments.active.file_ends_at(config.segment_bytes - 1)  # the file is sparse
+    for producer_id in range(2):
+        marker = TransactionMarker(ProducerId(producer_id), ProducerEpoch(0), LeaderEpoch(0), commits=True)
+        log.append_marker(marker, 1, leader_epoch=LeaderEpoch(0), now_ms=NOW_MS, rolling=Rolling.WHEN_PREPARED)
+    assert [segment.base_offset for segment in log.segments] == [0, 2]
+    log.close_files()
 
 
 @pytest.mark.rules("18")
