@@ -60,8 +60,7 @@ _Positions = dict[Place, list[tuple[Subscription, int]]]
 class _Stalls:
     """The stalls that one task keeps current."""
 
-    def __init__(self, clock: Clock) -> None:
-        self._clock = clock
+    def __init__(self) -> None:
         self.known: dict[Reader, Stall] = {}
         self.longest: dict[Reader, Stall] = {}  # at most one more than is shown
         self._to_search: dict[Place, list[Stall]] = defaultdict(list)
@@ -133,8 +132,8 @@ class ReaderWatch:
         self._image = image
         self._unfit_topics: list[Finding] = []
         self._clock = clock
-        self._of_groups = _Stalls(clock)
-        self._of_queues = _Stalls(clock)
+        self._of_groups = _Stalls()
+        self._of_queues = _Stalls()
         self._group_backlogs = Backlogs(_BACKLOGS_KEPT_MAX)
         self._queue_backlogs = Backlogs(_BACKLOGS_KEPT_MAX)
 
