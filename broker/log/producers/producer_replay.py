@@ -18,6 +18,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
+from typing import NamedTuple
 
 from ....proto.identifiers import Offset
 from ....proto.records.batch import RecordBatchHeader
@@ -36,6 +37,13 @@ def ignore_abort(base_offset: int, marker: AbortMarker) -> None:
     """Does nothing, for callers that need only the state."""
 
 
+class CheckedPart(NamedTuple):
+    """The part of a segment that is known to be intact: from the batch at this position and offset to the end."""
+
+    position: int
+    first_offset: int
+
+
 @dataclass(frozen=True, slots=True)
 class ProducerReplay:
     """The replay of one log, with the facts that tell damage from gaps, and deleted records from readable ones."""
@@ -51,19 +59,20 @@ class ProducerReplay:
         end_offset: int | None,
         on_abort: OnAbort = ignore_abort,
         *,
-        is_checked: bool = False,
+        checked: CheckedPart | None = None,
     ) -> Iterator[RecordBatchHeader | DamagedRange]:
         """Records the batches of a segment that `states` lacks, up to its `end_offset`, which may be unknown.
 
         Yields each header before it is recorded, so a caller can stop there, and each damaged range that waits for a
-        repair. If the segment `is_checked`, it is known to be intact, and only the headers are read.
+        repair. If all those batches lie in the `checked` part, only their headers are read.
 
         :raises OSError: the disk failed.
         """
         parts: Iterable[tuple[int, RecordBatchHeader] | DamagedRange]
         read: Callable[[int, int], bytes]
-        if is_checked:
-            parts = segment.headers(segment.position_before(states.end_offset))
+        if checked is not None and checked.first_offset <= states.end_offset:
+            # The index may lead to an earlier batch, whose header nobody has checked.
+            parts = segment.headers(max(checked.position, segment.position_before(states.end_offset)))
             read = segment.pread
         else:
             scan = SegmentScan(

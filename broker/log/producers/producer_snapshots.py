@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import logging
 from bisect import bisect_right, insort
-from collections.abc import Callable, Container
+from collections.abc import Callable, Container, Mapping
 from contextlib import suppress
 from typing import Final
 
@@ -26,7 +26,7 @@ from ..segments.segment import DELETED_SUFFIX, Segment, file_name
 from ..segments.segment_list import SegmentList
 from ..segments.segment_scan import DamagedRange
 from .open_transactions import AbortMarker
-from .producer_replay import OnAbort, ProducerReplay
+from .producer_replay import CheckedPart, OnAbort, ProducerReplay
 from .producer_state import ProducerStates
 
 logger = logging.getLogger(__name__)
@@ -237,15 +237,15 @@ class ProducerSnapshots:
         trusted: Offset,
         on_abort: OnAbort,
         on_damage: Callable[[DamagedRange, int], None],
-        checked: Container[int] = (),
+        checked: Mapping[int, CheckedPart] | None = None,
         without_producers: Container[int] = (),
     ) -> ProducerStates:
         """Returns the producer state at the log end, from the latest snapshot up to `trusted` and the batches after
         it. Calls `on_abort` with each aborted transaction that ended there. Calls `on_damage` with each range that
         waits for a repair, and the offset where the replay has begun.
 
-        The batches are checked, except in the segments whose base offsets are in `checked`. Those in
-        `without_producers` are not read at all.
+        The batches are checked, except in the parts that `checked` has for the base offsets of segments. The segments
+        in `without_producers` are not read at all.
         """
         first = segments.base_offset
         states = self.load_latest(first, min(max(trusted, first), end_offset))
@@ -264,7 +264,8 @@ class ProducerSnapshots:
                 continue
             # If earlier segments had to be read, write a snapshot at once, so that they are not read again.
             self.due_in = _DISTANCE_BYTES if states.end_offset == begin else 0
-            for part in replay.run(states, segment, end, on_abort, is_checked=segment.base_offset in checked):
+            checked_part = None if checked is None else checked.get(segment.base_offset)
+            for part in replay.run(states, segment, end, on_abort, checked=checked_part):
                 if isinstance(part, DamagedRange):
                     is_complete = False
                     on_damage(part, begin)

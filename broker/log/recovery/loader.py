@@ -592,8 +592,7 @@ class LogLoader:
         """Returns the state of the producers, and the offset from which damage has kept batches from it."""
         trusted = end if self._unsynced_from is None else self._unsynced_from
         intact = {base for base, scanned in self._scanned.items() if not scanned.ranges}
-        # A replay begins at an index entry, which may lie in a front that nobody has checked.
-        checked = {base for base in intact if not self._scanned[base].has_trusted_front}
+        checked = {base: self._scanned[base].read_part for base in intact}
         unconcerned = {base for base in intact if not self._scanned[base].concerns_producers}
         missed: list[int] = []
 

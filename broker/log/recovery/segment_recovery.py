@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 from ....proto.records.batch import TRANSACTIONAL_FLAG
 from ..epoch_cache import EpochCache
 from ..producers.open_transactions import AbortMarker
-from ..producers.producer_replay import ProducerReplay, record_batch
+from ..producers.producer_replay import CheckedPart, ProducerReplay, record_batch
 from ..producers.producer_snapshots import ProducerSnapshots
 from ..producers.producer_state import ProducerStates
 from ..segments.batch_run import lacks_records
@@ -33,6 +33,7 @@ class ScannedSegment:
     """What was found in one segment."""
 
     end_offset: int  # of its last intact batch
+    read_part: CheckedPart  # intact unless there are `ranges`
     has_trusted_front: bool = False  # its first batches were not read
     concerns_producers: bool = False  # a batch that was read has a producer, or compaction may have removed one
     runs: list[EpochRun] = field(default_factory=list)
@@ -113,7 +114,7 @@ class SegmentRecovery:
 
         With a `front`, whose index entries must be loaded, it reads only the batches after that.
         """
-        scanned = ScannedSegment(segment.base_offset)
+        scanned = ScannedSegment(segment.base_offset, CheckedPart(0, segment.base_offset))
         size = segment.size
         states: ProducerStates | None = None
         run = EpochRun(-1, 0, 0, 0)
@@ -124,7 +125,8 @@ class SegmentRecovery:
             parts = scan.run()
         else:
             summary = front.summary
-            scanned = ScannedSegment(summary.end_offset, has_trusted_front=True)
+            read_part = CheckedPart(summary.size, summary.end_offset)
+            scanned = ScannedSegment(summary.end_offset, read_part, has_trusted_front=True)
             scanned.runs += runs_of(summary.epochs, summary.end_offset)
             states = self._states = front.states
             self._has_missed = False

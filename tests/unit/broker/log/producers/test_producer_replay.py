@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from unittest.mock import Mock
 
 import pytest
+from crc32c import crc32c
 from harness.fake_file_system import FakeFileSystem
 from harness.keyed_logs import run_in_line
 from harness.log_builder import NOW_MS, append, content, end, new_log, reopened, write
@@ -15,6 +17,7 @@ from klamm.broker.log.log_repair import LogRepair
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.producers.producer_state import ProducerStates
 from klamm.broker.log.repair_piece import PeerLog, checked_piece
+from klamm.broker.log.segments import segment_scan
 from klamm.proto.identifiers import Offset
 from klamm.proto.records.batch import batches, filler
 
@@ -203,3 +206,16 @@ def test_a_wrong_base_offset_in_a_trusted_front_hides_no_later_batch() -> None:
     started = reopened(disk, config, log_start_offset=0, kept_power=True)
     assert not started.damage, "the start has not read the front"
     assert started.producer_states.encode() == log.producer_states.encode()
+
+
+def test_a_start_checks_the_batches_after_a_trusted_front_only_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    disk = FakeFileSystem()
+    log = new_log(disk, CONFIG)
+    for sequence in range(300):
+        if sequence == 200:
+            log.summarize_if_due()
+        append(log, producer_id=IDEMPOTENT, producer_epoch=0, base_sequence=sequence)
+    checksums = Mock(wraps=crc32c)
+    monkeypatch.setattr(segment_scan, "crc32c", checksums)
+    assert reopened(disk, CONFIG, kept_power=True).producer_states.encode() == log.producer_states.encode()
+    assert 100 <= checksums.call_count < 110
