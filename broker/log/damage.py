@@ -374,7 +374,7 @@ class LogDamage:
         numbers = struct.unpack_from(f">{count}q", data)
         self._saved = data or b"unreadable"
         if count < 4 or numbers[0] != crc32c(data[8:]):
-            self.lose_state(producers_from=0)
+            self.lose_state(producers_from=self._segments.base_offset)
             return
         self.lose_state(
             None if numbers[1] == _NONE else numbers[1], None if numbers[2] == _NONE else (numbers[2], numbers[3])

@@ -418,6 +418,8 @@ class LogRepair:
             if damage.producers_unknown_from is not None and not is_outdated():
                 trusted = Offset(damage.producers_unknown_from)
                 first, end = min(first, trusted), log.log_end_offset + 1
+                # If the damaged segment was deleted, even the snapshot where the log begins lacks its batches.
+                self._snapshots.remove_between(trusted + 1, log.segments.base_offset + 1)
                 log.replay_producers(trusted, ignore_abort)  # the indexes are rebuilt segment by segment
             for segment in log.segments.from_offset(first):
                 if is_outdated():

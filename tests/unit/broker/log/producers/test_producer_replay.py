@@ -14,6 +14,7 @@ from harness.record_batches import record_batch
 from klamm.broker.log.copy_source import producers_at
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.log_repair import LogRepair
+from klamm.broker.log.log_retention import delete_expired_segments
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.producers.producer_state import ProducerStates
 from klamm.broker.log.repair_piece import PeerLog, checked_piece
@@ -219,3 +220,23 @@ def test_a_start_checks_the_batches_after_a_trusted_front_only_once(monkeypatch:
     monkeypatch.setattr(segment_scan, "crc32c", checksums)
     assert reopened(disk, CONFIG, kept_power=True).producer_states.encode() == log.producer_states.encode()
     assert 100 <= checksums.call_count < 110
+
+
+@pytest.mark.rules("17", "T18")
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_rebuild_does_not_trust_a_snapshot_that_lacks_batches_of_a_deleted_segment(restarts: bool) -> None:
+    disk, log = filled()
+    marker = end(log, OPEN).base_offset
+    append(log)
+    wipe(disk, log, marker, marker + 1)
+    log = restarted(disk)
+    log.roll(NOW_MS)
+    start = log.log_end_offset
+    append(log)
+    log.advance_log_start_to(start)
+    assert delete_expired_segments(log, NOW_MS, log.log_end_offset) == 1
+    if restarts:
+        log = reopened(disk, CONFIG, log_start_offset=start, kept_power=True)
+    run_in_line(LogRepair(log).rebuild_state())
+    assert not log.damage and not log.producer_states.transactions
+    assert not reopened(disk, CONFIG, log_start_offset=start, kept_power=True).producer_states.transactions
