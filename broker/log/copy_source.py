@@ -76,15 +76,16 @@ async def producers_at(log: PartitionLog, offset: int) -> ProducerStates:
     truncations = log.truncations
     snapshots = log.internals.snapshots
     replay = log.producer_replay()
+    unknown_from = log.damage.producers_unknown_from  # later snapshots lack batches
+    trusted = offset if unknown_from is None else min(offset, unknown_from)
     work_bytes = 0
     try:
-        states = snapshots.read_latest(log.segments.base_offset, offset)
+        states = snapshots.read_latest(log.segments.base_offset, trusted)
         segments = [segment for segment in log.segments.from_offset(states.end_offset) if segment.base_offset < offset]
         for segment in segments:
             if states.end_offset >= offset:
                 break
-            end_offset = None if segment is log.segments.active else log.segments.end_of(segment)
-            for part in replay.run(states, segment, end_offset):
+            for part in replay.run(states, segment, log.damage.end_of(segment)):
                 if isinstance(part, DamagedRange):
                     if part.first_offset >= offset:
                         break

@@ -12,6 +12,7 @@ from harness.keyed_logs import run_in_line
 from harness.log_builder import NOW_MS, append, content, end, new_log, reopened, write
 from harness.record_batches import record_batch
 from klamm.broker.log.copy_source import producers_at
+from klamm.broker.log.errors import LogCorruptError
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.log_repair import LogRepair
 from klamm.broker.log.log_retention import delete_expired_segments
@@ -240,3 +241,27 @@ def test_a_rebuild_does_not_trust_a_snapshot_that_lacks_batches_of_a_deleted_seg
     run_in_line(LogRepair(log).rebuild_state())
     assert not log.damage and not log.producer_states.transactions
     assert not reopened(disk, CONFIG, log_start_offset=start, kept_power=True).producer_states.transactions
+
+
+@pytest.mark.rules("17", "39")
+def test_an_upload_notices_damage_that_reaches_the_log_end() -> None:
+    disk, log = filled()
+    data = disk.files[log.segments.active.path].data
+    begin = log.internals.reader.locate(8)[1]
+    data[begin:] = bytes(len(data) - begin)
+    with pytest.raises(LogCorruptError):
+        run_in_line(producers_at(log, END - 1))
+
+
+@pytest.mark.rules("17", "T18")
+def test_an_upload_does_not_trust_a_snapshot_that_lacks_damaged_batches() -> None:
+    disk, log = filled()
+    marker = end(log, OPEN).base_offset
+    append(log)
+    wipe(disk, log, marker, marker + 1)
+    log = restarted(disk)
+    log.roll(NOW_MS)
+    with pytest.raises(LogCorruptError):
+        run_in_line(producers_at(log, log.log_end_offset))
+    log.advance_log_start_to(log.log_end_offset)
+    assert not run_in_line(producers_at(log, log.log_end_offset)).transactions
