@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable, Sequence
 from random import Random
 from typing import Any, Final
 
+from klamm.broker.log.checkpoints import LOG_START_CHECKPOINT
 from klamm.broker.log.state_file import SLOT_POSITIONS, STATE_FILE
 from klamm.proto.errors import KafkaError
 from klamm.proto.records.batch import RecordBatchHeader, batches
@@ -151,10 +152,20 @@ def damage_segment(world: ClusterWorld, random: Random) -> None:
     _on_a_broker(world, random, is_wanted, lambda node, path: _damage(world, node, path, random))
 
 
+def _stored_log_start(node: BrokerNode) -> int:
+    """Returns the log start of t-0 in a broker's checkpoint; 0 if it has none."""
+    file = node.disk.files.get(f"{BROKER_FOLDER}/{LOG_START_CHECKPOINT}")
+    found = None if file is None else re.search(rb"^t 0 (\d+)$", bytes(file.data), re.MULTILINE)
+    return 0 if found is None else int(found[1])
+
+
 def damage_deleted_records(world: ClusterWorld, random: Random) -> None:
     """Zeroes a producer's deleted batch, most often a marker, and now and then the deleted ones after it.
 
     A replay may have to begin before it, because the snapshots can be lost too.
+
+    A batch counts as deleted only below the log start that its broker has stored. Otherwise it is readable again after
+    a kill, and the injector, which spares no deleted record, could destroy its last copy.
     """
     topic = world.damage.image.topics.get("t")
     if topic is None:
@@ -163,20 +174,25 @@ def damage_deleted_records(world: ClusterWorld, random: Random) -> None:
 
     aims_at_marker = random.random() < 0.7
 
-    def is_target(header: RecordBatchHeader) -> bool:
+    def hidden_below(node: BrokerNode) -> int:
+        return min(deleted_below, _stored_log_start(node))
+
+    def is_target(header: RecordBatchHeader, start: int) -> bool:
         is_of_kind = header.is_control if aims_at_marker else header.producer_id >= 0
-        return is_of_kind and header.next_offset <= deleted_below
+        return is_of_kind and header.next_offset <= start
 
     def is_wanted(node: BrokerNode, path: str) -> bool:
         if not is_segment(path) or partition_named_by(path) != "t-0":
             return False
-        return any(is_target(header) for _, header in _batches_in(bytes(node.disk.files[path].data)))
+        start = hidden_below(node)
+        return any(is_target(header, start) for _, header in _batches_in(bytes(node.disk.files[path].data)))
 
     def strike(node: BrokerNode, path: str) -> bool:
         found = _batches_in(bytes(node.disk.files[path].data))
-        first = random.choice([index for index, (_, header) in enumerate(found) if is_target(header)][-2:])
+        start = hidden_below(node)
+        first = random.choice([index for index, (_, header) in enumerate(found) if is_target(header, start)][-2:])
         following = found[first : first + random.choice((1, 1, 3, 10))]
-        position, header = [each for each in following if each[1].next_offset <= deleted_below][-1]
+        position, header = [each for each in following if each[1].next_offset <= start][-1]
         if not world.damage.zero(node, path, found[first][0], position + header.size_bytes):
             return False
         if random.random() < 0.9:

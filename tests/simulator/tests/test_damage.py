@@ -10,10 +10,10 @@ import pytest
 from klamm.client import NewTopic
 from klamm.proto.identifiers import BrokerId
 from klamm.proto.problems_pb2 import ProblemKind
-from simulator.damage.faults import DAMAGE_FAULTS
+from simulator.damage.faults import DAMAGE_FAULTS, damage_deleted_records
 from simulator.damage.lost_quorum import metadata_copies, recover_from_copies
 from simulator.damage.scripts import BLACKOUT, KINDS, draw_script
-from simulator.faults import operate
+from simulator.faults import delete_records, operate
 from simulator.oracles.sight import replicas
 from simulator.run import run_script
 from simulator.schedule import SLOW_LINK_SETTINGS, draw, draw_mixed, with_bucket, with_slow_links, with_two_disks
@@ -142,3 +142,22 @@ def test_the_scripts_use_every_fault_of_damage() -> None:
     assert used - {"calm", "kill_all", "reconnect", "preferred", "delete_records"} == {
         fault.__name__ for fault in DAMAGE_FAULTS
     }
+
+
+@pytest.mark.parametrize("is_stored", [False, True])
+def test_deleted_records_are_damaged_only_below_a_log_start_that_survives_a_kill(is_stored: bool) -> None:
+    async def script(world: ClusterWorld) -> None:
+        await asyncio.sleep(1.8)
+        delete_records(world, Random(1))
+        await asyncio.sleep(0.1)
+        for node in world.brokers.values():
+            if is_stored:
+                node.request_stop()
+            else:
+                node.kill()
+        await world.until(lambda: not any(node.running for node in world.brokers.values()), "the brokers are down")
+        random = Random(5)
+        for _ in range(3):
+            damage_deleted_records(world, random)
+
+    assert (".log zero " in run_script(script, seed=5).transcript) is is_stored
