@@ -119,6 +119,11 @@ class _Backlink:
         if self._log is not None:
             self._log._damage_found()
 
+    def find_abort_markers(self, base_offset: int) -> list[AbortMarker]:
+        if self._log is None:
+            raise FileNotFoundError("the log has been removed")
+        return self._log._find_abort_markers(base_offset)
+
 
 class PartitionLog:
     """The log of one replica on this broker."""
@@ -161,7 +166,7 @@ class PartitionLog:
         self._prepared_to_roll: Segment | None = None
         storage.attach(self)
         parts.aborted.log_opened(
-            self._find_abort_markers, partial(self.damage.check_rebuilt_aborts, parts.snapshots.latest_up_to)
+            backlink.find_abort_markers, partial(self.damage.check_rebuilt_aborts, parts.snapshots.latest_up_to)
         )
 
         # What recovery found when the log was opened. The records from the log end up to `missing_up_to` were
