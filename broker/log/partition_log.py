@@ -403,8 +403,8 @@ class PartitionLog:
             raise self.storage.failed()
         segment = self.segments.active
         try:
-            if segment.indexes_unloaded:
-                self._reader.load_indexes(segment)
+            if segment.indexes_unloaded:  # each append comes here, so it saves the call
+                self._reader.load_index_tails(segment)
             if leader_epoch != self._epochs.latest:
                 self._epochs.assign(leader_epoch, base_offset)
             if segment.must_roll(size, max_timestamp, last_offset, now_ms, self.config):
@@ -506,7 +506,7 @@ class PartitionLog:
         run: list[RecordBatchHeader] = []
         try:
             if self.segments.active.indexes_unloaded:
-                self._reader.load_indexes(self.segments.active)
+                self._reader.load_index_tails(self.segments.active)
             may_wait = rolling is Rolling.WHEN_PREPARED and not restarts  # a restart has changed the log already
             if may_wait and self._would_roll(headers, len(records), now_ms):
                 self._require_prepared_roll()
@@ -617,7 +617,7 @@ class PartitionLog:
         """
         if self.segments.active.size:
             try:
-                self._reader.load_indexes(self.segments.active)
+                self._reader.load_index_tails(self.segments.active)
                 self.begin_segment(self.log_end_offset, now_ms)
             except (OSError, CorruptFileError) as error:
                 raise self.storage.error("cannot begin a new segment", error) from error

@@ -236,7 +236,9 @@ def check_small_files(log: PartitionLog, segment: Segment, *, is_index_wrong: bo
         parts.epochs.verify()
         _check_topic_id(log)
         log.state.verify()
-    if segment is not active and not parts.reader.is_reading(segment):
+    if segment is active:
+        segment.unload_index_fronts()
+    elif not parts.reader.is_reading(segment):
         segment.unload_indexes()
 
 

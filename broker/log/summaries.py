@@ -73,10 +73,13 @@ class Summaries:
             self._write(segment, summary)
 
     def write_active(self, states: ProducerStates) -> None:
-        """Summarizes the active segment as it is now. `states` is the state of the producers at the log end."""
+        """Summarizes the active segment as it is now, and frees the index entries that this has written.
+
+        `states` is the state of the producers at the log end.
+        """
         segment = self._segments.active
         self._snapshots.set_unsummarized(0, 0)  # also after a failure, so that not every round tries again
-        if not segment.size or self._damage:
+        if not segment.size:
             return
         try:
             segment.maybe_write_indexes(final=False)
@@ -85,6 +88,9 @@ class Summaries:
             for index in (segment.offset_index, segment.time_index):
                 if index.is_loaded:
                     index.disown_file()
+            return
+        segment.unload_index_fronts()
+        if self._damage:
             return
         replaced = self._snapshots.write_interim(states, segment.base_offset)
         self.write(segment)
@@ -171,7 +177,7 @@ def _outer_headers(segment: Segment) -> tuple[bytes, bytes]:
     old = segment.summary
     if old is not None and old.size == segment.size:
         return old.first_batch, old.last_batch
-    was_loaded = segment.offset_index.is_loaded
+    was_loaded = segment.offset_index.has_tail
     indexed = segment.offset_index.last()
     if not was_loaded:
         segment.unload_indexes()

@@ -3,18 +3,24 @@
 Entries are kept in memory in the format of the file, and written when the segment is summarized, rolled or closed. So
 an append needs no second system call. That is safe because a start after a crash indexes the batches again that no
 summary covers. A file is compared with its checksum whenever it is loaded (rule 40).
+
+An active segment keeps only the *tail* of an index in memory: the entries that are not written yet, and a few before
+them for readers near the end of the log. The *front* is loaded when it is needed, like the index of a closed segment.
 """
 
 from __future__ import annotations
 
 import struct
-from typing import ClassVar, Self
+from typing import ClassVar, Final, Self
 
 from crc32c import crc32c
 
 from ....cluster.process.file_system import FileSystem, sync_file, write_all
 from ..checked_file import read_small_file
 from ..errors import CorruptFileError
+
+_TAIL_ENTRIES: Final = 256
+"""With the default `index.interval.bytes`, these cover at least the last MiB of the log, which is one usual fetch."""
 
 
 class IndexFile:
@@ -28,8 +34,10 @@ class IndexFile:
         self.base_offset = base_offset
         self.entries_max = size_bytes_max // self.entry.size
         self._full_bytes = (self.entries_max - 1) * self.entry.size
-        self._entries: bytearray | None = None
-        # Bytes of `_entries` that are in the file, which is never longer. -1: there is no file, or another index owns
+        self._entries: bytearray | None = None  # those after the front; never empty if there is a front
+        self._front_bytes = 0  # of the entries before `_entries`, which are only in the file; at most `_written`
+        self._front_checksum = 0
+        # Bytes of the index that are in the file, which is never longer. -1: there is no file, or another index owns
         # it.
         self._written = -1
         self._checksum: int | None = None  # of the file; None if there is no file that this index knows
@@ -46,39 +54,78 @@ class IndexFile:
         self.path = path
 
     def load(self) -> None:
-        """Loads the entries into memory.
+        """Loads all entries into memory.
 
         :raises CorruptFileError, OSError: as `loaded`.
         """
         if self._entries is None:
             self._load()
+        elif self._front_bytes:
+            front = self._read_front(self._front_bytes, self._front_checksum)[: self._front_bytes]
+            self._hold_all(bytearray().join((front, self._entries)))
 
     @property
     def loaded(self) -> bytearray:
-        """The bytes of the entries.
+        """The bytes of all entries.
 
         :raises CorruptFileError: the file is missing or is not an index.
+        """
+        self.load()
+        return self.tail
+
+    @property
+    def tail(self) -> bytearray:
+        """The bytes of the last entries, to which new ones are added. It is empty only if the index is.
+
+        :raises CorruptFileError: as `loaded`, unless `has_tail`.
         """
         if self._entries is None:
             self._load()
         assert self._entries is not None
         return self._entries
 
+    def holds(self, column: int, value: int) -> bool:
+        """Returns True if `entries_from` need not read the file."""
+        entries = self._entries
+        if entries is None:
+            return False
+        return not self._front_bytes or self.entry.unpack_from(entries)[column] <= value
+
+    def entries_from(self, column: int, value: int) -> bytearray:
+        """Returns the bytes of the last entry whose number in `column` is at most `value`, and of all later ones.
+        Earlier entries may precede them.
+
+        :raises CorruptFileError: as `loaded`.
+        """
+        if not self.holds(column, value):
+            entries = self.loaded
+            tail_start = self._tail_start()
+            if tail_start and self.entry.unpack_from(entries, tail_start)[column] <= value:
+                self.unload_front()  # this is the first reader after a start, and it is near the end
+        return self.tail
+
     @property
     def count(self) -> int:
-        return len(self.loaded) // self.entry.size
+        return self._size_bytes() // self.entry.size
+
+    def _size_bytes(self) -> int:
+        return len(self.tail) + self._front_bytes
 
     @property
     def is_full(self) -> bool:
         """True if the segment must be rolled. One place is reserved for the entry that is added when it closes."""
         entries = self._entries  # each append asks, so there is no further call
-        return len(self.loaded if entries is None else entries) >= self._full_bytes
+        return len(self.tail if entries is None else entries) + self._front_bytes >= self._full_bytes
 
     def start_empty(self) -> None:
         """Drops all entries, and ignores the content of the file."""
-        self._entries = bytearray()
+        self._hold_all(bytearray())
         self._written = -1
         self._empty_file()
+
+    def _hold_all(self, entries: bytearray) -> None:
+        self._entries = entries
+        self._front_bytes = self._front_checksum = 0
 
     def _empty_file(self) -> None:
         status = self._file_system.status(self.path)
@@ -90,12 +137,19 @@ class IndexFile:
     def _load(self) -> None:
         is_known_empty = self._checksum is not None and not self._written  # as in most logs with few records
         data = bytearray() if is_known_empty else bytearray(self._read())
-        self._entries = data
+        self._hold_all(data)
         self._written = len(data)
 
     def _read(self) -> bytes:
         data = self._read_unchecked()
         if crc32c(data) != self._checksum:
+            raise CorruptFileError(f"{self.path} has a wrong checksum")
+        return data
+
+    def _read_front(self, size: int, checksum: int) -> memoryview:
+        """Returns the whole file, of which only the first `size` bytes are checked."""
+        data = memoryview(self._read_unchecked())
+        if len(data) < size or crc32c(data[:size]) != checksum:
             raise CorruptFileError(f"{self.path} has a wrong checksum")
         return data
 
@@ -127,10 +181,8 @@ class IndexFile:
         if not size:
             self.start_empty()
             return
-        data = self._read_unchecked()
-        if len(data) < size or crc32c(data[:size]) != checksum:
-            raise CorruptFileError(f"{self.path} has a wrong checksum")
-        self._entries = bytearray(data)
+        data = self._read_front(size, checksum)
+        self._hold_all(bytearray(data))
         self._written = len(data)
         self._checksum = checksum
         self.synced = False  # the last process has written it without a sync
@@ -141,9 +193,12 @@ class IndexFile:
 
         :raises CorruptFileError, OSError: as `load`.
         """
-        if self._checksum is None or (self._entries is not None and self._written != len(self._entries)):
-            return len(self.loaded), crc32c(self.loaded)
+        if self._checksum is None or self._has_unwritten():
+            return self._size_bytes(), crc32c(self.tail, self._front_checksum)
         return self._written, self._checksum
+
+    def _has_unwritten(self) -> bool:
+        return self._entries is not None and self._written != self._size_bytes()
 
     def verify(self) -> None:
         """Reads the file again.
@@ -156,31 +211,50 @@ class IndexFile:
 
     @property
     def is_loaded(self) -> bool:
-        """True if the entries are in memory."""
+        """True if all entries are in memory."""
+        return self._entries is not None and not self._front_bytes
+
+    @property
+    def has_tail(self) -> bool:
+        """True if at least the last entries are in memory."""
         return self._entries is not None
 
     def disown_file(self) -> None:
-        """Makes the next `write_out` replace the whole file. The entries must be loaded."""
+        """Makes the next `write_out` replace the whole file. All entries must be loaded."""
         self._written = -1
 
     def last_entry(self) -> tuple[int, ...] | None:
         """Returns the two numbers of the last entry, or None."""
-        entries = self.loaded
+        entries = self.tail
         return self.entry.unpack_from(entries, len(entries) - self.entry.size) if entries else None
 
     def unload(self) -> None:
         """Frees the memory if all entries are in the file."""
-        if self._entries is not None and self._written == len(self._entries):
+        if not self._has_unwritten():
             self._entries = None
+            self._front_bytes = self._front_checksum = 0
+
+    def unload_front(self) -> None:
+        """Frees the memory of the entries that are in the file, except for the last few."""
+        entries = self._entries
+        tail_start = self._tail_start()
+        if entries is not None and tail_start:
+            self._front_checksum = crc32c(memoryview(entries)[:tail_start], self._front_checksum)
+            self._front_bytes += tail_start
+            self._entries = entries[tail_start:]
+
+    def _tail_start(self) -> int:
+        """Returns the position in `_entries` of the first entry that `unload_front` keeps."""
+        return max(self._written - self._front_bytes - _TAIL_ENTRIES * self.entry.size, 0)
 
     def write_out(self) -> None:
         """Writes new entries to the file.
 
         :raises OSError: the disk failed; it is safe to call this again.
         """
-        entries = self._entries
-        if entries is None or self._written == len(entries):
+        if not self._has_unwritten():
             return
+        entries = self.tail
         descriptor = self._file_system.open(self.path, create=True)
         if entries:
             self.synced = False
@@ -188,19 +262,23 @@ class IndexFile:
             if self._written < 0:
                 self._file_system.truncate(descriptor, 0)
             written = max(self._written, 0)
-            write_all(self._file_system, descriptor, bytes(entries[written:]), written)
+            write_all(self._file_system, descriptor, bytes(entries[written - self._front_bytes :]), written)
         finally:
             self._file_system.close(descriptor)
-        self._written = len(entries)
-        self._checksum = crc32c(entries)
+        self._written = self._size_bytes()
+        self._checksum = crc32c(entries, self._front_checksum)
 
-    def empty_half_written(self) -> None:
-        """Empties a file that `write_out` wrote only in part: the next start detects an empty index, but not a short
-        one. The entries in memory stay.
+    def discard_half_written(self) -> None:
+        """Empties a file that `write_out` wrote only in part. If the front is only in that file, it goes back to what
+        it held before instead. Either way, the next start finds that it does not fit. The entries in memory stay.
 
         :raises OSError: the disk failed.
         """
-        if self._entries is not None and self._written != len(self._entries):
+        if not self._has_unwritten():
+            return
+        if self._front_bytes:
+            self._cut_file(self._written)
+        else:
             self._empty_file()
 
     def sync(self) -> None:

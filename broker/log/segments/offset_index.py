@@ -6,10 +6,13 @@ An entry is (last offset of a batch minus the segment's base offset, position of
 from __future__ import annotations
 
 import struct
-from typing import ClassVar
+from typing import ClassVar, Final
 
 from ..errors import CorruptFileError
 from .index_file import IndexFile
+
+_OFFSET_COLUMN: Final = 0
+_POSITION_COLUMN: Final = 1
 
 
 class OffsetIndex(IndexFile):
@@ -19,7 +22,7 @@ class OffsetIndex(IndexFile):
 
     def append(self, last_offset: int, position: int) -> None:
         """Adds an entry for the batch at `position`, which ends with `last_offset`."""
-        self.loaded.extend(self.entry.pack(last_offset - self.base_offset, position))
+        self.tail.extend(self.entry.pack(last_offset - self.base_offset, position))
 
     def lookup(self, offset: int) -> tuple[int | None, int]:
         """Returns where to start searching for `offset`: (last offset of the batch there, its position), or (None, 0)
@@ -27,17 +30,18 @@ class OffsetIndex(IndexFile):
 
         :raises CorruptFileError: the file is damaged.
         """
-        slot = self._slot(offset)
+        entries = self.entries_from(_OFFSET_COLUMN, offset - self.base_offset)
+        slot = self._slot(entries, offset)
         if slot < 0:
             return None, 0
-        relative, position = self.entry.unpack_from(self.loaded, slot * self.entry.size)
+        relative, position = self.entry.unpack_from(entries, slot * self.entry.size)
         if position < 0:  # not a valid position
             raise CorruptFileError(f"{self.path} says that a batch is at position {position}")
         return self.base_offset + relative, position
 
     def between(self, position: int, end_position: int) -> dict[int, int]:
         """Returns the last offsets by position, of the entries from `position` up to `end_position`."""
-        entries = self.loaded
+        entries = self.entries_from(_POSITION_COLUMN, position)
         size = self.entry.size
         low, high = 0, len(entries) // size
         while low < high:
@@ -61,11 +65,10 @@ class OffsetIndex(IndexFile):
 
     def truncate_to(self, offset: int) -> None:
         """Removes the entries of batches that hold `offset` or later ones."""
-        self.keep(self._slot(offset - 1) + 1)
+        self.keep(self._slot(self.loaded, offset - 1) + 1)
 
-    def _slot(self, offset: int) -> int:
-        """Returns the position of the last entry up to `offset`, or -1."""
-        entries = self.loaded
+    def _slot(self, entries: bytearray, offset: int) -> int:
+        """Returns the position among `entries` of the last one up to `offset`, or -1."""
         size = self.entry.size
         relative = offset - self.base_offset
         low, high = 0, len(entries) // size

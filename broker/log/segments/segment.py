@@ -393,8 +393,8 @@ class Segment:
             if not is_out_of_space(error):
                 raise
             logger.warning("log_index_not_written path=%s error=%s", self.path, error)
-            self.offset_index.empty_half_written()
-            self.time_index.empty_half_written()
+            self.offset_index.discard_half_written()
+            self.time_index.discard_half_written()
 
     @property
     def indexes_synced(self) -> bool:
@@ -423,6 +423,11 @@ class Segment:
         self.offset_index.unload()
         self.time_index.unload()
         self.indexes_unloaded = True
+
+    def unload_index_fronts(self) -> None:
+        """Frees the memory of the written entries that neither an append nor a reader near the end needs."""
+        self.offset_index.unload_front()
+        self.time_index.unload_front()
 
     # -- reading
 

@@ -7,9 +7,11 @@ the timestamp. Both increase from entry to entry, although the timestamps of the
 from __future__ import annotations
 
 import struct
-from typing import ClassVar
+from typing import ClassVar, Final
 
 from .index_file import IndexFile
+
+_TIMESTAMP_COLUMN: Final = 0
 
 
 class TimeIndex(IndexFile):
@@ -19,7 +21,7 @@ class TimeIndex(IndexFile):
 
     def maybe_append(self, timestamp_ms: int, offset: int) -> None:
         """Adds the largest timestamp so far, and the last offset of its batch, unless it has them already."""
-        entries = self.loaded
+        entries = self.tail
         if entries and timestamp_ms <= self.entry.unpack_from(entries, len(entries) - self.entry.size)[0]:
             return
         if timestamp_ms >= 0:
@@ -30,9 +32,13 @@ class TimeIndex(IndexFile):
         last = self.last_entry()
         return (-1, self.base_offset) if last is None else (last[0], self.base_offset + last[1])
 
+    def can_look_up(self, timestamp_ms: int) -> bool:
+        """Returns True if `lookup` need not read the file."""
+        return self.holds(_TIMESTAMP_COLUMN, timestamp_ms - 1)
+
     def lookup(self, timestamp_ms: int) -> int:
         """Returns an offset such that every batch before it is older than `timestamp_ms`."""
-        entries = self.loaded
+        entries = self.entries_from(_TIMESTAMP_COLUMN, timestamp_ms - 1)
         size = self.entry.size
         low, high = 0, len(entries) // size
         while low < high:

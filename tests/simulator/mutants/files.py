@@ -111,7 +111,7 @@ MUTANTS: Final = (
         "A start takes the front of the last segment's indexes without their checksums.",
         "Look-ups by offset or time begin at a wrong place.",
         (40,),
-        (rewrite(IndexFile, "load_front", (" or crc32c(data[:size]) != checksum", "")),),
+        (rewrite(IndexFile, "load_front", ("(size, checksum)", "(size, crc32c(self._read_unchecked()[:size]))")),),
         damage=("files",),
     ),
     Mutant(
