@@ -2,19 +2,21 @@
 
 from __future__ import annotations
 
+import os
 import re
 import sys
 from collections import deque
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from itertools import chain
 from operator import itemgetter
 from pathlib import Path
 from time import sleep
-from typing import Annotated, Final
+from typing import Annotated, BinaryIO, Final
 
 import typer
 
 from ..client.environment import share_a_broker
+from ..cluster.process.log_rotation import OLDER_LOG_SUFFIX
 from ..deploy.machine import control_process
 from ..deploy.machine.errors import DeployError
 from ..deploy.machine.layout import BROKER, ClusterLayout
@@ -91,25 +93,39 @@ def _log_paths(layout: ClusterLayout, names: list[str]) -> list[Path]:
 
 
 class _LogFile:
-    """Remembers how far a file was read. The file may not exist yet."""
+    """Remembers how far a log was read. Its file may not exist yet, and may be rotated at any time."""
 
     def __init__(self, path: Path) -> None:
-        self._path = path
-        self._position = 0
+        self._paths = (path.with_name(path.name + OLDER_LOG_SUFFIX), path)
+        self._positions: dict[int, int] = {}  # by inode, which a file keeps when it is renamed
         self._time = ""
 
     def new_lines(self, last: int | None) -> list[tuple[str, str]]:
         """Returns each line with its time. A line without one, as in a traceback, has that of the line before it."""
         entries = []
-        with suppress(FileNotFoundError), self._path.open("rb") as file:
-            is_truncated = self._path.stat().st_size < self._position
-            file.seek(0 if is_truncated else self._position)
-            for data in deque(file, last):
-                line = data.decode(errors="replace").rstrip("\n")
-                self._time = time[0] if (time := _TIME.match(line)) else self._time
-                entries.append((self._time, line))
-            self._position = file.tell()
+        for data in self._read(last):
+            line = data.decode(errors="replace").rstrip("\n")
+            self._time = time[0] if (time := _TIME.match(line)) else self._time
+            entries.append((self._time, line))
         return entries
+
+    def _read(self, last: int | None) -> deque[bytes]:
+        lines = deque[bytes](maxlen=last)
+        positions: dict[int, int] = {}
+        with ExitStack() as stack:
+            files: list[BinaryIO] = []
+            for path in reversed(self._paths):  # in this order, a rotation in between hides no file
+                with suppress(FileNotFoundError):
+                    files.append(stack.enter_context(path.open("rb")))
+            for file in reversed(files):
+                status = os.fstat(file.fileno())
+                position = positions.get(status.st_ino, self._positions.get(status.st_ino, 0))
+                is_truncated = status.st_size < position
+                file.seek(0 if is_truncated else position)
+                lines.extend(file)
+                positions[status.st_ino] = file.tell()
+        self._positions = positions
+        return lines
 
 
 def _print_new_lines(files: list[_LogFile], last: int | None) -> None:

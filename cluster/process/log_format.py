@@ -13,6 +13,7 @@ import sys
 
 from .bounded_log import BoundedRecords
 from .log_levels import ROOT, set_log_levels
+from .log_rotation import stderr_handler
 
 _STDOUT_DESCRIPTOR = 1
 _STDERR_DESCRIPTOR = 2
@@ -32,7 +33,7 @@ def log_to_stderr(node: str, level: str) -> None:
     """
     raw = io.FileIO(_STDERR_DESCRIPTOR, "w", closefd=False)
     sys.stderr = io.TextIOWrapper(raw, "utf-8", "backslashreplace", write_through=True)
-    handler = logging.StreamHandler(sys.stderr)
+    handler = stderr_handler()
     handler.setFormatter(JournalFormatter(node) if _is_stderr_the_journal() else LineFormatter(node))
     handler.addFilter(should_log)
     handler.addFilter(BoundedRecords(_GRPC_LOGGER))

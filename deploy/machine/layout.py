@@ -38,6 +38,7 @@ CONTROLLER: Final = "controller"
 BROKER: Final = "broker"
 REGISTRY: Final = "registry"
 COMBINED: Final = "node"
+LOG_FILE: Final = "log.txt"
 CONFIG_FILE: Final = "node.properties"
 BUCKET_FOLDER: Final = "bucket"
 _LONG_PROCESS: Final = f"{CONTROLLER}-99"
@@ -103,8 +104,8 @@ class NodeSpec:
 
     @property
     def log_path(self) -> Path:
-        """The log file. It covers all starts of the node."""
-        return self.folder / "log.txt"
+        """The log file. It covers all starts of the node, but those of `klamm up` rotate it."""
+        return self.folder / LOG_FILE
 
     @property
     def data_folder(self) -> Path:

@@ -23,6 +23,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Self
 
+from ...cluster.process.log_rotation import ROTATED_LOG_VARIABLE
 from ...proto.operating_system import can_run_servers, lock_file
 from . import control_process
 from .cluster_processes import ClusterProcesses
@@ -36,6 +37,7 @@ from .layout import (
     BUCKET_FOLDER,
     COMBINED,
     CONTROLLER,
+    LOG_FILE,
     REGISTRY,
     ClusterLayout,
     NodeSpec,
@@ -143,7 +145,12 @@ class StandingCluster:
         self.layout = layout
         self._command = command
         self.processes = ClusterProcesses(
-            layout, command=command, identities=identities, on_spawn=self._spawned, launcher=LAUNCHER
+            layout,
+            command=command,
+            environment={ROTATED_LOG_VARIABLE: LOG_FILE},
+            identities=identities,
+            on_spawn=self._spawned,
+            launcher=LAUNCHER,
         )
 
     @classmethod

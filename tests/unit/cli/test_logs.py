@@ -65,3 +65,16 @@ def test_another_cluster_is_refused_but_the_address_of_this_one_is_not() -> None
     refused = run_klamm("logs", "--brokers", "there:9192", is_known=True)
     assert (refused.returncode, refused.stdout) == (1, "") and "journalctl" in refused.stderr
     assert "there is no cluster" in run_klamm("logs", "--folder", "other", is_known=True).stderr
+
+
+def test_no_line_is_missed_or_repeated_when_a_log_is_rotated() -> None:
+    path = Path(".klamm", "broker-3", "log.txt")
+    write("broker-3", (1, "first"))
+    followed = logs_module._LogFile(path)
+    assert len(followed.new_lines(None)) == 1
+    write("broker-3", (2, "second"))
+    path.rename(f"{path}.1")
+    write("broker-3", (3, "third"), (4, "fourth"), (5, "fifth"))
+    assert [line.split()[-1] for _, line in followed.new_lines(None)] == ["second", "third", "fourth", "fifth"]
+    assert followed.new_lines(None) == []
+    assert logs("broker-3", "--last", "4") == ["second", "third", "fourth", "fifth"]

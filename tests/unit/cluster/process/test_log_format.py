@@ -98,3 +98,35 @@ def test_only_the_journal_gets_the_priority_of_each_line(tmp_path: Path, is_jour
         subprocess.run([sys.executable, "-c", program], stderr=stderr, env=environment, check=True)
     prefixes = [line[:3] for line in log.read_text().splitlines() if line.startswith("<")]
     assert prefixes == (["<6>", "<4>", "<2>", "<2>", "<3>", "<3>"] if is_journal else [])
+
+
+@pytest.mark.parametrize("named", ["log.txt", "another.txt"])
+def test_the_processes_of_a_node_rotate_their_log_if_the_starter_names_it(tmp_path: Path, named: str) -> None:
+    """The child stands for a worker, which still has the old file when the parent has rotated it."""
+    program = """
+import logging, os, sys
+from klamm.cluster.process import log_format, log_rotation
+log_rotation.LOG_BYTES_MAX = 1_000
+log_format.log_to_stderr("broker-1", "INFO")
+log = logging.getLogger("klamm").info
+log("x" * 1_000 + " dropped")
+log("x" * 1_000 + " older")
+readable, writable = os.pipe()
+if os.fork() == 0:
+    os.read(readable, 1)
+    log("worker")
+    os._exit(0)
+log("parent")
+os.write(writable, b"!")
+os.wait()
+print("crash", file=sys.stderr)
+"""
+    (tmp_path / "another.txt").touch()
+    environment = {**os.environ, "KLAMM_ROTATED_LOG": named}
+    with (tmp_path / "log.txt").open("ab") as log:
+        subprocess.run([sys.executable, "-P", "-c", program], cwd=tmp_path, env=environment, stderr=log, check=True)
+    words = {path.name: [line.split()[-1] for line in path.read_text().splitlines()] for path in tmp_path.glob("log*")}
+    if named == "log.txt":
+        assert words == {"log.txt.1": ["older"], "log.txt": ["parent", "worker", "crash"]}
+    else:
+        assert words == {"log.txt": ["dropped", "older", "parent", "worker", "crash"]}

@@ -11,10 +11,12 @@ import socket
 from collections.abc import Iterator
 from pathlib import Path
 
+import psutil
 import pytest
 from harness.fake_cluster import fake_command
 from harness.folder_state import folder_state
 from harness.free_ports import free_range
+from klamm.cluster.process.log_rotation import ROTATED_LOG_VARIABLE
 from klamm.deploy.local import LocalCluster
 from klamm.deploy.machine.errors import ClusterStateError, NodeStartError, NodeStateError, PortInUseError
 from klamm.deploy.machine.node_process import ProcessState
@@ -78,6 +80,14 @@ def test_a_loaded_cluster_finds_its_processes(clusters: Clusters) -> None:
     assert [again.processes.pid(spec) for spec in again.layout.nodes] == [
         first.processes.pid(spec) for spec in first.layout.nodes
     ]
+
+
+def test_the_nodes_are_asked_to_rotate_their_logs(clusters: Clusters) -> None:
+    cluster = clusters.create()
+    _start(cluster)
+    for spec in cluster.layout.nodes:
+        process = psutil.Process(cluster.processes.pid(spec))
+        assert Path(process.cwd(), process.environ()[ROTATED_LOG_VARIABLE]).samefile(spec.log_path)
 
 
 def test_stop_reports_progress_and_start_keeps_the_ports(clusters: Clusters) -> None:
