@@ -21,7 +21,8 @@ DEAD: Final = "Dead"
 """The state of a group that does not exist, as in Kafka."""
 SHARE: Final = "share"
 """The type of a share group."""
-_WITHOUT_MEMBERS: Final = ("Empty", DEAD)
+WITHOUT_MEMBERS: Final = ("Empty", DEAD)
+"""The states of a group that has no members."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -137,7 +138,7 @@ def _check_has_no_members(admin: Admin, group_id: str, *, is_share_group: bool) 
     except GroupIdNotFoundError:
         return False
     check_type(group, is_share_group=is_share_group)
-    if group.state not in _WITHOUT_MEMBERS:
+    if group.state not in WITHOUT_MEMBERS:
         raise NonEmptyGroupError(
             f"group {group_id!r} is {group.state} and has {len(group.members)} members; stop them first, because they "
             "would overwrite the new offsets"

@@ -10,10 +10,10 @@ from typing import Final
 
 from ...client import AsyncAdmin
 from ...client.operations.lag import partition_lags
-from ...client.operations.offset_reset import SHARE
+from ...client.operations.offset_reset import SHARE, WITHOUT_MEMBERS
 from ...client.operations.offsets import offsets_by_time_within
 from ...client.operations.queues import backlog_of
-from ...client.structs import LATEST, OffsetAndMetadata
+from ...client.structs import LATEST, GroupListing, OffsetAndMetadata
 from ...proto.errors import GroupAuthorizationFailedError, KafkaError
 from ...proto.identifiers import TopicPartition
 from .history import GROUPS_MAX, INTERVAL_MS, History, Lag, Sample, to_keep
@@ -49,13 +49,20 @@ class Sampler:
             self.history.add(sample)
             await asyncio.sleep(max(1.0, began_s + INTERVAL_MS / 1000 - time.monotonic()))
 
+    def _choose(self, groups: list[GroupListing]) -> None:
+        """Chooses the groups to sample. Those with members come first, then those that have had members most lately."""
+        types = {group.group_id: group.type for group in groups}
+        with_members = [group.group_id for group in groups if group.state not in WITHOUT_MEMBERS]
+        preferred = to_keep(self.group_types, with_members, GROUPS_MAX)
+        names = to_keep([*preferred, *self.group_types], list(types), GROUPS_MAX)
+        self.group_types = {name: types[name] for name in names}
+
     async def _lags(self, admin: AsyncAdmin) -> dict[str, Lag]:
         self._refused_s = {name: at for name, at in self._refused_s.items() if time.monotonic() - at < _REFUSAL_S}
         with suppress(KafkaError, TimeoutError):  # while a coordinator is missing, the groups stay the same
             async with asyncio.timeout(_STEP_MS_MAX / 1000):
-                types = {group.group_id: group.type for group in await admin.list_consumer_groups(complete=True)}
-            names = to_keep(self.group_types, [name for name in types if name not in self._refused_s], GROUPS_MAX)
-            self.group_types = {name: types[name] for name in names}
+                groups = await admin.list_consumer_groups(complete=True)
+            self._choose([group for group in groups if group.group_id not in self._refused_s])
         lags = dict.fromkeys(self.group_types, Lag())
         waiting = iter(tuple(self.group_types))
         committed: dict[str, dict[TopicPartition, OffsetAndMetadata]] = {}

@@ -176,3 +176,24 @@ def test_a_lag_needs_all_partitions_and_the_permission_to_see_the_group() -> Non
     for _ in range(3):
         assert asyncio.run(sampler._lags(admin)) == {"billing": Lag(7), "both": Lag(), "new": Lag()}
     assert asked.count("secret") == 1
+
+
+def test_groups_with_members_take_the_places_of_empty_ones() -> None:
+    empty = [GroupListing(f"old-{number}", "consumer", "Empty", "classic") for number in range(GROUPS_MAX)]
+    live = GroupListing("payments", "consumer", "Stable", "classic")
+    newer = GroupListing("audit", "consumer", "Stable", "classic")
+    admin = AsyncMock()
+    admin.list_consumer_group_offsets.return_value = {}
+    admin.list_offsets.return_value = {}
+    sampler = Sampler(lambda: admin)
+
+    def charted(groups: list[GroupListing]) -> set[str]:
+        admin.list_consumer_groups.return_value = groups
+        lags = asyncio.run(sampler._lags(admin))
+        assert len(lags) == GROUPS_MAX
+        return set(lags)
+
+    charted(empty)
+    assert "payments" in charted([*empty, live])
+    # When its consumers have just crashed, its lag matters most.
+    assert {"audit", "payments"} <= charted([newer, *empty, live._replace(state="Empty")])
