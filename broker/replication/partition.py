@@ -531,6 +531,9 @@ class Partition:
         old_high_watermark = self._high_watermark
         self._high_watermark = follower_high_watermark(old_high_watermark, response.high_watermark, log.log_end_offset)
         if self._high_watermark > old_high_watermark:
+            transactions = log.producer_states.transactions
+            if transactions.any:
+                transactions.drop_stable(self._high_watermark)
             if self._follower_fetches is not None:
                 self._follower_fetches.finish_all()
             if self._follower_stable_fetches is not None:

@@ -68,14 +68,19 @@ class OpenTransactions:
         ended.append((marker_offset, first_offset))
         return Offset(next(iter(self._first_offsets), marker_offset + 1))
 
+    def drop_stable(self, high_watermark: Offset) -> None:
+        """Drops the ended transactions whose markers the high watermark has passed."""
+        ended = self._ended
+        while ended and ended[0][0] < high_watermark:
+            ended.popleft()
+        self.any = bool(ended) or bool(self._first_offsets)
+
     def last_stable_offset(self, high_watermark: Offset) -> Offset:
         """Returns the end of what is decided. It may lie below the log start, if records were deleted."""
         ended = self._ended
         first_offsets = self._first_offsets
-        while ended and ended[0][0] < high_watermark:
-            ended.popleft()
+        self.drop_stable(high_watermark)
         if not ended and not first_offsets:
-            self.any = False
             return high_watermark
         stable = min(high_watermark, ended[0][1]) if ended else high_watermark
         return Offset(min(stable, next(iter(first_offsets)))) if first_offsets else Offset(stable)

@@ -69,6 +69,17 @@ def test_a_reader_gets_all_that_is_decided_and_the_aborted_transactions_in_it(nu
     simulated(test)
 
 
+@pytest.mark.parametrize("number", [1, 2])
+def test_a_replica_that_nobody_reads_drops_a_transaction_whose_marker_is_committed(number: int) -> None:
+    async def test(cluster: TransactionalReplicas) -> None:
+        await cluster.send(1, 0, producer=7)
+        await cluster.mark(1, producer=7, commits=False)
+        await cluster.until(lambda: cluster.replica(number).high_watermark == 2)
+        assert not cluster.replica(number).log.producer_states.transactions.any
+
+    simulated(test)
+
+
 @pytest.mark.job("slow")
 @pytest.mark.parametrize("number", [1, 2])
 def test_a_reader_that_waits_is_woken_by_the_end_of_the_transaction_and_not_by_its_records(number: int) -> None:
