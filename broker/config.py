@@ -209,8 +209,9 @@ class BrokerConfig:
         "producer.id.expiration.ms",
         86_400_000,
         parse_int(minimum=1),
-        "A partition forgets an idempotent producer that has not written to it for this long, and no longer recognizes "
-        "its repeated batches. It should be longer than the producers' `delivery.timeout.ms`.",
+        "A partition forgets an idempotent producer that has not written to it while the broker ran for this long, "
+        "and no longer recognizes its repeated batches. "
+        "It should be longer than the producers' `delivery.timeout.ms`.",
     )
     producer_id_check_interval_ms: int = setting(
         "producer.id.expiration.check.interval.ms",

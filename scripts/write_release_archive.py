@@ -54,6 +54,7 @@ FIRST_ON_DISK: Final = -4
 """The timestamp with which ListOffsets asks for the first offset that is not only in the bucket."""
 GZIP_MAGIC: Final = b"\x1f\x8b\x08"
 SETTINGS: Final = {
+    "producer.id.expiration.check.interval.ms": 500,  # so that the snapshots of the producers have idle times
     "log.retention.ms": -1,
     "offsets.retention.minutes": CENTURY_MS // 60_000,
     "remote.log.backup.retention.ms": CENTURY_MS,

@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable
 
 from harness.committed_reader import read_committed
 from harness.keyed_logs import keyed_batch
+from harness.log_builder import expire
 from harness.three_replicas import led, manager, partition, replica, simulated, topic
 from klamm.proto.identifiers import BrokerId, LeaderEpoch, ProducerEpoch, ProducerId
 from klamm.proto.problems_pb2 import ProblemKind
@@ -77,7 +78,7 @@ class Story:
             await asyncio.sleep(0.1)
             for number in (each for each in (1, 2, 3) if replica(self.cluster, each)):
                 for now_ms in (0, 1):
-                    partition(self.cluster, number).log.producer_states.expire(now_ms, 0)
+                    expire(partition(self.cluster, number).log.producer_states, now_ms, 0)
         await self.use()
 
     async def use(self) -> None:

@@ -8,6 +8,7 @@ from harness.fake_file_system import FakeFileSystem
 from harness.record_batches import record_batch
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.partition_log import AppendedBatch, PartitionLog
+from klamm.broker.log.producers.producer_state import ProducerStates
 from klamm.broker.log.recovery.file_check import LastRun
 from klamm.broker.log.recovery.loader import LogPlace, create_log, load_log
 from klamm.broker.log.segments.descriptor_pool import DescriptorPool
@@ -47,6 +48,15 @@ def reopened(
         ),
         now_ms=NOW_MS,
     )
+
+
+def expire(states: ProducerStates, monotonic_ms: int, expiration_ms: int) -> int:
+    """Does a check for idle producers at once, in memory only. Returns how many were forgotten."""
+    producer_ids = list(states)
+    states.begin_check(monotonic_ms, expiration_ms)
+    if states.find_idle(producer_ids, monotonic_ms):
+        states.forget_expired(producer_ids)
+    return len(producer_ids) - len(states)
 
 
 def append(log: PartitionLog, *values: bytes, epoch: int = 0, timestamp: int = 1_000, **batch: int) -> AppendedBatch:

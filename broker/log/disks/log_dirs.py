@@ -332,6 +332,10 @@ class LogDirs:
         for manager in self.managers:
             manager.reconfigure(cleaner, producer_id_expiration_ms)
 
+    def allow_producer_expiry(self) -> None:
+        for manager in self.managers:
+            manager.allow_producer_expiry()
+
     @property
     def producer_id_expiration_ms(self) -> int:
         return self.managers[0].producer_id_expiration_ms

@@ -424,6 +424,10 @@ class LogManager:
         self.cleaner.reconfigure(cleaner)
         self._housekeeping.set_producer_id_expiration(producer_id_expiration_ms)
 
+    def allow_producer_expiry(self) -> None:
+        """Call this once the cluster's settings are in force, whose expiration may be longer than this broker's own."""
+        self._housekeeping.may_expire_producers = True
+
     @property
     def producer_id_expiration_ms(self) -> int:
         """The value that is in force."""
@@ -744,6 +748,7 @@ class LogManager:
                 return False
             for log in tuple(self.logs.values()):
                 await LogRepair(log).restore_open_files(self.clock.wall_ms())
+                log.producer_states.count_running_time(self.clock.monotonic_ms())
             return self.failure is None and await asyncio.to_thread(self._close_all, broker_epoch)
         finally:
             for log in self.logs.values():

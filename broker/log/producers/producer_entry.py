@@ -4,6 +4,10 @@ The snapshot has Kafka's format, version 1, so that kafka-dump-log can read it: 
 batch of each producer. The earlier batches follow, under the same CRC, where Kafka's reader does not look; without them
 a retry of an earlier batch would fail after a restart. The highest id that may have been forgotten follows too, in the
 place of a producer id, with -1 as the number of batches. If it is missing, any id may have been forgotten.
+
+The idle times (`producer_expiry.py`) use further negative numbers of batches, which every release skips if it does not
+know them. -2 comes with the running time of the snapshot, -3 with a running time, and -4 with the id of a producer that
+has been idle since the last such time. A producer without one begins to idle at the next check.
 """
 
 from __future__ import annotations
@@ -33,7 +37,11 @@ _COUNT: Final = struct.Struct(">i")
 _ENTRY: Final = struct.Struct(">qhiqiqiq")
 _EARLIER: Final = struct.Struct(">qb")
 _BATCH: Final = struct.Struct(">iqiq")
-_FORGOTTEN: Final = -1  # in place of a number of batches
+# These stand in place of a number of batches.
+_FORGOTTEN: Final = -1
+_RUNNING_TIME: Final = -2
+_IDLE_SINCE: Final = -3
+_IDLE_PRODUCER: Final = -4
 
 
 class ProducedBatch(Value):
@@ -71,7 +79,7 @@ class ProducerEntry:
         self.last_timestamp_ms = -1
         self.batches: list[ProducedBatch] = []  # the last five of this epoch; a deque needs 700 bytes more
         self.transaction_start: Offset | None = None  # None: no transaction is open
-        # Idle time begins with the first check that finds nothing new, and is measured by the monotonic clock. Neither
+        # Idle time begins with the first check that finds nothing new, and is measured in running time. Neither
         # old record timestamps nor a jump of the wall clock may make a partition forget a live producer (rules 17, 28).
         self.seen = True
         self.idle_since_ms = 0
@@ -109,10 +117,14 @@ class ProducerEntry:
         """Notes the decision of a marker that this broker has appended as the leader."""
         self.decision = decision
 
-    def begin_idling(self, monotonic_ms: int) -> None:
-        """Counts the producer as idle from now on, until its next batch."""
+    def begin_idling(self, running_ms: int) -> None:
+        """Counts the producer as idle from this running time on, until its next batch."""
         self.seen = False
-        self.idle_since_ms = monotonic_ms
+        self.idle_since_ms = running_ms
+
+    def has_expired(self, expired_up_to_ms: int) -> bool:
+        """Returns True if it has been idle since this running time or longer, and has no open transaction."""
+        return not self.seen and self.idle_since_ms <= expired_up_to_ms and self.transaction_start is None
 
     def _begin_epoch(self, epoch: int) -> None:
         self.batches.clear()
@@ -124,15 +136,27 @@ Producers = OrderedDict[int, ProducerEntry]
 
 
 class _Chunk:
-    """Consecutive producers of a draft, and their two parts of the snapshot."""
+    """Consecutive producers of a draft, and their parts of the snapshot."""
 
     def __init__(self) -> None:
         self.producer_ids: list[int] = []
         self.latest = b""
         self.earlier = b""
+        self.idle_times = b""
+        self.count = 0  # without the expired producers
+        self.highest_expired_id = -1
 
-    def encode(self, producers: Producers) -> None:
-        entries = [(producer_id, producers[producer_id]) for producer_id in self.producer_ids]
+    def encode(self, producers: Producers, expired_up_to_ms: int) -> None:
+        entries = []
+        self.highest_expired_id = -1
+        for producer_id in self.producer_ids:
+            entry = producers[producer_id]
+            if entry.has_expired(expired_up_to_ms):
+                self.highest_expired_id = max(self.highest_expired_id, producer_id)
+            else:
+                entries.append((producer_id, entry))
+        self.count = len(entries)
+        self.idle_times = _encode_idle_times(entries)
         self.latest = b"".join([_encode_latest(producer_id, entry) for producer_id, entry in entries])
         self.earlier = b"".join(
             [_encode_earlier(producer_id, entry) for producer_id, entry in entries if len(entry.batches) > 1]
@@ -140,10 +164,14 @@ class _Chunk:
 
 
 class SnapshotDraft:
-    """Encodes a snapshot in short steps. The producers may change between them, if the draft is told of each change."""
+    """Encodes a snapshot in short steps. The producers may change between them, if the draft is told of each change.
 
-    def __init__(self, producers: Producers) -> None:
+    It leaves out the producers that have expired.
+    """
+
+    def __init__(self, producers: Producers, expired_up_to_ms: int) -> None:
         self._producers = producers
+        self._expired_up_to_ms = expired_up_to_ms
         self._unplaced = list(producers)  # those from `_next` on are in no chunk yet
         self._next = 0
         self._left: set[int] = set()  # those whose place in `_unplaced` no longer counts
@@ -182,23 +210,29 @@ class SnapshotDraft:
         if producer_ids:
             chunk = _Chunk()
             chunk.producer_ids = producer_ids
-            chunk.encode(self._producers)
+            chunk.encode(self._producers, self._expired_up_to_ms)
             self._chunks.append(chunk)
             self._chunk_of.update(dict.fromkeys(producer_ids, chunk))
 
-    def finish(self, forgotten_up_to: int) -> bytes:
-        """Encodes what is left or has changed, and returns the content of a snapshot file."""
+    def finish(self, forgotten_up_to: int, running_ms: int | None) -> bytes:
+        """Encodes what is left or has changed, and returns a snapshot. It has no idle times without `running_ms`."""
         while self.place_next():
             pass
         self._add_chunk(list(self._moved))
         for chunk in self._stale:
-            chunk.encode(self._producers)
+            chunk.encode(self._producers, self._expired_up_to_ms)
+        for chunk in self._chunks:
+            forgotten_up_to = max(forgotten_up_to, chunk.highest_expired_id)
         body = [
-            _COUNT.pack(len(self._producers)),
+            _COUNT.pack(sum(chunk.count for chunk in self._chunks)),
             *(chunk.latest for chunk in self._chunks),
             *(chunk.earlier for chunk in self._chunks),
             _EARLIER.pack(forgotten_up_to, _FORGOTTEN),
         ]
+        idle_times = [chunk.idle_times for chunk in self._chunks if chunk.idle_times]
+        if running_ms is not None and idle_times:
+            body.append(_EARLIER.pack(running_ms, _RUNNING_TIME))
+            body.extend(idle_times)
         crc = 0
         for part in body:
             crc = crc32c(part, crc)
@@ -230,8 +264,21 @@ def _encode_earlier(producer_id: int, entry: ProducerEntry) -> bytes:
     )
 
 
-def decode_snapshot(data: bytes) -> tuple[Producers, int | None]:
-    """Returns the producers, and the highest id that may have been forgotten; None if that is unknown.
+def _encode_idle_times(entries: list[tuple[int, ProducerEntry]]) -> bytes:
+    parts = []
+    idle_since_ms = -1
+    for producer_id, entry in entries:
+        if entry.seen:
+            continue
+        if entry.idle_since_ms != idle_since_ms:
+            idle_since_ms = entry.idle_since_ms
+            parts.append(_EARLIER.pack(idle_since_ms, _IDLE_SINCE))
+        parts.append(_EARLIER.pack(producer_id, _IDLE_PRODUCER))
+    return b"".join(parts)
+
+
+def decode_snapshot(data: bytes) -> tuple[Producers, int | None, int]:
+    """Returns the producers, the highest id that may have been forgotten (None if unknown), and the running time.
 
     :raises CorruptFileError: the snapshot is torn, damaged or of another version.
     """
@@ -246,10 +293,12 @@ def decode_snapshot(data: bytes) -> tuple[Producers, int | None]:
         raise CorruptFileError(f"producer snapshot ends early: {error}") from error
 
 
-def _decode_body(data: bytes, position: int) -> tuple[Producers, int | None]:
+def _decode_body(data: bytes, position: int) -> tuple[Producers, int | None, int]:
     producers: Producers = OrderedDict()
     last_batches = {}
     forgotten_up_to = None
+    running_ms = 0
+    idle_since_ms = 0
     (count,) = _COUNT.unpack_from(data, position)
     position += _COUNT.size
     for _ in range(count):
@@ -263,22 +312,28 @@ def _decode_body(data: bytes, position: int) -> tuple[Producers, int | None]:
         if offset >= 0:
             last_batches[producer_id] = _batch(sequence, offset, delta, timestamp)
     while position < len(data):
-        producer_id, count = _EARLIER.unpack_from(data, position)
+        value, count = _EARLIER.unpack_from(data, position)
         position += _EARLIER.size
         if count == _FORGOTTEN:
-            forgotten_up_to = producer_id
+            forgotten_up_to = value
+        elif count == _RUNNING_TIME:
+            running_ms = value
+        elif count == _IDLE_SINCE:
+            idle_since_ms = value
+        elif count == _IDLE_PRODUCER and value in producers:
+            producers[value].begin_idling(idle_since_ms)
         for _ in range(count):
             batch = _batch(*_BATCH.unpack_from(data, position))
             position += _BATCH.size
-            if producer_id in last_batches:
-                producers[producer_id].batches.append(batch)
+            if value in last_batches:
+                producers[value].batches.append(batch)
     for producer_id, batch in last_batches.items():
         producers[producer_id].batches.append(batch)
     # Kafka writes them in no order.
     if any(batch.last_offset > following.last_offset for batch, following in pairwise(last_batches.values())):
         for producer_id, _ in sorted(last_batches.items(), key=lambda item: item[1].last_offset):
             producers.move_to_end(producer_id)
-    return producers, forgotten_up_to
+    return producers, forgotten_up_to, running_ms
 
 
 def _batch(last_sequence: int, last_offset: int, offset_delta: int, timestamp_ms: int) -> ProducedBatch:

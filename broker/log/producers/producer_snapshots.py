@@ -8,6 +8,8 @@ extra snapshots until it is rolled: many near its end, where most truncations fa
 
 The summary of the active segment needs a snapshot where it ends (`summaries.py`). If that is none of the above, it is
 an *interim* snapshot, which stays only until the next summary.
+
+The check for idle producers adds an extra snapshot at the log end, or replaces the one there (`producer_expiry.py`).
 """
 
 from __future__ import annotations
@@ -18,7 +20,14 @@ from collections.abc import Callable, Container, Mapping
 from contextlib import suppress
 from typing import Final
 
-from ....cluster.process.file_system import FileSystem, is_out_of_space, remove_if_present, sync_file, write_all
+from ....cluster.process.file_system import (
+    FileSystem,
+    is_out_of_space,
+    remove_if_present,
+    sync_file,
+    write_all,
+    write_file_atomically,
+)
 from ....proto.identifiers import Offset
 from ..checked_file import read_small_file
 from ..errors import CorruptFileError
@@ -90,7 +99,7 @@ class ProducerSnapshots:
         :raises OSError: the disk failed.
         """
         offset = states.end_offset
-        data = states.encode()
+        data = states.encode(with_idle_times=True)
         self._size_bytes = len(data)
         self.due_in = max(_DISTANCE_BYTES, _WEIGHT * len(data))
         if offset == self._interim:
@@ -124,10 +133,12 @@ class ProducerSnapshots:
 
         :raises OSError: the disk failed otherwise.
         """
-        if self.is_synced_at(end_offset):
-            return
         try:
-            self.write(states, sync=True)
+            if states.has_aged and end_offset in self._offsets:
+                # Not in place: if the segments were deleted, this file is all that is known of their producers.
+                write_file_atomically(self._file_system, self.path(end_offset), states.encode(with_idle_times=True))
+            elif not self.is_synced_at(end_offset):
+                self.write(states, sync=True)
         except OSError as error:
             if not is_out_of_space(error):
                 raise
@@ -176,11 +187,30 @@ class ProducerSnapshots:
         """
         try:
             self.write(states, sync=False)
-            first = bisect_right(self._offsets, base_offset)
-            if len(self._offsets) - first > _WITHIN_MAX:
-                self._discard(self._offsets.pop(first + _most_spare([base_offset, *self._offsets[first:]])))
+            self._thin_out(base_offset)
         except OSError as error:
             logger.warning("producer_snapshot_not_written path=%s error=%s", self.path(states.end_offset), error)
+
+    def adopt(self, path: str, offset: int, active: Segment) -> None:
+        """Renames a synced file to be the snapshot at `offset`, which lies in the active segment.
+
+        :raises OSError: the disk failed.
+        """
+        self._file_system.replace(path, self.path(offset))
+        if offset == self._interim:
+            self._interim = None
+        if offset not in self._offsets:
+            insort(self._offsets, offset)
+            self._thin_out(active.base_offset, None if active.summary is None else active.summary.end_offset)
+
+    def _thin_out(self, base_offset: int, needed: int | None = None) -> None:
+        """Discards one extra snapshot if there are too many, but not the one at the offset `needed`."""
+        within = [offset for offset in self._offsets if offset > base_offset]
+        if len(within) > _WITHIN_MAX:
+            candidates = [offset for offset in within if offset != needed]
+            spare = candidates[_most_spare([base_offset, *candidates])]
+            self._offsets.remove(spare)
+            self._discard(spare)
 
     def load_latest(self, start_offset: int, end_offset: int) -> ProducerStates:
         """Returns the latest valid snapshot up to `end_offset`, or an empty state at `start_offset`.

@@ -65,6 +65,8 @@ NO_PRODUCER: Final = -1
 """For `forgotten_up_to`: this log knows every producer that ever wrote to it."""
 ANY_PRODUCER: Final = 2**63 - 1
 """For `forgotten_up_to`: this log may have forgotten any producer."""
+_NEVER: Final = -1
+"""A running time before that of any producer."""
 _SPARED_MAX: Final = 1_000
 """The search for a producer to forget gives up after skipping this many that have open transactions."""
 
@@ -81,6 +83,11 @@ class ProducerStates:
         self.forgotten_up_to = NO_PRODUCER if end_offset == 0 else ANY_PRODUCER
         self._any_sequence: set[int] = set()
         self._draft: SnapshotDraft | None = None
+        # The clock of the idle times. It stands still while the broker is down (`producer_expiry.py`).
+        self._running_ms = 0
+        self._counted_ms: int | None = None  # the monotonic time up to which `_running_ms` has counted
+        self._expired_up_to_ms = _NEVER  # a running time
+        self.has_aged = False  # True once the idle times may differ from those in a snapshot at `end_offset`
 
     def __len__(self) -> int:
         return len(self._entries)
@@ -257,18 +264,45 @@ class ProducerStates:
             self._draft.moved_to_end(producer_id)
         return entry
 
-    def expire(self, monotonic_ms: int, expiration_ms: int) -> int:
-        """Forgets producers that were idle for `expiration_ms`, and returns how many. Call it every few minutes."""
-        self._draft = None  # its roll may never come; one that is being prepared begins another draft
-        expired = []
-        for producer_id, entry in self._entries.items():
+    def count_running_time(self, monotonic_ms: int) -> None:
+        """Adds the time since the last call to the running time. The first call only begins to count."""
+        counted_ms = self._counted_ms
+        self._counted_ms = monotonic_ms
+        if counted_ms is not None and monotonic_ms > counted_ms:
+            self._running_ms += monotonic_ms - counted_ms
+            self.has_aged = self.has_aged or bool(self._entries)
+
+    def begin_check(self, monotonic_ms: int, expiration_ms: int | None) -> None:
+        """Decides that the producers that were idle for `expiration_ms` have expired. With None, nobody has.
+
+        Snapshots leave them out from now on. They stay in memory until `forget_expired`.
+        """
+        self.count_running_time(monotonic_ms)
+        self._expired_up_to_ms = _NEVER if expiration_ms is None else self._running_ms - expiration_ms
+        self._draft = None  # a roll that is being prepared begins another one
+
+    def find_idle(self, producer_ids: list[int], monotonic_ms: int) -> bool:
+        """Begins the idle time of those that have written since the last check. Returns True if any has not."""
+        self.count_running_time(monotonic_ms)
+        has_idle = False
+        for producer_id in producer_ids:
+            entry = self._entries.get(producer_id)
+            if entry is None:
+                continue
             if entry.seen:
-                entry.begin_idling(monotonic_ms)
-            elif entry.transaction_start is None and monotonic_ms - entry.idle_since_ms >= expiration_ms:
-                expired.append(producer_id)
-        for producer_id in expired:
-            self.forget(producer_id)
-        return len(expired)
+                entry.begin_idling(self._running_ms)
+                if self._draft is not None:
+                    self._draft.changed(producer_id)
+            else:
+                has_idle = True
+        return has_idle
+
+    def forget_expired(self, producer_ids: list[int]) -> None:
+        """Forgets those of these producers that had expired at `begin_check`, unless they have written since."""
+        for producer_id in producer_ids:
+            entry = self._entries.get(producer_id)
+            if entry is not None and entry.has_expired(self._expired_up_to_ms):
+                self.forget(producer_id)
 
     def _forget_oldest(self, count: int) -> None:
         oldest: list[int] = []
@@ -311,14 +345,14 @@ class ProducerStates:
     def draft_snapshot(self) -> bool:
         """Does a short step of the work of the next `encode`. Returns True if there are further steps."""
         if self._draft is None:
-            self._draft = SnapshotDraft(self._entries)
+            self._draft = SnapshotDraft(self._entries, self._expired_up_to_ms)
         return self._draft.place_next()
 
-    def encode(self) -> bytes:
-        """Returns the content of a snapshot file."""
-        draft = self._draft or SnapshotDraft(self._entries)
+    def encode(self, *, with_idle_times: bool = False) -> bytes:
+        """Returns a snapshot. The idle times are this broker's own, so they belong only into its own files."""
+        draft = self._draft or SnapshotDraft(self._entries, self._expired_up_to_ms)
         self._draft = None
-        return draft.finish(self.forgotten_up_to)
+        return draft.finish(self.forgotten_up_to, self._running_ms if with_idle_times else None)
 
     @classmethod
     def decode(cls, data: bytes, end_offset: Offset) -> ProducerStates:
@@ -327,7 +361,7 @@ class ProducerStates:
         :raises CorruptFileError: see `decode_snapshot`.
         """
         states = cls(end_offset)
-        states._entries, forgotten_up_to = decode_snapshot(data)
+        states._entries, forgotten_up_to, states._running_ms = decode_snapshot(data)
         states.forgotten_up_to = ANY_PRODUCER if forgotten_up_to is None else forgotten_up_to
         starts = [entry.transaction_start for entry in states._entries.values() if entry.transaction_start is not None]
         for first_offset in sorted(starts):

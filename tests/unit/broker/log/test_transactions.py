@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 from harness.fake_file_system import FakeFileSystem
-from harness.log_builder import append, content, end, new_log, reopened, write
+from harness.log_builder import append, content, end, expire, new_log, reopened, write
 from harness.record_batches import record_batch
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.partition_log import PartitionLog
@@ -336,7 +336,7 @@ def test_a_producer_with_an_open_transaction_is_never_forgotten(
         write(log, producer_id, b"v")
     assert list(log.producer_states) == [*range(6)]
     for now in (0, 10_000):
-        assert log.producer_states.expire(now, 1_000) == 0
+        assert expire(log.producer_states, now, 1_000) == 0
     for producer_id in range(6):
         end(log, producer_id)
     for producer_id in (10, 11, 12):  # two go for each new one, until there are no more than the maximum
@@ -361,7 +361,7 @@ def test_a_marker_counts_as_activity(log: PartitionLog) -> None:
     states: ProducerStates = log.producer_states
     write(log, 7, b"a")
     end(log, 7)
-    states.expire(0, 1_000)
+    expire(states, 0, 1_000)
     end(log, 7)
-    assert states.expire(5_000, 1_000) == 0
-    assert states.expire(6_000, 1_000) == 1
+    assert expire(states, 5_000, 1_000) == 0
+    assert expire(states, 6_000, 1_000) == 1

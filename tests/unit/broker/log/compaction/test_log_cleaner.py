@@ -23,6 +23,7 @@ from harness.keyed_logs import (
     run_in_line,
     table,
 )
+from harness.log_builder import expire
 from klamm.broker.log.checkpoints import CLEANER_CHECKPOINT, read_offsets
 from klamm.broker.log.compaction.cleanable import Cleanable
 from klamm.broker.log.compaction.offset_map import BYTES_PER_KEY
@@ -296,8 +297,8 @@ def test_producers_that_are_forgotten_leave_no_batch() -> None:
         append_keyed(disk.log, (b"key", b"later" * 10))
     assert disk.clean()
     assert shape(disk.log)[0] == (0, 1, 0)
-    disk.log.producer_states.expire(1, 0)
-    disk.log.producer_states.expire(2, 0)
+    expire(disk.log.producer_states, 1, 0)
+    expire(disk.log.producer_states, 2, 0)
     for _ in range(20):
         append_keyed(disk.log, (b"key", b"later" * 10))
     assert disk.clean()
@@ -309,7 +310,7 @@ def test_a_cleaned_log_that_is_read_again_may_lack_any_producer() -> None:
     disk = CleanedDisk()
     append_keyed(disk.log, (b"key", b"value"), producer_id=5, sequence=0)
     for now in (1, 2):
-        disk.log.producer_states.expire(now, 0)
+        expire(disk.log.producer_states, now, 0)
     for _ in range(20):
         append_keyed(disk.log, (b"key", b"later" * 10))
     assert disk.clean()

@@ -9,7 +9,7 @@ import pytest
 from harness.committed_reader import CommittedRecord, fetch_committed, read_committed
 from harness.fake_file_system import FakeFileSystem, Killed
 from harness.keyed_logs import COMPACTED, CleanedDisk, append_keyed
-from harness.log_builder import end
+from harness.log_builder import end, expire
 from klamm.broker.log.compaction.offset_map import BYTES_PER_KEY
 from klamm.broker.log.compaction.transaction_filter import AbortedRecords
 from klamm.broker.log.partition_log import PartitionLog
@@ -142,7 +142,7 @@ def test_a_marker_goes_after_its_last_batch_and_the_delete_horizon(commits: bool
     with pytest.raises(InvalidProducerEpochError):
         write(log, 7, 0, (b"key", b"late"))
     for now in (0, 1):
-        log.producer_states.expire(now, 0)
+        expire(log.producer_states, now, 0)
     fill_up(log)
     assert disk.clean()
     assert markers(log) == [1]

@@ -689,6 +689,7 @@ def test_producers_expire_at_their_own_interval_between_checkpoints(place: Place
         log = manager.create("t", TOPIC_ID, 0, CONFIG)
         append(log, b"x", timestamp=clock.wall_ms(), producer_id=7, base_sequence=0)
         manager.start()
+        manager.allow_producer_expiry()
         await asyncio.sleep(0)
         assert list(log.producer_states) == [7]
 

@@ -9,7 +9,7 @@ from random import Random
 import pytest
 from crc32c import crc32c
 from harness.fake_file_system import FakeFileSystem
-from harness.log_builder import append, new_log, reopened
+from harness.log_builder import append, expire, new_log, reopened
 from harness.record_batches import record_batch
 from hypothesis import given
 from hypothesis import strategies as st
@@ -129,10 +129,10 @@ def test_a_producer_that_may_have_been_forgotten_may_begin_anywhere(states: Stat
     states.produce(0, producer_id=20)
     states.produce(0, producer_id=30)
     for now in (0, 1000):
-        states.states.expire(now, 1000)
+        expire(states.states, now, 1000)
     states.produce(0, producer_id=10)
     for now in (2000, 3000):
-        states.states.expire(now, 1000)
+        expire(states.states, now, 1000)
     assert states.states.forgotten_up_to == 30
     assert states.produce(5, producer_id=30) == 3
     assert states.produce(6, producer_id=29) == 4  # the log no longer knows whether this producer was here
@@ -223,11 +223,11 @@ def test_what_a_follower_records_is_never_refused() -> None:
 @pytest.mark.rules("28")
 def test_idle_producers_expire_by_the_monotonic_clock(states: States) -> None:
     states.produce(0)
-    assert states.states.expire(0, 1000) == 0
-    assert states.states.expire(999, 1000) == 0
+    assert expire(states.states, 0, 1000) == 0
+    assert expire(states.states, 999, 1000) == 0
     states.produce(1)
-    assert states.states.expire(5000, 1000) == 0  # seen since the last check
-    assert states.states.expire(6000, 1000) == 1
+    assert expire(states.states, 5000, 1000) == 0  # seen since the last check
+    assert expire(states.states, 6000, 1000) == 1
     assert (len(states.states), states.states.forgotten_up_to) == (0, 7)
 
 
@@ -235,7 +235,7 @@ def test_an_open_transaction_keeps_its_producer() -> None:
     states = ProducerStates()
     states.record(header(0, attributes=TRANSACTIONAL_FLAG), 0, 1000)
     for now in (0, 10_000):
-        assert states.expire(now, 1000) == 0
+        assert expire(states, now, 1000) == 0
     entry = states.get(7)
     assert entry is not None and entry.transaction_start == 0
 
