@@ -18,7 +18,7 @@ from collections.abc import Callable
 from typing import Final
 
 TIME_SLICE_SECONDS: Final = 0.001
-"""The length of a turn, unless the foreground is busy."""
+"""The length of a turn with a full share, unless the foreground is busy."""
 _CALLS_PER_SLICE: Final = 10
 _TASKS_PER_SLICE: Final = 2
 """A turn begins at most this many calls or tasks in a time slice, because most of their cost shows only later."""
@@ -30,7 +30,7 @@ _Work = Callable[[], None] | asyncio.Future[None]
 
 def turn_seconds(share: float, foreground_seconds: float) -> float:
     """Returns the length of a queue's turn, if the foreground has worked this long since the last one."""
-    return max(TIME_SLICE_SECONDS, share * foreground_seconds)
+    return share * max(TIME_SLICE_SECONDS, foreground_seconds)
 
 
 class RunQueue:
@@ -40,6 +40,7 @@ class RunQueue:
         self.share: Final = share  # its time for each second of the foreground
         self.task_seconds = 0.0  # the time slice of each task that its last turn has woken; 0: there is none
         self._scheduler = scheduler
+        self._shortest_turn_seconds = turn_seconds(share, 0.0)
         self._urgent: deque[_Work] = deque()
         self._waiting: deque[_Work] = deque()
         self._unqueued_seconds = 0.0  # of the work that has begun at once since its last turn
@@ -50,12 +51,12 @@ class RunQueue:
 
     def is_free(self) -> bool:
         """Returns True if work may begin at once. The caller must then `charge` its time."""
-        return not self._waiting and not self._urgent and self._unqueued_seconds < TIME_SLICE_SECONDS
+        return not self._waiting and not self._urgent and self._unqueued_seconds < self._shortest_turn_seconds
 
     def charge(self, seconds: float) -> None:
-        """Counts work that has begun at once. When that adds up to a time slice, further work has to wait."""
+        """Counts work that has begun at once. When that adds up to a turn, further work has to wait."""
         self._unqueued_seconds += seconds
-        if self._unqueued_seconds >= TIME_SLICE_SECONDS:
+        if self._unqueued_seconds >= self._shortest_turn_seconds:
             self._scheduler.start()
 
     def call(self, work: Callable[[], None], *, is_urgent: bool = False) -> None:

@@ -62,9 +62,15 @@ def run(test: Callable[[Node], Awaitable[None]]) -> None:
 
 @pytest.mark.parametrize(
     ("share", "foreground", "turn"),
-    [(1, 0, SLICE), (1, SLICE / 2, SLICE), (1, 50 * SLICE, 50 * SLICE), (0.25, 40 * SLICE, 10 * SLICE)],
+    [
+        (1, 0, SLICE),
+        (1, SLICE / 2, SLICE),
+        (1, 50 * SLICE, 50 * SLICE),
+        (0.25, 0, SLICE / 4),
+        (0.25, 40 * SLICE, 10 * SLICE),
+    ],
 )
-def test_a_turn_is_a_time_slice_or_a_share_of_the_foreground(share: float, foreground: float, turn: float) -> None:
+def test_a_turn_is_a_share_of_a_time_slice_or_of_the_foreground(share: float, foreground: float, turn: float) -> None:
     assert turn_seconds(share, foreground) == pytest.approx(turn)
 
 
@@ -76,6 +82,20 @@ def test_records_wait_for_only_a_few_of_many_requests() -> None:
         assert node.pieces["commit"] == 500
         assert max(waits) < 6 * SLICE
         assert sum(waits[:100]) < 150 * SLICE, "what a request leaves for later counts too"
+
+    run(test)
+
+
+def test_records_wait_for_only_one_of_many_handshakes() -> None:
+    async def test(node: Node) -> None:
+        async def shake_hands() -> None:
+            await node.scheduler.logins.next_turn()
+            node.loop.call_later(0, node.work, "handshake", SLICE)  # like a socket's callback, it is foreground
+
+        node.tasks += [asyncio.create_task(shake_hands()) for _ in range(50)]
+        waits = await node.serve_records(SLICE / 10, 60)
+        assert node.pieces["handshake"] == 50
+        assert max(waits) < 1.5 * SLICE
 
     run(test)
 
