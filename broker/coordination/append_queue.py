@@ -1,8 +1,8 @@
 """The queue of all writes of one shard to its partition. It keeps their order, and puts several into one batch.
 
-A write is either made at once (`now`), after all that are queued before it, or at the end of the event loop's current
-iteration (`soon`): then the commits of many clients that arrive together cost one append. Each write ends in exactly
-one of these ways:
+A write is either made at once (`now`), after all that are queued before it, or together with those of the requests that
+have arrived with it (`soon`): then the commits of several clients cost one append. Each write ends in exactly one of
+these ways:
 
     done(error, in_log=False)                    nothing was written
     appended(end_offset), done(NONE, True)       every replica in sync has it
@@ -11,12 +11,13 @@ one of these ways:
 
 from __future__ import annotations
 
-import asyncio
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
+from ...cluster.process.scheduler import running_scheduler
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import Offset, ProducerId
 from .batches import Producer, batch_size_bytes
@@ -26,6 +27,8 @@ from .state_log import StateLog
 
 _BATCH_BYTES: Final = 256 * 1024
 """Writes are joined up to this size. A larger one goes alone."""
+WAITING_WRITES_MAX: Final = 8
+"""This many writes wait for further requests. Appending and answering them takes about one time slice."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,14 +62,25 @@ class AppendQueue:
         self._guard = guard
         self._queue: deque[Write] = deque()
         self._scheduled = False
+        self._waits_for_turn = False
         self._flushing = False
 
     def soon(self, write: Write) -> None:
-        """Writes at the end of the event loop's current iteration."""
+        """Writes at the end of the event loop's current iteration, or after the requests that wait behind this one.
+
+        The scheduler begins only a few requests in each iteration, so each would otherwise need an append of its own.
+        """
         self._queue.append(write)
-        if not self._scheduled:
-            self._scheduled = True
-            asyncio.get_running_loop().call_soon(self._iteration_ended)
+        scheduler = running_scheduler()
+        if not scheduler.more_requests_follow():
+            if not self._scheduled:
+                self._scheduled = True
+                scheduler.loop.call_soon(self._iteration_ended)
+        elif len(self._queue) == WAITING_WRITES_MAX:
+            scheduler.requests.call(partial(self._guard, self.flush), is_urgent=True)
+        elif not self._waits_for_turn:
+            self._waits_for_turn = True
+            scheduler.requests.call(self._turn_came)
 
     def now(self, write: Write) -> None:
         """Writes at once, or, from within a callback of another write, as soon as that callback has returned."""
@@ -75,6 +89,10 @@ class AppendQueue:
 
     def _iteration_ended(self) -> None:
         self._scheduled = False
+        self._guard(self.flush)
+
+    def _turn_came(self) -> None:
+        self._waits_for_turn = False
         self._guard(self.flush)
 
     def flush(self) -> None:

@@ -129,6 +129,10 @@ class Scheduler:
         current = self._current
         return TIME_SLICE_SECONDS if current is None else current.task_seconds or TIME_SLICE_SECONDS
 
+    def more_requests_follow(self) -> bool:
+        """Returns True if the running work belongs to a turn of `requests`, and others wait in that queue."""
+        return self._current is self.requests and len(self.requests) > 0
+
     def start(self) -> None:
         """Gives each queue a turn in every iteration of the event loop, until all are empty."""
         if self._is_running:
