@@ -11,7 +11,6 @@ between the end of the previous queue's turn and the next turn of its own queue.
 from __future__ import annotations
 
 import asyncio
-import threading
 import time
 from collections import deque
 from collections.abc import Callable
@@ -24,6 +23,9 @@ _TASKS_PER_SLICE: Final = 2
 """A turn begins at most this many calls or tasks in a time slice, because most of their cost shows only later."""
 _DEBT_TURNS_MAX: Final = 10
 """A queue pays back at most this many turns, because an overrun can also come from a stall of the whole process."""
+_LOOP_ATTRIBUTE: Final = "_klamm_scheduler"
+"""Only its loop refers to a scheduler. A global reference would keep a closed loop and its unfinished tasks until the
+interpreter has unloaded asyncio, and Python 3.11 can crash when it finalizes them then."""
 
 _Work = Callable[[], None] | asyncio.Future[None]
 
@@ -173,19 +175,13 @@ class Scheduler:
                 self.start()
 
 
-class _OfThread(threading.local):
-    scheduler: Scheduler | None = None
-
-
-_OF_THREAD: Final = _OfThread()
-
-
 def running_scheduler() -> Scheduler:
     """Returns the scheduler of the running event loop."""
     loop = asyncio.get_running_loop()
-    scheduler = _OF_THREAD.scheduler
-    if scheduler is None or scheduler.loop is not loop:
-        scheduler = _OF_THREAD.scheduler = _new_scheduler(loop)
+    scheduler: Scheduler | None = getattr(loop, _LOOP_ATTRIBUTE, None)
+    if scheduler is None:
+        scheduler = _new_scheduler(loop)
+        setattr(loop, _LOOP_ATTRIBUTE, scheduler)
     return scheduler
 
 

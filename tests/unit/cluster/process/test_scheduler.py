@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import gc
+import weakref
 from collections import Counter
 from collections.abc import Awaitable, Callable
 from functools import partial
 
 import pytest
+import uvloop
 from harness.virtual_loop import VirtualLoop, run_virtual
 from klamm.cluster.process.scheduler import TIME_SLICE_SECONDS as SLICE
 from klamm.cluster.process.scheduler import running_scheduler, turn_seconds
@@ -204,3 +207,19 @@ def test_work_with_records_pauses_in_no_queue() -> None:
         assert not turns[-1].done()
 
     run(test)
+
+
+@pytest.mark.parametrize("new_loop", [asyncio.SelectorEventLoop, uvloop.new_event_loop])
+def test_a_scheduler_ends_with_its_loop(new_loop: Callable[[], asyncio.AbstractEventLoop]) -> None:
+    async def main() -> weakref.ref[object]:
+        scheduler = running_scheduler()
+        await next_turn()
+        assert running_scheduler() is scheduler
+        return weakref.ref(scheduler)
+
+    loop = new_loop()
+    scheduler = loop.run_until_complete(main())
+    loop.close()
+    del loop
+    gc.collect()
+    assert scheduler() is None
