@@ -12,7 +12,7 @@ response is lost, the next step sees the outcome in the metadata.
     old objects hold records that compaction has removed         the same, once per remote.log.backup.retention.ms
     remote.storage.enable was set                                the tiered flag, with the log's start offset
     retention or DeleteRecords has deleted records               a later start offset
-    records are due for an upload (`rules.py`)                   one more object
+    records are due for an upload (`rules.py`)                   one more object, which may replace small ones
 """
 
 from __future__ import annotations
@@ -30,11 +30,12 @@ from ...cluster.remote_log import following
 from ...proto.bucket_pb2 import ObjectFooter, RemoteLogRecord, RemoteObject
 from ...proto.errors import ErrorCode, KafkaError, KafkaStorageError
 from ...proto.identifiers import Offset
+from ...proto.records.batch import Buffer
 from ..bucket.bucket import Bucket
 from ..bucket.downloading import Downloading
 from ..bucket.history import History
 from ..bucket.object_list import read_unlisted_footer
-from ..bucket.objects import BLOCK_BYTES, Name, ObjectWriter, end_of, folder_of, records_bytes_of
+from ..bucket.objects import BLOCK_BYTES, Block, Name, ObjectWriter, blocks_of, end_of, folder_of, records_bytes_of
 from ..bucket.store import BucketError, DamagedObjectError, Listed, UnreadableObjectError
 from ..log.copy_source import LogChangedError, bytes_from, position_of, producers_at
 from ..log.producers.producer_state import ProducerStates
@@ -42,7 +43,7 @@ from ..log.retention import SegmentAge
 from ..replication.leader_replica import LeaderReplica
 from ..replication.partition import Partition
 from .copying import encode_producers, fill_object
-from .rules import Backlog, is_upload_due, retained_from
+from .rules import Backlog, is_upload_due, objects_to_merge, retained_from
 
 logger = logging.getLogger(__name__)
 
@@ -371,15 +372,18 @@ class Uploader:
             await fill_object(writer, log, stable_offset, producers, check)
             if not writer.entry.blocks:
                 raise LogChangedError(f"{partition} has no stable batch at offset {offset}")
-            name = Name(partition.topic_id_partition, offset, writer.end_offset, old.generation + 1)
+            kept = objects
+            if up_to is None:
+                kept, writer = await self._merge(objects, writer, start)
+            name = Name(partition.topic_id_partition, writer.entry.base_offset, writer.end_offset, old.generation + 1)
             snapshot = encode_producers(producers, log)
             footer = ObjectFooter(producers=snapshot, start_offset=start, is_tiered=old.is_tiered)
-            writer.finish(name.key(host.bucket.prefix, os.urandom(8)), objects, footer)
+            writer.finish(name.key(host.bucket.prefix, os.urandom(8)), kept, footer)
             await host.bucket.put(writer.entry.key, writer.data)
             # Read the object back, because some servers store data that was damaged in transit.
             if writer.data != await host.bucket.get(writer.entry.key):
                 raise BucketError(f"{writer.entry.key} was not stored as it was sent")
-            objects.append(writer.entry)
+            objects[len(kept) :] = [writer.entry]
             offset = writer.end_offset
             self.leader.keep_producers(writer.end_offset, snapshot)
             # Compaction has removed records in favor of newer ones below `cleaned_by`. The same commit must include
@@ -391,6 +395,40 @@ class Uploader:
         self._unfinished_basis = None
         self._unfinished_objects = []
         return self._record(old, objects, start)
+
+    async def _merge(
+        self, objects: list[RemoteObject], writer: ObjectWriter, start: int
+    ) -> tuple[list[RemoteObject], ObjectWriter]:
+        """Merges the small objects at the end of `objects` with the new one in `writer` (rule B15).
+
+        Returns the objects that stay, and the writer of the one that follows them. The small objects are downloaded,
+        because the disk of a quiet tiered partition seldom still has their records. If one cannot be read, nothing is
+        merged, so that the new records need not wait.
+        """
+        # A new object would prolong the stay of records that were deleted, or that compaction may have removed.
+        from_offset = max(start, self._log.compaction.cleaned_to, *(block.end_offset for block in self.history.damaged))
+        replaced = objects_to_merge(self.partition.config, objects, writer.entry, from_offset=from_offset)
+        if not replaced:
+            return objects, writer
+
+        blocks: list[tuple[Block, Buffer]] = []
+        for entry in replaced:
+            for block in blocks_of(entry):
+                try:
+                    data = await self._host.bucket.get(block.key, block.position, block.position + block.size_bytes)
+                    block.check(data)  # or the checksum of the merged block would hide the damage
+                except BucketError as error:
+                    self.history.note(block, error)
+                    return objects, writer
+                blocks.append((block, data))
+        blocks.extend(
+            (block, writer.data[block.position : block.position + block.size_bytes])
+            for block in blocks_of(writer.entry)
+        )
+
+        merged = ObjectWriter(replaced[0].base_offset, writer.entry.created_ms)
+        merged.add_blocks(blocks)
+        return objects[: -len(replaced)], merged
 
     async def _producers_at(self, offset: int) -> ProducerStates:
         if self.leader.uploaded_producers is not None:
