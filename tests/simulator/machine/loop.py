@@ -14,6 +14,7 @@ from heapq import heappop, heappush
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from harness.virtual_loop import Deadlock, VirtualLoop
+from klamm.cluster.process.scheduler import Scheduler
 from simulator.machine.process import Process, current_process
 from simulator.machine.sockets import ListeningSocket, TcpServer, create_connection, create_server
 from simulator.machine.tcp import TcpTransport
@@ -92,6 +93,7 @@ class SimulatedLoop(VirtualLoop):
     network: Network  # the network in which it connects and listens
 
     def __init__(self) -> None:
+        self._schedulers: dict[Process | None, Scheduler] = {}
         restart_numbers()
         super().__init__()
         self._due: deque[_Handle] = deque()
@@ -99,6 +101,15 @@ class SimulatedLoop(VirtualLoop):
         self._timer_numbers = itertools.count()
         self.tasks: list[SimulatedTask] = []  # a reference to each unfinished task: none may end by garbage collection
         self._tasks_at_most = 2_000
+
+    @property
+    def _klamm_scheduler(self) -> Scheduler | None:
+        """The run queues of the current process. Real processes share no event loop, and so no scheduler."""
+        return self._schedulers.get(current_process.get())
+
+    @_klamm_scheduler.setter
+    def _klamm_scheduler(self, scheduler: Scheduler) -> None:
+        self._schedulers[current_process.get()] = scheduler
 
     def create_task(self, coro: Any, **options: Any) -> SimulatedTask:  # type: ignore[override]
         task = SimulatedTask(coro, loop=self, **options)

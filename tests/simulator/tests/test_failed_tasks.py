@@ -8,6 +8,7 @@ import pytest
 from klamm.broker.detection.cut_off import CutOffWatch
 from klamm.broker.log.log_tasks import start_log_task
 from klamm.client import AsyncAdmin, AsyncProducer, NewTopic
+from klamm.cluster.process.time_slice import next_turn
 from klamm.proto.problems_pb2 import ProblemKind
 from klamm.transport.background import start_awaited
 from simulator.worlds.cluster import ClusterWorld, simulate
@@ -64,5 +65,15 @@ def test_the_task_of_a_log_fails_only_that_log() -> None:
         task.result()
         assert world.failed_tasks.pop()[0] == "broker-1 task repair"
         assert not world.failures
+
+    simulate(1, main)
+
+
+def test_a_process_that_is_killed_during_its_turn_holds_up_no_other() -> None:
+    async def main(world: ClusterWorld) -> None:
+        killed, survivor = world.client("killed", 1), world.client("survivor", 2)
+        killed.run(next_turn)
+        killed.alive = False
+        await asyncio.wait_for(survivor.run(next_turn), 1)
 
     simulate(1, main)
