@@ -137,6 +137,8 @@ class ProducerSnapshots:
             if states.has_aged and end_offset in self._offsets:
                 # Not in place: if the segments were deleted, this file is all that is known of their producers.
                 write_file_atomically(self._file_system, self.path(end_offset), states.encode(with_idle_times=True))
+                if end_offset in self._unsynced:  # a power cut must not bring back the file that it has replaced
+                    self._file_system.sync_folder(self._folder)
             elif not self.is_synced_at(end_offset):
                 self.write(states, sync=True)
         except OSError as error:

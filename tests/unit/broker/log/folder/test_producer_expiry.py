@@ -6,6 +6,7 @@ import asyncio
 import errno
 import struct
 from collections.abc import Callable
+from random import Random
 from uuid import UUID
 
 import pytest
@@ -15,6 +16,7 @@ from harness.log_builder import append, end, write
 from klamm.broker.log.folder.config import LogManagerConfig
 from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.log.log_config import LogConfig
+from klamm.broker.log.log_retention import delete_expired_segments
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.producers import producer_expiry
 from klamm.broker.log.producers.producer_entry import CHUNK_PRODUCERS
@@ -241,3 +243,18 @@ def test_a_start_forgets_nobody_before_it_knows_the_expiration_of_the_cluster(br
     broker.manager.allow_producer_expiry()
     asyncio.run(housekeeping._expire_producers())
     assert broker.producers == []
+
+
+@pytest.mark.rules("17")
+@pytest.mark.parametrize("seed", range(8))
+def test_a_power_cut_after_a_clean_stop_keeps_the_producers_of_deleted_segments(broker: Broker, seed: int) -> None:
+    log = broker.log
+    log.roll(broker.clock.wall_ms())
+    log.advance_log_start_to(log.log_end_offset)
+    assert delete_expired_segments(log, broker.clock.wall_ms(), log.log_end_offset) == 1
+    asyncio.run(log.flush())
+    broker.clock.advance(1)
+    asyncio.run(broker.manager.shutdown())
+    broker.disk.power_cut(Random(seed))
+    broker.manager = broker._open()
+    assert broker.producers == [1]
