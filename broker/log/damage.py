@@ -24,7 +24,7 @@ from ...proto.identifiers import Offset
 from ...proto.records.batch import Buffer, batches
 from .checkpoints import DAMAGE_FILE
 from .epoch_cache import EpochCache
-from .errors import LogCorruptError, UnrepairableError
+from .errors import CorruptFileError, LogCorruptError, UnrepairableError
 from .log_state import LogState
 from .log_storage import LogStorage
 from .recovery.segment_facts import compare, confirmed_bytes, has_other_first_batch, set_file_aside
@@ -249,7 +249,7 @@ class LogDamage:
             end_offset=self.end_of(segment),
             gaps=self._state.has_gaps,
             epochs=self._epochs,
-            indexed=segment.indexed_at,
+            indexed=_IndexedOffsets(segment).at,
         )
 
     def end_of(self, segment: Segment) -> int:
@@ -422,6 +422,25 @@ class LogDamage:
             self.save()
         except OSError as error:
             logger.warning("damage_file_not_written path=%s error=%s", self._path, error)
+
+
+class _IndexedOffsets:
+    """The offset index of a segment, for one scan. A damaged file is read only once, and not again for each batch."""
+
+    def __init__(self, segment: Segment) -> None:
+        self._segment = segment
+        self._is_unreadable = False
+
+    def at(self, position: int) -> int | None:
+        """Returns the last offset that the index has for the batch at `position`, if it has one."""
+        index = self._segment.offset_index
+        if self._is_unreadable and not index.holds_position(position):
+            return None
+        try:
+            return index.between(position, position + 1).get(position)
+        except (CorruptFileError, OSError):
+            self._is_unreadable = True
+            return None
 
 
 def _begins_as_another(segment: Segment) -> bool:

@@ -39,6 +39,10 @@ class OffsetIndex(IndexFile):
             raise CorruptFileError(f"{self.path} says that a batch is at position {position}")
         return self.base_offset + relative, position
 
+    def holds_position(self, position: int) -> bool:
+        """Returns True if `between` need not read the file for the entries from `position` on."""
+        return self.holds(_POSITION_COLUMN, position)
+
     def between(self, position: int, end_position: int) -> dict[int, int]:
         """Returns the last offsets by position, of the entries from `position` up to `end_position`."""
         entries = self.entries_from(_POSITION_COLUMN, position)

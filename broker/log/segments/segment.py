@@ -506,13 +506,6 @@ class Segment:
         except (CorruptFileError, OSError):
             return {}
 
-    def indexed_at(self, position: int) -> int | None:
-        """Returns the last offset that the index has for the batch at `position`, if it has one."""
-        try:
-            return self.offset_index.between(position, position + 1).get(position)
-        except (CorruptFileError, OSError):
-            return None
-
     def is_indexed(self, records: bytes, position: int) -> bool:
         """Returns True if both indexes are right for these batches, which lie at `position`."""
         try:

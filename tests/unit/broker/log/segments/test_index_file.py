@@ -181,3 +181,13 @@ def test_a_log_with_damaged_records_frees_its_entries_too(disk: CountingDisk, lo
     fill(log, 200)
     log.summarize_if_due()
     assert held_bytes(log) < FEW_BYTES
+
+
+def test_a_compacted_log_does_not_read_a_damaged_index_again_for_each_batch(
+    disk: CountingDisk, log: PartitionLog
+) -> None:
+    log.compaction.will_be_cleaned_by(Offset(1), None)
+    assert log.state.has_gaps
+    disk.files[log.segments.active.offset_index.path].data[27] ^= 1
+    assert offsets(log.read(Offset(300), max_bytes=1, end_offset=log.log_end_offset)) == [(300, 301)]
+    assert disk.index_reads < 10
