@@ -79,7 +79,7 @@ class ProducerEntry:
         self.last_timestamp_ms = -1
         self.batches: list[ProducedBatch] = []  # the last five of this epoch; a deque needs 700 bytes more
         self.transaction_start: Offset | None = None  # None: no transaction is open
-        # Idle time begins with the first check that finds nothing new, and is measured in running time. Neither
+        # Idle time begins at the first check after the producer's last batch, and is measured in running time. Neither
         # old record timestamps nor a jump of the wall clock may make a partition forget a live producer (rules 17, 28).
         self.seen = True
         self.idle_since_ms = 0
