@@ -16,11 +16,11 @@ from typing import Annotated, BinaryIO, Final
 import typer
 
 from ..client.environment import share_a_broker
-from ..cluster.process.log_rotation import OLDER_LOG_SUFFIX
 from ..deploy.machine import control_process
 from ..deploy.machine.errors import DeployError
 from ..deploy.machine.layout import BROKER, ClusterLayout
 from ..deploy.machine.standing_cluster import StandingCluster, exists, no_cluster
+from ..transport.log_rotation import OLDER_LOG_SUFFIX
 from .chosen_cluster import remote_servers
 from .folder import FOLDER, Folder
 from .terminal.output import PROFILE, client_errors

@@ -11,9 +11,9 @@ import logging
 import os
 import sys
 
+from ...transport.log_rotation import stderr_handler
 from .bounded_log import BoundedRecords
 from .log_levels import ROOT, set_log_levels
-from .log_rotation import stderr_handler
 
 _STDOUT_DESCRIPTOR = 1
 _STDERR_DESCRIPTOR = 2

@@ -23,8 +23,8 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Self
 
-from ...cluster.process.log_rotation import ROTATED_LOG_VARIABLE
 from ...proto.operating_system import can_run_servers, lock_file
+from ...transport.log_rotation import ROTATED_LOG_VARIABLE
 from . import control_process
 from .cluster_processes import ClusterProcesses
 from .cluster_users import ClusterUsers

@@ -12,7 +12,7 @@ import sys
 from contextlib import suppress
 from typing import Final, TextIO
 
-from ...proto.operating_system import lock_file
+from ..proto.operating_system import lock_file
 
 ROTATED_LOG_VARIABLE: Final = "KLAMM_ROTATED_LOG"
 """The starter sets it to the path of the file that it has opened as stderr, relative to the node's working folder."""
