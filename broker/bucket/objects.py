@@ -21,7 +21,7 @@ from crc32c import crc32c
 
 from ...proto.bucket_pb2 import BlockAborts, ObjectFooter, RemoteObject
 from ...proto.identifiers import TopicId, TopicIdPartition
-from ...proto.records.batch import Buffer
+from ...proto.records.batch import Buffer, batches
 from ..log.producers.open_transactions import AbortMarker
 from .store import DamagedObjectError
 
@@ -150,6 +150,11 @@ class _Abort(NamedTuple):
     marker_offset: int
 
 
+def _aborts_of(block: Block, data: Buffer) -> Iterator[_Abort]:
+    aborts = BlockAborts.FromString(bytes(data[block.records_bytes :]))
+    return map(_Abort, aborts.first_offsets, aborts.producer_ids, aborts.marker_offsets)
+
+
 class ObjectWriter:
     """Builds one object. Add batches to `data`, and end each block."""
 
@@ -179,10 +184,23 @@ class ObjectWriter:
             max_timestamp = -1
             for block, data in of_epoch:
                 self.data += data[: block.records_bytes]
-                aborts = BlockAborts.FromString(bytes(data[block.records_bytes :]))
-                transactions.update(map(_Abort, aborts.first_offsets, aborts.producer_ids, aborts.marker_offsets))
+                transactions.update(_aborts_of(block, data))
                 max_timestamp = max(max_timestamp, block.max_timestamp)
             self._end_block(block.end_offset, max_timestamp, leader_epoch, sorted(transactions))
+
+    def add_front(self, block: Block, data: Buffer, below: int) -> None:
+        """Adds the batches of another object's block that begin below an offset. `data` are its checked bytes."""
+        end_offset = min(below, block.end_offset)
+        max_timestamp = -1
+        for position, header in batches(data[: block.records_bytes]):
+            if header.base_offset >= below:
+                break
+            self.data += data[position : position + header.size_bytes]
+            end_offset = max(end_offset, header.next_offset)
+            max_timestamp = max(max_timestamp, header.newest_timestamp)
+        if self.open_bytes:
+            begun = [abort for abort in _aborts_of(block, data) if abort.first_offset < end_offset]
+            self._end_block(end_offset, max_timestamp, block.leader_epoch, begun)
 
     def _end_block(self, end_offset: int, max_timestamp: int, leader_epoch: int, aborted: Iterable[_Abort]) -> None:
         records_bytes = self.open_bytes

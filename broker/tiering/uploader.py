@@ -379,10 +379,7 @@ class Uploader:
             snapshot = encode_producers(producers, log)
             footer = ObjectFooter(producers=snapshot, start_offset=start, is_tiered=old.is_tiered)
             writer.finish(name.key(host.bucket.prefix, os.urandom(8)), kept, footer)
-            await host.bucket.put(writer.entry.key, writer.data)
-            # Read the object back, because some servers store data that was damaged in transit.
-            if writer.data != await host.bucket.get(writer.entry.key):
-                raise BucketError(f"{writer.entry.key} was not stored as it was sent")
+            await self._put(writer)
             objects[len(kept) :] = [writer.entry]
             offset = writer.end_offset
             self.leader.keep_producers(writer.end_offset, snapshot)
@@ -453,29 +450,86 @@ class Uploader:
         Recovered metadata may be older than the bucket. The list is then rebuilt from the footer of the newest object
         that matches the log.
         """
+        partition = self.partition
+        # Below this offset, only the bucket is sure to have a tiered partition's records.
+        history_end = max(old.end_offset if old.is_tiered else 0, self._log.log_start_offset)
+        found = await self._find_unlisted(old, history_end)
+        if found is None:
+            return following(old)
+
+        generation, footer = found
+        if footer.is_tiered and not (partition.config.tiered or partition.config.remote_log_delete_on_disable):
+            raise BucketError(
+                f"{partition.topic} was tiered before the recovery; set remote.storage.enable=true to get its "
+                "history back, or remote.log.delete.on.disable=true to give it up"
+            )
+        last = footer.entry
+        if not partition.bucket.log_continues(end_of(last), last.blocks[-1].leader_epoch):
+            generation = max(generation, self._host.recovery.offset)
+            last = await self._copy_front(footer, history_end, generation)
+        new = self._record(old, [*footer.earlier, last], max(old.start_offset, footer.start_offset))
+        new.generation = generation
+        new.is_tiered = partition.config.tiered and (old.is_tiered or footer.is_tiered)
+        logger.warning("objects_adopted partition=%s from=%d to=%d", partition, old.end_offset, new.end_offset)
+        return new
+
+    async def _find_unlisted(self, old: RemoteLogRecord, history_end: int) -> tuple[int, ObjectFooter] | None:
+        """Returns the generation and the footer of the object to adopt, or None if there is none.
+
+        The objects that a merge has replaced in a tiered partition are never chosen, because a sweep deletes them. If
+        the merged object does not match the log but begins below `history_end`, it is returned for its front.
+        """
         bucket = self._host.bucket
         partition = self.partition
         listing = bucket.list(folder_of(bucket.prefix, partition.topic_id_partition))
         candidates = [(name, listed) async for listed in listing if (name := Name.of(listed.key))]
+        passed_over: list[Name] = []  # tiered objects that do not match the log
+        fronts: list[tuple[int, ObjectFooter]] = []  # those of them that reach across `history_end`
         for name, listed in sorted(candidates, key=_upload_order, reverse=True):
             if name.generation <= old.generation or (old.is_tiered and name.end_offset < old.end_offset):
                 continue
+            if any(later.generation > name.generation and later.base_offset < name.end_offset for later in passed_over):
+                continue
+            if any(generation > name.generation for generation, _ in fronts):
+                break
             try:
                 footer = await read_unlisted_footer(bucket, listed)
             except UnreadableObjectError:
                 continue
             if partition.bucket.log_continues(name.end_offset, footer.entry.blocks[-1].leader_epoch):
-                if footer.is_tiered and not (partition.config.tiered or partition.config.remote_log_delete_on_disable):
-                    raise BucketError(
-                        f"{partition.topic} was tiered before the recovery; set remote.storage.enable=true to get its "
-                        "history back, or remote.log.delete.on.disable=true to give it up"
-                    )
-                new = self._record(old, [*footer.earlier, footer.entry], max(old.start_offset, footer.start_offset))
-                new.generation = name.generation
-                new.is_tiered = partition.config.tiered and (old.is_tiered or footer.is_tiered)
-                logger.warning("objects_adopted partition=%s from=%d to=%d", partition, old.end_offset, new.end_offset)
-                return new
-        return following(old)
+                return name.generation, footer
+            start = max(name.base_offset, old.start_offset, footer.start_offset)
+            if footer.is_tiered and start < history_end < name.end_offset:
+                fronts.append((name.generation, footer))
+                passed_over.append(name)
+            elif footer.is_tiered and name.base_offset >= history_end:
+                passed_over.append(name)
+        # Of several attempts at one generation, only that of the last leader can have been committed.
+        return max(fronts, key=lambda front: front[1].entry.blocks[-1].leader_epoch, default=None)
+
+    async def _copy_front(self, footer: ObjectFooter, end_offset: int, generation: int) -> RemoteObject:
+        """Uploads the batches of an object that begin below `end_offset` as a new object, and returns its entry."""
+        bucket = self._host.bucket
+        writer = ObjectWriter(footer.entry.base_offset, footer.entry.created_ms)
+        for block in blocks_of(footer.entry):
+            if block.base_offset < end_offset:
+                data = await bucket.get(block.key, block.position, block.position + block.size_bytes)
+                block.check(data)
+                writer.add_front(block, data, end_offset)
+        self._check()
+        snapshot = encode_producers(await self._producers_at(writer.end_offset), self._log)
+        name = Name(self.partition.topic_id_partition, writer.entry.base_offset, writer.end_offset, generation)
+        new_footer = ObjectFooter(producers=snapshot, start_offset=footer.start_offset, is_tiered=True)
+        writer.finish(name.key(bucket.prefix, os.urandom(8)), list(footer.earlier), new_footer)
+        await self._put(writer)
+        return writer.entry
+
+    async def _put(self, writer: ObjectWriter) -> None:
+        bucket = self._host.bucket
+        await bucket.put(writer.entry.key, writer.data)
+        # Read the object back, because some servers store data that was damaged in transit.
+        if writer.data != await bucket.get(writer.entry.key):
+            raise BucketError(f"{writer.entry.key} was not stored as it was sent")
 
     def _record(self, old: RemoteLogRecord, objects: Sequence[RemoteObject], start: int) -> RemoteLogRecord:
         """Returns the metadata record that follows `old`. It lists these objects from the offset `start` on."""

@@ -33,7 +33,7 @@ MUTANTS: Final = (
         "A leader lists an object as soon as its put has succeeded.",
         "Some S3 servers store what was damaged on its way.",
         "B1",
-        rewrite(Uploader, "_copy", ("writer.data != await host.bucket.get(writer.entry.key)", "False")),
+        rewrite(Uploader, "_put", ("writer.data != await bucket.get(writer.entry.key)", "False")),
     ),
     _mutant(
         "upload_begins_at_its_segment",

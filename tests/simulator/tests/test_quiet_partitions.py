@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from random import Random
 from typing import Final
 from unittest.mock import patch
 
@@ -10,9 +11,12 @@ import pytest
 from klamm.broker.bucket.objects import Name
 from klamm.broker.bucket.round_objects import restore_point_names
 from klamm.broker.bucket.store import BucketError
+from klamm.broker.tiering.pins import Pins
+from klamm.broker.tiering.sweep import sweep
 from klamm.client import AsyncProducer
 from klamm.proto.problems_pb2 import ProblemKind
 from klamm.proto.records.batch import Buffer
+from simulator.damage.lost_quorum import recover_from_brokers
 from simulator.machine.bucket import SimulatedBucket
 from simulator.worlds.bucket_backup import Cluster, numbered, run
 from simulator.worlds.restore import empty_cluster, machine_of, start
@@ -211,3 +215,46 @@ def test_a_lost_merged_object_costs_only_the_records_that_have_left_the_disk() -
         assert listed_ranges(it) == [(1, 2)] and await it.read() == [1]
 
     with_topic(scenario, QUIET, brokers=1)
+
+
+@pytest.mark.rules("B5", "B6", "B15")
+@pytest.mark.parametrize("is_swept_first", [True, False])
+@pytest.mark.parametrize("known_count", [3, 11])
+def test_a_recovery_from_a_stale_broker_keeps_its_history(known_count: int, is_swept_first: bool) -> None:
+    """The survivor knows only objects that were replaced, and its log ends within the object that replaced them."""
+
+    async def scenario(it: Tiered) -> None:
+        await upload_one_by_one(it, known_count)
+        await asyncio.sleep(60)
+        lost = it.leader_node
+        [survivor] = [node for node in it.world.brokers.values() if node is not lost]
+        assert it.replica(survivor).log.log_start_offset == known_count
+        survivor.kill()
+        await asyncio.sleep(15)
+        await upload_one_by_one(it, 1)
+        assert listed_ranges(it)[-1] == (known_count - 3, known_count + 1)
+        assert lost.server is not None
+        horizon = lost.server.components.replica_manager.partitions.image
+
+        async def delete_replaced_objects() -> None:
+            server = it.leader_node.server
+            assert server is not None and server.components.tiering is not None
+            assert await sweep(server.components.tiering.bucket, horizon, Pins())
+
+        if is_swept_first:
+            await delete_replaced_objects()
+        lost.kill()
+        del it.world.brokers[lost.broker_id]
+        recover_from_brokers(it.world, Random(0))
+        survivor.start()
+        await asyncio.sleep(60)
+        if not is_swept_first:
+            await delete_replaced_objects()  # a restore point from before the recovery has become the oldest
+
+        assert await it.read() == list(range(known_count))
+        await upload_one_by_one(it, 1)
+        await asyncio.sleep(15)
+        assert await it.read() == [*range(known_count), known_count + 1]
+        assert ProblemKind.BUCKET_DAMAGED not in it.problems()
+
+    with_topic(scenario, {**QUIET, "min.insync.replicas": "1"}, brokers=2)
