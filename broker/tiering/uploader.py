@@ -463,49 +463,55 @@ class Uploader:
                 f"{partition.topic} was tiered before the recovery; set remote.storage.enable=true to get its "
                 "history back, or remote.log.delete.on.disable=true to give it up"
             )
-        last = footer.entry
-        if not partition.bucket.log_continues(end_of(last), last.blocks[-1].leader_epoch):
+        objects = list(footer.earlier)
+        if self._matches_log(footer.entry):
+            objects.append(footer.entry)
+        elif _has_history_below(history_end, footer, old):
             generation = max(generation, self._host.recovery.offset)
-            last = await self._copy_front(footer, history_end, generation)
-        new = self._record(old, [*footer.earlier, last], max(old.start_offset, footer.start_offset))
+            objects.append(await self._copy_front(footer, history_end, generation))
+        elif not (footer.is_tiered and objects and self._matches_log(objects[-1])):
+            return self._record(old, [], self._log.log_start_offset)  # everything is uploaded again from the disk
+        new = self._record(old, objects, max(old.start_offset, footer.start_offset))
         new.generation = generation
         new.is_tiered = partition.config.tiered and (old.is_tiered or footer.is_tiered)
         logger.warning("objects_adopted partition=%s from=%d to=%d", partition, old.end_offset, new.end_offset)
         return new
 
+    def _matches_log(self, entry: RemoteObject) -> bool:
+        return self.partition.bucket.log_continues(end_of(entry), entry.blocks[-1].leader_epoch)
+
     async def _find_unlisted(self, old: RemoteLogRecord, history_end: int) -> tuple[int, ObjectFooter] | None:
         """Returns the generation and the footer of the object to adopt, or None if there is none.
 
-        The objects that a merge has replaced in a tiered partition are never chosen, because a sweep deletes them. If
-        the merged object does not match the log but begins below `history_end`, it is returned for its front.
+        An object that a later one has replaced is never chosen, because a sweep deletes it. The later one is returned,
+        although it does not match the log, if it has records that the disk lacks, or has replaced objects of `old`.
         """
         bucket = self._host.bucket
         partition = self.partition
         listing = bucket.list(folder_of(bucket.prefix, partition.topic_id_partition))
         candidates = [(name, listed) async for listed in listing if (name := Name.of(listed.key))]
-        passed_over: list[Name] = []  # tiered objects that do not match the log
-        fronts: list[tuple[int, ObjectFooter]] = []  # those of them that reach across `history_end`
+        passed_over: list[Name] = []  # objects that do not match the log, and that the disk can do without
+        replacing: list[tuple[int, ObjectFooter]] = []  # the others that do not match it
         for name, listed in sorted(candidates, key=_upload_order, reverse=True):
             if name.generation <= old.generation or (old.is_tiered and name.end_offset < old.end_offset):
                 continue
             if any(later.generation > name.generation and later.base_offset < name.end_offset for later in passed_over):
                 continue
-            if any(generation > name.generation for generation, _ in fronts):
+            if any(generation > name.generation for generation, _ in replacing):
                 break
             try:
                 footer = await read_unlisted_footer(bucket, listed)
             except UnreadableObjectError:
                 continue
-            if partition.bucket.log_continues(name.end_offset, footer.entry.blocks[-1].leader_epoch):
+            if self._matches_log(footer.entry):
                 return name.generation, footer
-            start = max(name.base_offset, old.start_offset, footer.start_offset)
-            if footer.is_tiered and start < history_end < name.end_offset:
-                fronts.append((name.generation, footer))
-                passed_over.append(name)
-            elif footer.is_tiered and name.base_offset >= history_end:
+            replaces_backup = not old.is_tiered and name.base_offset < old.end_offset
+            if replaces_backup or _has_history_below(history_end, footer, old):
+                replacing.append((name.generation, footer))
+            elif name.base_offset >= history_end or not (footer.is_tiered or old.is_tiered):
                 passed_over.append(name)
         # Of several attempts at one generation, only that of the last leader can have been committed.
-        return max(fronts, key=lambda front: front[1].entry.blocks[-1].leader_epoch, default=None)
+        return max(replacing, key=lambda found: found[1].entry.blocks[-1].leader_epoch, default=None)
 
     async def _copy_front(self, footer: ObjectFooter, end_offset: int, generation: int) -> RemoteObject:
         """Uploads the batches of an object that begin below `end_offset` as a new object, and returns its entry."""
@@ -541,6 +547,12 @@ class Uploader:
         del new.newest[:]
         new.newest.extend(kept[-2:])
         return new
+
+
+def _has_history_below(offset: int, footer: ObjectFooter, old: RemoteLogRecord) -> bool:
+    """Returns True if a tiered object reaches across an offset, and has records below it that are not deleted."""
+    start = max(footer.entry.base_offset, footer.start_offset, old.start_offset)
+    return footer.is_tiered and start < offset < end_of(footer.entry)
 
 
 def _upload_order(candidate: tuple[Name, Listed]) -> tuple[int, int]:

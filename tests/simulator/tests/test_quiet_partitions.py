@@ -219,16 +219,19 @@ def test_a_lost_merged_object_costs_only_the_records_that_have_left_the_disk() -
 
 @pytest.mark.rules("B5", "B6", "B15")
 @pytest.mark.parametrize("is_swept_first", [True, False])
-@pytest.mark.parametrize("known_count", [3, 11])
-def test_a_recovery_from_a_stale_broker_keeps_its_history(known_count: int, is_swept_first: bool) -> None:
+@pytest.mark.parametrize(("known_count", "is_tiered"), [(3, True), (11, True), (3, False)])
+def test_a_recovery_from_a_stale_broker_keeps_its_history(
+    known_count: int, is_tiered: bool, is_swept_first: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The survivor knows only objects that were replaced, and its log ends within the object that replaced them."""
+    monkeypatch.setattr("klamm.broker.tiering.rules.WAIT_MS_MAX", 1)
 
     async def scenario(it: Tiered) -> None:
         await upload_one_by_one(it, known_count)
         await asyncio.sleep(60)
         lost = it.leader_node
         [survivor] = [node for node in it.world.brokers.values() if node is not lost]
-        assert it.replica(survivor).log.log_start_offset == known_count
+        assert it.replica(survivor).log.log_start_offset == (known_count if is_tiered else 0)
         survivor.kill()
         await asyncio.sleep(15)
         await upload_one_by_one(it, 1)
@@ -251,10 +254,12 @@ def test_a_recovery_from_a_stale_broker_keeps_its_history(known_count: int, is_s
         if not is_swept_first:
             await delete_replaced_objects()  # a restore point from before the recovery has become the oldest
 
+        listed_keys = {entry.key for entry in it.leader.bucket.record.newest}
+        assert listed_keys and listed_keys <= set(it.object_keys())
         assert await it.read() == list(range(known_count))
         await upload_one_by_one(it, 1)
         await asyncio.sleep(15)
         assert await it.read() == [*range(known_count), known_count + 1]
         assert ProblemKind.BUCKET_DAMAGED not in it.problems()
 
-    with_topic(scenario, {**QUIET, "min.insync.replicas": "1"}, brokers=2)
+    with_topic(scenario, {**(QUIET if is_tiered else {}), "min.insync.replicas": "1"}, brokers=2)
