@@ -338,8 +338,7 @@ class Tiering:
         elif history.damaged:
             block = min(history.damaged, key=lambda block: block.base_offset)
             first_offset = block.base_offset
-            # The disk may still have the later records of a merged block. Those need not be given up.
-            lost_ends = [min(lost.end_offset, end_offset) for lost in history.damaged if lost.base_offset < end_offset]
+            lost_ends = [lost.end_offset for lost in history.damaged if lost.base_offset < end_offset]
             end_offset = max(lost_ends, default=block.end_offset)
             reason = f"The object {history.damaged[block]}"
         elif (

@@ -6,10 +6,9 @@ from typing import Final
 
 from klamm.broker.bucket.downloads import Downloads
 from klamm.broker.bucket.history import History
-from klamm.broker.bucket.objects import ObjectWriter
 from klamm.broker.log import log_retention
 from klamm.broker.replication.partition import Partition
-from klamm.broker.tiering import sweep, uploader
+from klamm.broker.tiering import sweep
 from klamm.broker.tiering.tiering import Tiering
 from klamm.broker.tiering.uploader import Uploader
 from simulator.mutants.mutant import Change, Mutant, rewrite
@@ -33,7 +32,7 @@ MUTANTS: Final = (
         "A leader lists an object as soon as its put has succeeded.",
         "Some S3 servers store what was damaged on its way.",
         "B1",
-        rewrite(Uploader, "_put", ("writer.data != await bucket.get(writer.entry.key)", "False")),
+        rewrite(Uploader, "_copy", ("writer.data != await host.bucket.get(writer.entry.key)", "False")),
     ),
     _mutant(
         "upload_begins_at_its_segment",
@@ -159,27 +158,6 @@ MUTANTS: Final = (
         "KAFKA-20033: the metadata grow with the history.",
         "B12",
         rewrite(Uploader, "_record", ("kept[-2:]", "kept")),
-    ),
-    _mutant(
-        "merge_forgets_earlier_aborts",
-        "A merged block names only the aborted transactions of its last part.",
-        "Consumers with read_committed get aborted records.",
-        "B7",
-        rewrite(ObjectWriter, "add_blocks", ("transactions.update(", "transactions = set(")),
-    ),
-    _mutant(
-        "merge_trusts_its_download",
-        "A leader merges small objects without checking their bytes.",
-        "Damaged records get a valid checksum, and replace the object that could have been put back.",
-        "B2",
-        rewrite(Uploader, "_merge", ("block.check(data)", "pass")),
-    ),
-    _mutant(
-        "merge_ignores_sizes",
-        "Each upload replaces the small objects before it, however much larger they are.",
-        "The same bytes are uploaded again every hour, and all copies stay for the restore points.",
-        "B15",
-        rewrite(uploader, "objects_to_merge", ("2 * max(sizes) <= merged_bytes", "merged_bytes")),
     ),
     _mutant(
         "new_replica_lacks_the_producers",

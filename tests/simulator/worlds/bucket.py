@@ -1,4 +1,4 @@
-"""A whole cluster with a bucket, whose objects, blocks and limits are tiny (rules B1 to B12, and B15).
+"""A whole cluster with a bucket, whose objects, blocks and limits are tiny (rules B1 to B12).
 
 Producers write to a tiered topic, a plain one and a compacted one. Readers walk through the history on all replicas,
 while nodes and the bucket fail and an operator changes what can be changed. The nodes are repaired first, often while
@@ -31,7 +31,7 @@ from simulator.oracles.hooks import Hooks
 from simulator.schedule import BUCKET_SETTINGS
 from simulator.topic_creation import create_topics
 from simulator.worlds.cluster import WALL_BEGIN_MS, BrokerNode, ClusterWorld, Node, simulate
-from simulator.worlds.restore import empty_cluster, frequent_uploads, machine_of, read, restore_points_of, start
+from simulator.worlds.restore import empty_cluster, machine_of, read, restore_points_of, start
 
 T = TypeVar("T")
 
@@ -56,7 +56,6 @@ _LIMITS: Final = {
     "bucket.history.RETRY_MS": 200,
     "tiering.copying.BLOCK_BYTES": 200,
     "tiering.copying._READ_BYTES": 250,
-    "tiering.rules.BLOCKS_MAX": 3,
     "tiering.rules.WAIT_MS_MAX": 1_000,
     "tiering.uploader._RETRY_MS": 100,
     "tiering.uploader._RETRY_MS_MAX": 400,
@@ -567,7 +566,7 @@ def play(seed: int) -> BucketWorld:
         return played
 
     try:
-        with small_objects(), frequent_uploads(seed), patch("klamm.client.share.runtime._open", set()):
+        with small_objects(), patch("klamm.client.share.runtime._open", set()):
             return simulate(seed, main, controllers=1, brokers=1 if seed % 5 == 4 else 3)
     finally:
         hooks.close()
