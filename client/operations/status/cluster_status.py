@@ -266,7 +266,10 @@ class ClusterStatus:
             other.role == BROKER and other.node_id == node.node_id and other.process != RUNNING for other in self.nodes
         )
         if node.role == CONTROLLER and node.process == UNREACHABLE and not is_broker_gone:
-            return f"{problem}: it may have stopped, refused to start or lost its data, and its log says what to do"
+            return (
+                f"{problem}: it may have stopped or refused to start, and its log says why. If it has lost its data, "
+                "the log says how to `readmit` it"
+            )
         return problem
 
     @property

@@ -152,7 +152,8 @@ def test_a_silent_controller_beside_a_running_broker_may_have_lost_its_data(
 ) -> None:
     status = status_with(controller_status(process="unreachable"), broker_status(process=broker_process))
     assert ("lost its data" in status.problems[0]) is names_data
-    assert "readmit" not in status.problems[0]  # which would harm a controller that only lacks a setting
+    assert ("readmit" in status.problems[0]) is names_data
+    assert ("refused to start" in status.problems[0]) is names_data  # readmitting such a controller would harm it
 
 
 def test_state_in_words() -> None:
