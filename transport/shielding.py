@@ -23,7 +23,7 @@ async def shielded(work: asyncio.Future[T]) -> T:
         try:
             await asyncio.wait([work])
         except asyncio.CancelledError:
-            work.add_done_callback(_mark_as_seen)
+            work.add_done_callback(mark_as_seen)
             raise
     try:
         return work.result()
@@ -31,7 +31,8 @@ async def shielded(work: asyncio.Future[T]) -> T:
         del work  # its error would keep this frame, and the frame the error
 
 
-def _mark_as_seen(work: asyncio.Future[Any]) -> None:
+def mark_as_seen(work: asyncio.Future[Any]) -> None:
+    """Keeps the error of finished work from counting as one that nobody has taken."""
     if not work.cancelled():
         work.exception()
 

@@ -40,6 +40,7 @@ from ...proto.rounds_pb2 import Round, RoundPartition, RoundRequest, RoundRespon
 from ...transport.background import start_awaited
 from ...transport.backoff import Backoff
 from ...transport.cancellation import end_tasks
+from ...transport.shielding import mark_as_seen
 from ..bucket.bucket import Bucket
 from ..bucket.config import BucketConfig
 from ..bucket.round_objects import (
@@ -558,6 +559,8 @@ class RestorePoints:
         long time, and others lead its partitions by then.
         """
         tasks = [start_awaited(self._ask(broker_id, request, timeout_ms)) for broker_id, request in requests.items()]
+        for task in tasks:
+            task.add_done_callback(mark_as_seen)  # an early error is raised only when all brokers have answered
         try:
             while tasks:
                 _, pending = await asyncio.wait(tasks, timeout=1)
