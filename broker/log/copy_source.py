@@ -96,7 +96,8 @@ async def producers_at(log: PartitionLog, offset: int) -> ProducerStates:
                 if work_bytes > _STEP_BYTES:
                     work_bytes = 0
                     await next_turn()
-                    if log.closed or log.truncations != truncations or any(each.removed for each in segments):
+                    has_lost_segment = any(listed.removed for listed in segments)
+                    if log.closed or log.truncations != truncations or has_lost_segment:
                         raise LogChangedError(f"{log.topic_partition} has changed while it was read")
     except (OSError, CorruptFileError) as error:
         raise log.storage.error("cannot read the state of the producers", error) from error

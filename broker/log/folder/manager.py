@@ -426,7 +426,7 @@ class LogManager:
 
     def allow_producer_expiry(self) -> None:
         """Call this once the cluster's settings are in force, whose expiration may be longer than this broker's own."""
-        self._housekeeping.may_expire_producers = True
+        self._housekeeping.allow_producer_expiry()
 
     @property
     def producer_id_expiration_ms(self) -> int:
