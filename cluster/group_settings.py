@@ -384,6 +384,7 @@ class GroupSettings:
         doc="How often members report the offsets of their tasks.",
     )
     assignment_intervals: Mapping[str, AssignmentInterval]  # by protocol
+    is_share_start_chosen: bool  # `share.auto.offset.reset` is set, even if to its default
 
     @classmethod
     def resolve(cls, overrides: Mapping[str, str], broker: BrokerValues) -> GroupSettings:
@@ -402,6 +403,7 @@ class GroupSettings:
         intervals = {protocol: _assignment_interval_of(protocol, overrides, broker) for protocol in _PROTOCOLS}
         values |= {f"{protocol}.assignment.interval.ms": intervals[protocol].small_group_ms for protocol in _PROTOCOLS}
         values["assignment.intervals"] = intervals
+        values["is.share.start.chosen"] = SHARE_START in overrides
         return cls(**{name.replace(".", "_"): value for name, value in values.items()})
 
     @property

@@ -137,9 +137,10 @@ class AsyncQueueAdmin(AsyncDelayAdmin):
         """Sets up a group without start offsets for its first worker, unless somebody has given it a setting.
 
         Unlike `ensure_queue`, it creates no topic of jobs and keeps the cluster's own defaults. If the brokers refuse
-        a step, it logs a warning, because the worker can still run. It also finishes the setup of a worker that was
-        interrupted, or whose topics did not exist yet.
+        a step, it logs a warning, provided that the worker can still run. It also finishes the setup of a worker that
+        was interrupted, or whose topics did not exist yet.
 
+        :raises GroupAuthorizationFailedError: the user may not set up the group, which would skip the waiting jobs
         :raises KafkaError: an error that a retry may fix
         """
         group = ConfigResource(ConfigResourceType.GROUP, name)
@@ -160,12 +161,19 @@ class AsyncQueueAdmin(AsyncDelayAdmin):
             if defaults:  # even without its further topics, the queue should start at the first job, and pause
                 await _alter_unless_refused(self, ConfigResource(group.resource_type, name, defaults))
             options = [word for topic in topics for word in ("--topic", topic)]
+            command = shlex.join(["klamm", "queues", "setup", name, *options])
+            lacks_permission = isinstance(error, GroupAuthorizationFailedError | TopicAuthorizationFailedError)
+            if lacks_permission and await self._skips_earlier_records(name):
+                raise GroupAuthorizationFailedError(
+                    f"nobody has set up the queue {name!r}, so this worker would skip the jobs that were sent before "
+                    f"its first start. It may not set the queue up itself, so an administrator must run `{command}`"
+                ) from error
             logger.warning(
                 "queue_not_set_up queue=%r error=%s: it may skip earlier jobs and drop failed ones. An administrator "
                 "should run `%s`",
                 name,
                 error,
-                shlex.join(["klamm", "queues", "setup", name, *options]),
+                command,
             )
 
     async def _until_topics_are_known(self, ensure: Callable[[], Awaitable[None]]) -> None:

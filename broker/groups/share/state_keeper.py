@@ -68,13 +68,13 @@ class StateKeeper:
             return NO_STARTS
         known = shard.context.factory.settings.of(group_id)
         states, settings = await asyncio.gather(
-            look_up_starts(self.leaders, group_id, wanted, known, shard.clock), self._current_settings(shard, group_id)
+            look_up_starts(self.leaders, group_id, wanted, known, shard.clock), self.current_settings(shard, group_id)
         )
         if settings != known:
             states = await look_up_starts(self.leaders, group_id, wanted, settings, shard.clock)
         return Starts(states, settings.share_auto_offset_reset == "latest")
 
-    async def _current_settings(self, shard: GroupShard, group_id: str) -> GroupSettings:
+    async def current_settings(self, shard: GroupShard, group_id: str) -> GroupSettings:
         """Returns the group's settings, after a brief wait for the latest metadata.
 
         A program may set `share.auto.offset.reset` through another broker, and subscribe immediately afterwards.
@@ -90,7 +90,7 @@ class StateKeeper:
         shard_and_group = self.find(group_id)
         if isinstance(shard_and_group, ErrorCode) or not shard_and_group[1].stored.is_at_latest(partition):
             return ErrorCode.NONE
-        settings = await self._current_settings(shard_and_group[0], group_id)
+        settings = await self.current_settings(shard_and_group[0], group_id)
         if settings.share_auto_offset_reset == "latest":
             return ErrorCode.NONE
         start = (await look_up_starts(self.leaders, group_id, (partition,), settings, shard_and_group[0].clock))[

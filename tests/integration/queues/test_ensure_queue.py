@@ -127,19 +127,47 @@ def test_a_worker_respects_the_defaults_and_the_limits_of_the_cluster() -> None:
             assert list(queue_settings(admin, "mailers").values()) == values.split()
 
 
-@pytest.mark.parametrize("on_group", ["read", "all"])
-def test_a_worker_without_the_permissions_names_the_command_and_runs(
-    secure_cluster: LocalCluster, caplog: pytest.LogCaptureFixture, on_group: str
+@pytest.mark.parametrize(
+    ("preparation", "first_job"),
+    [("may alter the group", b"early"), ("start offsets", b"early"), ("earliest", b"early"), ("latest", b"late")],
+)
+def test_a_worker_without_the_permissions_runs_if_somebody_has_chosen_the_start(
+    secure_cluster: LocalCluster, caplog: pytest.LogCaptureFixture, preparation: str, first_job: bytes
 ) -> None:
     topic, group = (f"{kind}-{uuid4().hex[:8]}" for kind in ("mails", "mailers"))
     as_admin, as_app = (secure_cluster.client_settings("klamm", user) for user in ("admin", "app"))
     with Admin(**as_admin) as admin, Producer(**as_admin) as producer:
         admin.create_topics([NewTopic(topic, 1)])
         secure_cluster.allow("app", "read", topic=topic)
-        secure_cluster.allow("app", on_group, group=group)
+        secure_cluster.allow("app", "all" if preparation == "may alter the group" else "read", group=group)
         producer.send(topic, b"early").get()
+        if preparation == "start offsets":
+            admin.alter_share_group_offsets(group, {(topic, 0): 0})
+        elif preparation in ("earliest", "latest"):
+            admin.alter_configs([ConfigResource("group", group, {"share.auto.offset.reset": preparation})])
         with ShareConsumer(topic, group_id=group, consumer_timeout_ms=WAIT_MS, **as_app) as worker:
             producer.send(topic, b"late").get()
             with next(worker) as job:
-                assert job.value == (b"early" if on_group == "all" else b"late")
-    assert caplog.text.count(f"klamm queues setup {group} --topic {topic}") == 1
+                assert job.value == first_job
+    warnings = caplog.text.count(f"klamm queues setup {group} --topic {topic}")
+    assert warnings == (0 if preparation == "start offsets" else 1)
+
+
+@pytest.mark.parametrize("settings", [{}, {"share.delivery.count.limit": "7"}], ids=["no settings", "another setting"])
+def test_a_worker_that_would_skip_the_early_jobs_refuses_until_the_setup_has_run(
+    secure_cluster: LocalCluster, settings: dict[str, str]
+) -> None:
+    topic, group = (f"{kind}-{uuid4().hex[:8]}" for kind in ("mails", "mailers"))
+    as_admin, as_app = (secure_cluster.client_settings("klamm", user) for user in ("admin", "app"))
+    with Admin(**as_admin) as admin, Producer(**as_admin) as producer:
+        admin.create_topics([NewTopic(topic, 1)])
+        secure_cluster.allow("app", "read", topic=topic, group=group)
+        if settings:
+            admin.alter_configs([ConfigResource("group", group, settings)])
+        producer.send(topic, b"early").get()
+        with pytest.raises(GroupAuthorizationFailedError, match=f"klamm queues setup {group} --topic {topic}"):
+            ShareConsumer(topic, group_id=group, **as_app)
+
+        admin.ensure_queue(group, topics=[topic])
+        with ShareConsumer(topic, group_id=group, consumer_timeout_ms=WAIT_MS, **as_app) as worker, next(worker) as job:
+            assert job.value == b"early"
