@@ -48,6 +48,8 @@ NO_DECOMPRESSED_LIMIT: Final = 2**31 - 9
 """Kafka's default of max.decompressed.message.bytes: the size of Java's largest array."""
 DEAD_LETTER_ENABLE: Final = "errors.deadletterqueue.group.enable"
 REMOTE_STORAGE_ENABLE: Final = "remote.storage.enable"
+TOPIC_MARKS: Final = frozenset({COPY_OF, TOPIC_IDS, RESTORES, PAUSED, BINDING})
+"""The settings in which Klamm keeps its own state about a topic. The topic's owner has not declared them."""
 SEGMENT_BYTES: Final = 2**30
 _TIERED_SEGMENT_BYTES: Final = 64 << 20
 _AS_RETENTION: Final = -2
@@ -569,7 +571,7 @@ def unknown_key_message(key: str, known: Iterable[str], scope: str) -> str:
     if near := get_close_matches(shown, names, n=1, cutoff=0.6):
         help_text = f"did you mean {near[0]}?"
     else:
-        usual = [name for name in names if name not in TIERING_KEYS and name not in (PAUSED, TOPIC_IDS, RESTORES)]
+        usual = [name for name in names if name not in TIERING_KEYS and name not in TOPIC_MARKS]
         # Without a limit, the message would grow with each new setting.
         help_text = shorten(f"known keys are {', '.join(usual)}", width=600, placeholder=" and others")
     return f"Unknown {scope} configuration {shown!r}: {help_text}"

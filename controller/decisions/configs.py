@@ -36,11 +36,11 @@ from ...cluster.records import (
 )
 from ...cluster.remote_log import tiering_error
 from ...cluster.security.settings_access import names_author
-from ...cluster.security.tool_state import ADMINISTRATOR_SETTINGS
 from ...cluster.topic_config import (
     CLUSTER_CONFIG_KEYS,
     CLUSTER_ONLY_KEYS,
     TOPIC_CONFIG_KEYS,
+    TOPIC_MARKS,
     TopicConfig,
     conflict,
     validate_key,
@@ -166,8 +166,8 @@ def _changes(
             return value
         wanted[config.name] = value
     if resource.replace:
-        # No copy is promoted by accident, and no topic forgets its sources or its restores.
-        wanted |= dict.fromkeys(stored.keys() - wanted.keys() - ADMINISTRATOR_SETTINGS)
+        # Tools do not know the marks, and must not promote a copy or release its delayed records by accident.
+        wanted |= dict.fromkeys(stored.keys() - wanted.keys() - TOPIC_MARKS)
     for name, author_key in AUTHOR_KEYS.items():
         copied_author = wanted.pop(author_key, None)  # it changes only with its setting
         if name in wanted:

@@ -20,13 +20,10 @@ from klamm.cluster.records import CONFIG_RESOURCE_BROKER, CONFIG_RESOURCE_GROUP,
 from klamm.cluster.security.quotas import CLIENT_QUOTAS, CONNECTION_CREATION_RATE
 from klamm.cluster.settings.kafka_names import KAFKA_BROKER_SETTINGS, KAFKA_GROUP_SETTINGS, KAFKA_TOPIC_SETTINGS
 from klamm.cluster.settings.kafka_properties import TRANSLATED, from_kafka
-from klamm.cluster.topic_config import CLUSTER_CONFIG_KEYS, THROTTLE_RATES, TOPIC_CONFIG_KEYS, validate
+from klamm.cluster.topic_config import CLUSTER_CONFIG_KEYS, THROTTLE_RATES, TOPIC_CONFIG_KEYS, TOPIC_MARKS, validate
 from klamm.controller.config import CONTROLLER_DEFINITION
 from klamm.deploy.node.config import CombinedConfig
-from klamm.proto.copies import COPY_OF, TOPIC_IDS
-from klamm.proto.delays import BINDING, PAUSED
 from klamm.proto.errors import KafkaConfigurationError
-from klamm.proto.restores import RESTORES
 
 pytestmark = [
     pytest.mark.timeout(600),
@@ -154,5 +151,5 @@ def test_the_names_are_kafkas_and_its_defaults_are_accepted(definitions: list[De
     del file["sasl.enabled.mechanisms"]  # Kerberos
     CombinedConfig.from_properties(file | {"node.id": "1", "controller.quorum.voters": "1@localhost:9093"})
     of_topics = {name: text for name, text in defaults["topic"].items() if text is not None}
-    names = set(TOPIC_CONFIG_KEYS) - {BINDING, PAUSED, COPY_OF, TOPIC_IDS, RESTORES}  # Kafka lacks these
+    names = set(TOPIC_CONFIG_KEYS) - TOPIC_MARKS  # Kafka lacks these
     assert [validate(name, of_topics[name]) for name in names] == [None] * len(names)

@@ -1,7 +1,7 @@
 """AlterConfigs (key 33), versions 0 to 2 (flexible): replaces all settings of a resource. Not for loggers.
 
-A key that the request does not name is unset. The successor is IncrementalAlterConfigs (KIP-339). The controllers hold
-the rules (`controller/decisions/configs.py`).
+A key that the request does not name is unset, unless it is one of Klamm's marks. The successor is
+IncrementalAlterConfigs (KIP-339). The controllers hold the rules (`controller/decisions/configs.py`).
 """
 
 from __future__ import annotations

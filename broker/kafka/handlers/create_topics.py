@@ -32,6 +32,7 @@ from ..typed.create_topics import (
     CreateTopicsRequest,
     RequestCreatableTopic,
 )
+from .shared.described_settings import in_kafkas_terms
 from .shared.fields import error_message, milliseconds
 
 _THROTTLE_VERSION: Final = 2
@@ -128,6 +129,7 @@ class _Settings:
         settings = self._known.get(likeness)
         if settings is None:
             admin = self._context.broker.admin
+            described = admin.configs.of_topic(admin.image(), overrides, replication_factor)
             settings = self._known[likeness] = tuple(
                 CreatableTopicConfigs(
                     name=config.name,
@@ -136,7 +138,7 @@ class _Settings:
                     config_source=config.source,
                     is_sensitive=False,
                 )
-                for config in admin.configs.of_topic(admin.image(), overrides, replication_factor)
+                for config in map(in_kafkas_terms, described)
             )
         return settings
 

@@ -26,6 +26,7 @@ from ..typed.describe_configs import (
     DescribeConfigsResourceResult,
     DescribeConfigsSynonym,
 )
+from .shared.described_settings import in_kafkas_terms
 
 FLEXIBLE: Final = 4
 RESPONSE_BYTES_MAX: Final = 128 * 1024 * 1024
@@ -87,7 +88,7 @@ class _Results:
                 return self.refused(kind, name, described.error, described.message)
             configs = [
                 (config.name, encoded(_config(self._request, config), self._context.api_version))
-                for config in described.configs
+                for config in map(in_kafkas_terms, described.configs)
                 # For the cluster-wide broker settings, Kafka returns those that were set, without defaults.
                 if kind != CONFIG_RESOURCE_BROKER or name or config.source is ConfigSource.CLUSTER
             ]
