@@ -35,7 +35,7 @@ def release(terminal: Terminal) -> dict[str, str]:
     terminal.folder = terminal.home / "project"
     terminal.folder.mkdir()
     repository = f"file://localhost{terminal.clone}"  # older versions of pip need a host
-    return {"https://example.com/klamm.git": repository, f"{page.CLONE}-": f"{terminal.home}/klamm-"}
+    return {"https://YOUR-SERVER/klamm.git": repository, f"{page.CLONE}-VERSION": f"{terminal.home}/klamm-0.1.0"}
 
 
 def test_pip_installs_from_a_clone_a_git_address_and_a_wheel(terminal: Terminal) -> None:
