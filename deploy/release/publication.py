@@ -81,7 +81,7 @@ def reasons_not_to_release(tag: str, addresses: Mapping[str, str], changelog: st
     if not re.fullmatch(f"v{_RELEASE}", tag):
         reasons.append(f"the tag must look like v1.2.3, not {tag}")
     elif not release_notes(changelog, tag[1:]):
-        reasons.append(f"CHANGELOG.md: add the section '## [{tag[1:]}] - YYYY-MM-DD'")
+        reasons.append(f"CHANGELOG.md: give the first section the heading '## [{tag[1:]}] - YYYY-MM-DD'")
     return reasons
 
 

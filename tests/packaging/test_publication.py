@@ -67,12 +67,17 @@ def test_the_file_has_each_address_empty_or_well_formed() -> None:
         ("v1.2.3", {"image": "ghcr.io/Owner/name"}, "image does not have the form"),
         ("v1.2.3", {"repository": f"{REPOSITORY}.git"}, "repository does not have the form"),
         ("v1.2", {}, "must look like v1.2.3"),
-        ("v1.2.4", {}, "add the section '## [1.2.4]"),
+        ("v1.2.4", {}, "the heading '## [1.2.4]"),
     ],
 )
 def test_a_release_stops(tag: str, changed: dict[str, str], said: str) -> None:
     [reason] = reasons_not_to_release(tag, ADDRESSES | changed, CHANGELOG)
     assert said in reason
+
+
+def test_a_section_without_a_date_is_not_released() -> None:
+    [reason] = reasons_not_to_release("v1.2.3", ADDRESSES, "## [1.2.3] - not published yet\n\n- New.\n")
+    assert "YYYY-MM-DD" in reason
 
 
 def test_a_release_gets_its_section_of_the_changelog() -> None:
