@@ -253,7 +253,8 @@ def test_short_logs_do_not_wait_for_long_ones(tmp_path: Path, caplog: pytest.Log
         await broker.stop()
 
     caplog.set_level(logging.INFO)
-    asyncio.run(main())
+    # By the real clock, a pause of this process could reorder two loads that run together.
+    run_virtual(lambda _: main())
     loaded = re.findall(r"coordinator_loaded partition=\S+-(\d) .* undecided=", caplog.text)
     assert loaded == ["3", "2", "1", "0"]
 
