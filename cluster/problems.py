@@ -10,7 +10,7 @@ that outlasts a restart must be reported again.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Hashable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from ..proto.identifiers import NONE_ID
@@ -92,6 +92,10 @@ class Problems:
             if finding != earlier.get(key) or key not in self._problems:  # most of a long list stays the same
                 self._keep(key, finding)
         self._found[check] = by_key
+
+    def run(self, check: Callable[[], Iterable[Finding]]) -> None:
+        """Runs a check now, because its answer may have changed."""
+        self.update(check, check())
 
     def report(
         self,

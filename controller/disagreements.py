@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 from ..cluster.image import MetadataImage
-from ..cluster.problems import Finding, Problems
+from ..cluster.problems import Finding
 from ..cluster.records import CONTROLLER_FILE_NAME, PROTECTIONS_NAME
 from ..cluster.settings.cluster_wide import DELETE_TOPIC_ENABLE, MIN_INSYNC_REPLICAS, UNCLEAN_ELECTION_ENABLE
 from ..cluster.settings.compared import (
@@ -58,25 +58,25 @@ _MESSAGES: Final = {
 
 
 class Disagreements:
-    """Keeps one controller's problems up to date. Its work depends on the number of brokers, and not of partitions."""
+    """One controller's check. Its work depends on the number of brokers, and not of partitions."""
 
-    def __init__(self, problems: Problems, own_file: Mapping[str, str], own_access: Mapping[str, str]) -> None:
-        """Creates it without any problems.
+    def __init__(self, own_file: Mapping[str, str], own_access: Mapping[str, str]) -> None:
+        """Creates the check.
 
         :param own_file: what this controller publishes when it is active
         :param own_access: its entries about ACLs; empty if a broker in the same process has published them
         """
-        self._problems = problems
         self._own_file = own_file
         self._own_access = own_access
         self._seen = MetadataImage.empty()
         self._was_active = False
+        self._findings: list[Finding] = []
 
-    def update(self, image: MetadataImage, *, is_active: bool) -> None:
-        """Reports what disagrees in these metadata, and ends the problems that are over."""
+    def check(self, image: MetadataImage, *, is_active: bool) -> list[Finding]:
+        """Finds what disagrees in these metadata."""
         is_same = image.configs is self._seen.configs and image.brokers is self._seen.brokers
         if is_same and is_active == self._was_active:
-            return
+            return self._findings
         self._seen = image
         self._was_active = is_active
 
@@ -88,11 +88,11 @@ class Disagreements:
         for kind, broker_id, phrase in findings:
             phrases[kind, broker_id].append(phrase)
 
-        disagreements = [
+        self._findings = [
             Finding(kind, _MESSAGES[kind].format(phrases=_some_of(of_node)), broker_id=broker_id)
             for (kind, broker_id), of_node in phrases.items()
         ]
-        self._problems.update(self, disagreements)
+        return self._findings
 
     def _of_this_controller(
         self, image: MetadataImage, files: Mapping[BrokerId, Mapping[str, str]], is_active: bool

@@ -15,9 +15,7 @@ import logging
 from collections.abc import Awaitable, Callable
 from typing import Final
 
-from ..cluster.image import MetadataImage
-from ..cluster.problems import Finding, Problems
-from ..cluster.recovery import DENY_EVERYTHING, Recovery
+from ..cluster.problems import Problems
 from ..proto.metadata_pb2 import MetadataPosition
 from ..proto.problems_pb2 import ProblemKind
 from ..transport.background import start_task
@@ -29,14 +27,6 @@ BEHIND: Final = (
     "The controllers lack metadata that this broker has seen: they were started from an old copy of their folders, or "
     "have lost data. They decide nothing now, and the brokers keep their records. Stop the controllers, and run "
     "`klamm recover` (see docs/operations/lost-controllers.md)."
-)
-SETTINGS_LOST: Final = (
-    "The settings of this topic may have been lost with the controllers, so it deletes and compacts nothing. Set "
-    "cleanup.policy, retention.ms and retention.bytes again with `klamm topics alter`, and check its other settings."
-)
-ACCESS_CLOSED: Final = (
-    "ACLs and users may have been lost with the controllers, so only super users may do anything. Check `klamm acls "
-    "list` and `klamm users list`, and then remove the entries that deny everything to User:*."
 )
 
 
@@ -100,20 +90,3 @@ class HistoryCheck:
         )
         self._problems.report(ProblemKind.CONTROLLERS_BEHIND, BEHIND, broker_id=broker_id)
         self._on_behind()
-
-
-class RecoveryNotices:
-    """Reports what `klamm recover` has left for the operator to do, until it is done."""
-
-    def __init__(self, problems: Problems) -> None:
-        self._problems = problems
-        self._seen = Recovery()
-
-    def image_changed(self, image: MetadataImage) -> None:
-        recovery = image.recovery
-        if recovery is not self._seen:
-            self._seen = recovery
-            lost = [Finding(ProblemKind.SETTINGS_LOST, SETTINGS_LOST, topic) for topic in sorted(recovery.unset_topics)]
-            self._problems.update("lost settings", lost)
-        is_closed = recovery.closed_access and any(entry in image.access_rules.entries for entry in DENY_EVERYTHING)
-        self._problems.update("access", [Finding(ProblemKind.ACCESS_CLOSED, ACCESS_CLOSED)] if is_closed else [])

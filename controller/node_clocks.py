@@ -15,7 +15,7 @@ from typing import Final, Literal, NamedTuple
 from ..cluster.clock import Clock
 from ..cluster.clock_comparison import ClockExchange, Majority, describe_offset, find_majority
 from ..cluster.image import MetadataImage
-from ..cluster.problems import Finding, Problems
+from ..cluster.problems import Finding
 from ..proto.clock_pb2 import ClockStamp, ClockVerdict
 from ..proto.identifiers import NONE_ID
 from ..proto.problems_pb2 import ProblemKind
@@ -56,7 +56,6 @@ class NodeClocks:
         self,
         controller_id: int,
         clock: Clock,
-        problems: Problems,
         *,
         skew_max_ms: int,
         image: Callable[[], MetadataImage],
@@ -64,12 +63,13 @@ class NodeClocks:
     ) -> None:
         self._own = Node("controller", controller_id)
         self._clock = clock
-        self._problems = problems
         self._skew_max_ms = skew_max_ms
         self._image = image
         self._voters = voters
         self._peers: dict[Node, _Peer] = {}
-        self._logged: dict[int, str] = {}  # by broker id; NONE_ID for everything else
+        self._wrong: dict[int, str] = {}  # the messages by broker id; NONE_ID for everything else
+        self.on_change: Callable[[], None] = lambda: None
+        """Called when `check` has a new answer."""
 
     def received(self, role: Role, node_id: int, stamp: ClockStamp) -> None:
         """Takes the stamp of a message that has just arrived."""
@@ -88,17 +88,21 @@ class NodeClocks:
         return (ClockExchange(self._clock) if peer is None else peer.exchange).stamp(self._clock.wall_ms())
 
     def compare(self) -> ClockVerdict:
-        """Returns the current verdict for the brokers, and reports the clocks that are wrong."""
+        """Returns the current verdict for the brokers, and notes the clocks that are wrong."""
         now_ms = self._clock.monotonic_ms()
         bases = self._bases(now_ms)
         majority = self._majority(bases)
-        self._report(self._messages(bases, majority))
+        self._note(self._messages(bases, majority))
         wall_ms = None if majority.base_ms is None else majority.base_ms + now_ms
         return ClockVerdict(majority_wall_ms=wall_ms, is_split=majority.is_split, skew_max_ms=self._skew_max_ms)
 
+    def check(self) -> list[Finding]:
+        """Finds the clocks that were wrong at the last comparison."""
+        return [Finding(ProblemKind.CLOCK_OFF, text, broker_id=broker_id) for broker_id, text in self._wrong.items()]
+
     def resigned(self) -> None:
         """Ends the reports: the next active controller makes its own."""
-        self._report({})
+        self._note({})
 
     def _bases(self, now_ms: int) -> dict[Node, int]:
         """Returns the clocks that are known: the brokers' first, and this controller's last."""
@@ -148,15 +152,15 @@ class NodeClocks:
         shown = list(offsets.items())[:_NAMED_MAX]
         return " ".join(f"The clock of {node} is {describe_offset(offset)} {others}." for node, offset in shown)
 
-    def _report(self, messages: dict[int, str]) -> None:
-        for broker_id in self._logged.keys() - messages.keys():
+    def _note(self, messages: dict[int, str]) -> None:
+        for broker_id in self._wrong.keys() - messages.keys():
             logger.info("clock_no_longer_off broker=%d", broker_id)
         for broker_id, message in messages.items():
-            if broker_id not in self._logged:
+            if broker_id not in self._wrong:
                 logger.warning("clock_off broker=%d message=%r", broker_id, message)
-        findings = [Finding(ProblemKind.CLOCK_OFF, text, broker_id=broker_id) for broker_id, text in messages.items()]
-        self._problems.update(self, findings)
-        self._logged = messages
+        if messages != self._wrong:
+            self._wrong = messages
+            self.on_change()
 
 
 def _about_broker(offset_ms: int) -> str:

@@ -19,7 +19,6 @@ from ..cluster.process.monitoring.metrics import Family
 from ..cluster.process.open_files import node_connections_max, raise_open_files_limit
 from ..cluster.process.standard_services import add_standard_services
 from ..cluster.security.scram_credential import ScramCredential
-from ..cluster.settings.compared import authorization_entries
 from ..cluster.settings.node_config import Address
 from ..cluster.settings.node_network_keys import open_to_nodes
 from ..proto import controller_pb2, links_pb2, raft_pb2
@@ -36,19 +35,18 @@ from ..transport.channels import address_of, controller_server, open_node_port
 from ..transport.node_identity import NodeRole
 from ..transport.node_network import NodeNetwork, SocketDirectoryError
 from .active_controller import ActiveController
+from .checks import ControllerChecks
 from .config import ControllerConfig
 from .contacts import Contacts
-from .disagreements import Disagreements
 from .elections.unclean_recovery import UncleanRecovery
 from .first_start import ask, check_is_new
 from .first_users import encode_users, read_users
 from .hand_over import leave_during_maintenance, yield_to_better_standby
-from .history_check import RecoveryNotices
 from .leader_balance import keep_balanced
 from .metadata_log import MetadataLog
 from .monitoring import ControllerMetrics
 from .node_clocks import NodeClocks
-from .problems import check_disk, check_quorum_size, damaged_replicas
+from .problems import damaged_replicas
 from .raft.contract import RaftConfig, RaftRole
 from .raft.durable_files import DiskFiles, DurableFiles, SpareSpace
 from .raft.node import RaftNode
@@ -127,7 +125,6 @@ class ControllerServer:
         clocks = NodeClocks(
             config.node_id,
             clock,
-            self._problems,
             skew_max_ms=config.clock_skew_max_ms,
             image=lambda: self._machine.image,
             voters=lambda: self.voters,
@@ -170,9 +167,6 @@ class ControllerServer:
             controllers=self._changed_controllers,
             allowance_ms=allowance.current_ms if config.has_default_session_timeout else no_allowance,
         )
-        self._recovery_notices = RecoveryNotices(self._problems)
-        own_access = {} if with_broker else authorization_entries(config.authorization)
-        self._disagreements = Disagreements(self._problems, config.published_settings, own_access)
         self._machine.on_change = self._image_changed
         self._controller = ActiveController(
             node_id=config.node_id,
@@ -202,6 +196,17 @@ class ControllerServer:
             network=config.network,
             problems=self._problems,
         )
+        self._checks = ControllerChecks(
+            self._problems,
+            config,
+            machine=self._machine,
+            raft=self._raft,
+            controller=self._controller,
+            link_watch=self._link_watch,
+            clocks=clocks,
+            spare=self._spare,
+            with_broker=with_broker,
+        )
         self._service = ControllerService(
             node_id=config.node_id,
             raft=self._raft,
@@ -210,7 +215,7 @@ class ControllerServer:
             sessions=self._sessions,
             contacts=self._contacts,
             link_reports=self._link_watch.reports,
-            update_problems=self._report_quorum_size,
+            update_problems=self._checks.state_changed,
         )
 
     @property
@@ -283,6 +288,7 @@ class ControllerServer:
         await self._server.start()
         self._tasks.append(start_task(self._check_files(), name="file-check", on_fatal=self._on_failure))
         self._tasks.append(keep_running(self._link_watch.run, name="link-watch"))
+        self._tasks += self._checks.start()
         if self._config.auto_leader_rebalance:
             balance = partial(
                 keep_balanced,
@@ -346,25 +352,15 @@ class ControllerServer:
         # Where the roles run in processes of their own, a broker and a controller may have the same id by chance.
         nodes = self.voters if self._with_broker else ()
         self._sessions.became_active(self._controller, {node for node in nodes if not self._raft.is_reachable(node)})
-        self._recovery_notices.image_changed(self._machine.image)
-        self._disagreements.update(self._machine.image, is_active=True)
+        self._checks.state_changed()
 
     def _resigned(self) -> None:
         self._sessions.resigned()
-        self._recovery_notices.image_changed(MetadataImage.empty())  # the next active controller reports them
-        self._disagreements.update(self._machine.image, is_active=False)
+        self._checks.state_changed()
 
     def _image_changed(self) -> None:
         self._sessions.image_changed()
-        self._disagreements.update(self._machine.image, is_active=self._controller.is_active)
-        self._report_quorum_size()
-        if self._controller.is_active:
-            self._recovery_notices.image_changed(self._machine.image)
-
-    def _report_quorum_size(self) -> None:
-        if self._config.network.socket_dir is None:  # a local cluster has only one machine anyway
-            is_only_voter = set(self.voters) == {self._config.node_id}
-            self._problems.update("quorum size", check_quorum_size(self._machine.image, is_only_voter=is_only_voter))
+        self._checks.state_changed()
 
     async def _check_files(self) -> None:
         while True:
@@ -378,21 +374,7 @@ class ControllerServer:
     def _fill_spare_space(self) -> None:
         if self._spare is not None and self._raft.is_formatted:
             self._spare.fill()
-            self._report_disk(self._spare)
             self._fill_spare_space_after(SPARE_SPACE_S)
-
-    def _report_disk(self, spare: SpareSpace) -> None:
-        is_local = self._config.network.socket_dir is not None
-        if self._with_broker or is_local:  # a broker on this machine reports its disks
-            return
-        if (space := spare.disk_space()) is not None:
-            findings = check_disk(
-                str(self._config.metadata_log_dir),
-                total_bytes=space.total_bytes,
-                free_bytes=space.free_bytes,
-                was_nearly_full=self._problems.has(ProblemKind.DISK_FILLS_UP),
-            )
-            self._problems.update("disk", findings)
 
     def _fill_spare_space_after(self, seconds: float) -> None:
         if self._spare is not None:

@@ -1,32 +1,42 @@
-"""The list of a broker's periodic checks. Each returns what is wrong now, and need not clear anything.
+"""The list of a broker's checks. Each returns what is wrong now, and need not clear anything.
 
-A few checks are not listed here, because their owner knows when the answer changes: those of the log directories, the
-bucket, the queues' retention, the links and the process. Search for `problems.update` to find them.
+Most run periodically. Events and the problems of single replicas are reported where they happen, because no check
+should visit all partitions.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Sequence
-from typing import Any, Final
+from collections.abc import Iterable, Sequence
+from typing import TYPE_CHECKING, Any, Final
 
 from ...cluster.clock import Clock
+from ...cluster.image import MetadataImage
+from ...cluster.link_watch import LinkWatch
 from ...cluster.problems import Finding, Problems
+from ...cluster.process.checks import Check, start_checks
 from ...cluster.process.memory_limit import node_memory_bytes
+from ...cluster.remote_log import needs_bucket
+from ...proto.problems_pb2 import ProblemKind
 from ...transport.background import keep_running
 from ...transport.budget import Budget
+from ..config import BrokerConfig
 from ..groups.coordinator import GroupCoordinator
 from ..log.disks.log_dirs import LogDirs
 from ..replication.partitions import Partitions
 from .compaction_watch import CompactionWatch
 from .copy_watch import CopyWatch
+from .disk_watch import check_log_dirs
 from .limit_watch import check_limits
 from .producer_watch import ProducerWatch
 from .reader_watch import ReaderWatch, Search
 from .share_metrics import QueueMetrics
 from .transaction_watch import TransactionWatch
 
-Check = Callable[[], Iterable[Finding] | Awaitable[Iterable[Finding]]]
+if TYPE_CHECKING:
+    from ..tiering.tiering import Tiering
+
+_NO_BUCKET: Final = "The broker has no bucket, but other nodes or tiered topics do. Set remote.log.storage.url."
 
 
 class BrokerChecks:
@@ -35,52 +45,69 @@ class BrokerChecks:
     def __init__(
         self,
         problems: Problems,
+        config: BrokerConfig,
         *,
         partitions: Partitions,
+        link_watch: LinkWatch,
         log_dirs: LogDirs,
         groups: GroupCoordinator,
         search: Search,
         budgets: Sequence[Budget[Any]],
-        transaction_timeout_ms_max: int,
         clock: Clock,
     ) -> None:
         self.problems: Final = problems
         self._partitions = partitions
+        self._config = config
+        self._link_watch = link_watch
+        self._log_dirs = log_dirs
         self._budgets = budgets
-        self._transactions = TransactionWatch(partitions, transaction_timeout_ms_max)
+        self._transactions = TransactionWatch(partitions, config.transactions.max_timeout_ms)
         self.queues: Final = QueueMetrics(groups, problems, partitions.clock)
         self.readers: Final = ReaderWatch(groups, self.queues, search, lambda: partitions.image, partitions.clock)
         self.copies: Final = CopyWatch(groups, partitions, clock)
         self.compaction: Final = CompactionWatch(lambda: log_dirs.managers)
         self.producers: Final = ProducerWatch(lambda: log_dirs.managers, self._memory_bytes)
+        log_dirs.add_failure_listener(lambda _: problems.run(self._check_log_dirs))
 
-    def start(self) -> list[asyncio.Task[None]]:
-        """Starts a task for each check, so that a slow one delays no other. The caller must cancel them."""
+    def start(self, tiering: Tiering | None) -> list[asyncio.Task[None]]:
+        """Starts the periodic checks, and the tasks that observe for them. The caller must cancel the tasks."""
         partitions = self._partitions
         now_ms = partitions.clock.monotonic_ms
         loop = asyncio.get_running_loop()
-        every = self._every
+        checks = [
+            Check("disk-check", self._check_log_dirs, pause_s=0.5),
+            Check("link-check", self._link_watch.check, pause_s=1),
+            Check("reader-watch", self.readers.check, pause_s=1),
+            Check("queue-retention-check", self.queues.check, pause_s=1),
+            Check("follower-watch", lambda: partitions.unstable_followers.check(now_ms()), pause_s=1),
+            Check("transaction-watch", self._check_transactions, pause_s=lambda: 1 + len(partitions.by_key) / 1000),
+            Check("limit-watch", lambda: check_limits(self._budgets), pause_s=2),
+            Check("copy-watch", self.copies.check, pause_s=2),
+            Check("compaction-watch", lambda: self.compaction.check(loop.time()), pause_s=10),
+            Check("producer-watch", self.producers.check, pause_s=10),
+        ]
+        if tiering is not None:
+            pause_s = self._config.bucket.task_interval_ms / 1000
+            checks += [
+                Check("upload-check", tiering.check_uploads, pause_s),
+                Check("pin-check", tiering.check_pins, pause_s),
+                Check("backup-check", tiering.restore_points.check, pause_s),
+            ]
         return [
+            *start_checks(self.problems, checks),
             keep_running(self.readers.watch_queues, name="queue-watch"),
             keep_running(self.readers.watch_groups, name="group-watch"),
             keep_running(self.readers.watch_backlogs, name="lag-watch"),
-            keep_running(every(1, self.readers.check), name="reader-watch"),
-            keep_running(every(1, lambda: partitions.unstable_followers.check(now_ms())), name="follower-watch"),
-            keep_running(every(1, self._check_transactions, per_replica_s=0.001), name="transaction-watch"),
-            keep_running(every(2, lambda: check_limits(self._budgets)), name="limit-watch"),
-            keep_running(every(2, self.copies.check), name="copy-watch"),
-            keep_running(every(10, lambda: self.compaction.check(loop.time())), name="compaction-watch"),
-            keep_running(every(10, self.producers.check), name="producer-watch"),
         ]
 
-    def _every(self, pause_s: float, check: Check, *, per_replica_s: float = 0) -> Callable[[], Awaitable[None]]:
-        async def keep_checking() -> None:
-            while True:
-                await asyncio.sleep(pause_s + per_replica_s * len(self._partitions.by_key))
-                findings = check()
-                self.problems.update(check, await findings if isinstance(findings, Awaitable) else findings)
+    def settings_changed(self, image: MetadataImage, *, has_bucket: bool) -> None:
+        """Runs the checks that depend on the settings in the metadata."""
+        self.copies.forget_former_copies()
+        lacks_bucket = not has_bucket and needs_bucket(image.configs.values())
+        self.problems.update("bucket", [Finding(ProblemKind.BUCKET_UNAVAILABLE, _NO_BUCKET)] if lacks_bucket else [])
 
-        return keep_checking
+    def _check_log_dirs(self) -> Iterable[Finding]:
+        return check_log_dirs(self._log_dirs)
 
     async def _check_transactions(self) -> list[Finding]:
         return await self._transactions.check(self._partitions.clock.monotonic_ms())

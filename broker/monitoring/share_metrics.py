@@ -87,6 +87,11 @@ class QueueMetrics:
         self._deleted: dict[QueuePartition, tuple[int, float]] = {}  # the count, and when it was first seen
         self._last_counts: dict[QueuePartition, int] = {}  # of deleted jobs, also while a leader does not answer
         self._known: dict[str, Mapping[str, Progress]] = {}  # by group, and by the labels of the partition
+        self._findings: list[Finding] = []
+
+    def check(self) -> list[Finding]:
+        """Finds the queues that were losing jobs to retention at the last `refresh`, or were about to."""
+        return self._findings
 
     async def refresh(self) -> dict[QueuePartition, Progress]:
         """Asks the leaders, updates the metrics and the notices, and returns the answers."""
@@ -182,7 +187,7 @@ class QueueMetrics:
                 group_id, topic, partition = key
                 texts = retention_warnings(group_id[:100], progress.deleted, is_expiring=progress.is_expiring)
                 findings.append(Finding(ProblemKind.JOBS_EXPIRE, " ".join(texts), topic, partition, group_id))
-        self._problems.update(self, findings)
+        self._findings = findings
 
     def _note_deletions(self, seen: Mapping[QueuePartition, Progress]) -> None:
         """Notes an event if a count of deleted jobs has grown.

@@ -2,25 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
-from typing import Final
-
 from ...cluster.clock import Clock
 from ...cluster.image import MetadataImage
-from ...cluster.problems import Finding, Problems
-from ...proto.controller_pb2 import DISK_FULL, DISK_NEARLY_FULL, DiskState
+from ...cluster.problems import Problems
 from ...proto.errors import KafkaStorageError
 from ...proto.problems_pb2 import ProblemKind
 from ..log.partition_log import PartitionLog
 
-__all__ = ["ProblemKind", "ReplicaProblems", "check_log_dirs"]
-
-_REASON_LENGTH_MAX: Final = 150
-_DISK_PROBLEMS: Final = (
-    (DISK_FULL, ProblemKind.DISK_IS_FULL, "is full, so clients cannot write to its replicas."),
-    (DISK_NEARLY_FULL, ProblemKind.DISK_FILLS_UP, "has only about a tenth of its space left, or less."),
-)
-_MAKE_SPACE: Final = "Enlarge it, move replicas away, delete topics, or shorten their retention."
+__all__ = ["ProblemKind", "ReplicaProblems"]
 
 
 class ReplicaProblems(Problems):
@@ -41,7 +30,7 @@ class ReplicaProblems(Problems):
         message = f"The log cannot be created ({error}). Check the disk; the broker tries again every few seconds."
         self.report(ProblemKind.LOG_FAILED, message, topic, partition)
 
-    def check_failed_logs(self) -> None:
+    def forget_recovered_logs(self) -> None:
         """Ends the problems of failed logs that work again, because they were emptied. Call it now and then."""
         for log in [log for log in self._failed_logs if log.closed or log.failure is None]:
             self._failed_logs.remove(log)
@@ -63,18 +52,4 @@ class ReplicaProblems(Problems):
             if problem.kind == ProblemKind.DAMAGED
             and (topic := image.topics.get(problem.topic)) is not None
             and 0 <= problem.partition < len(topic.partitions)
-        )
-
-
-def check_log_dirs(states: Mapping[str, DiskState.ValueType], failures: Mapping[str, str]) -> Iterator[Finding]:
-    """Finds the log directories that are full or nearly full, and those that have failed, each with the reason."""
-    for state, kind, consequence in _DISK_PROBLEMS:
-        if folders := [folder for folder in states if states[folder] == state]:
-            yield Finding(kind, f"The disk of {' and of '.join(folders)} {consequence} {_MAKE_SPACE}")
-    if failures:
-        reasons = "; ".join(f"{path} has failed ({reason[:_REASON_LENGTH_MAX]})" for path, reason in failures.items())
-        yield Finding(
-            ProblemKind.LOG_DIR_FAILED,
-            f"The log directory {reasons}. Its replicas are offline; the others go on. Repair or replace the disk, "
-            "or take it out of log.dirs, and restart the broker.",
         )

@@ -118,7 +118,7 @@ class _Ties(NamedTuple):
 class RestorePoints:
     """Makes restore points while this broker is the active broker with the lowest id.
 
-    Call `run` in the background, and `report` periodically.
+    Call `run` in the background, and `check` periodically.
     """
 
     def __init__(
@@ -278,10 +278,8 @@ class RestorePoints:
             self._damage = damage
             self.current_ms = None
 
-    def report(self) -> None:
-        self._partitions.problems.update(self, self._check())
-
-    def _check(self) -> Iterator[Finding]:
+    def check(self) -> Iterator[Finding]:
+        """Finds whether the backup is incomplete or late."""
         now_ms = self._clock.monotonic_ms()
         self._note_damage(self._inventory.damage)
         if not self.is_in_charge or self._bucket.is_replaced:

@@ -204,9 +204,6 @@ class Tiering:
             if partition.leader is not None:
                 self._lead(partition, partition.leader, partition.bucket.history, is_review)
         self._watch_objects()
-        self._partitions.problems.update("uploads", self._check_backlog(now_ms))
-        self._partitions.problems.update("pins", self._check_pins())
-        self.restore_points.report()
         self.downloads.forget_unused()
 
     def _watch_objects(self) -> None:
@@ -355,7 +352,8 @@ class Tiering:
         )
         problems.report(ProblemKind.BUCKET_DAMAGED, message, *name, first_offset=first_offset, end_offset=end_offset)
 
-    def _check_pins(self) -> Iterator[Finding]:
+    def check_pins(self) -> Iterator[Finding]:
+        """Finds the restored clusters for which the bucket keeps old records."""
         if not (self._sweeper.pinned_by and self.restore_points.is_in_charge):
             return
         cluster_ids = shorten(", ".join(sorted(self._sweeper.pinned_by)), 250)
@@ -382,7 +380,9 @@ class Tiering:
                     waiting[log.disk] += size_bytes
         return any(size_bytes > _BACKLOG_SHARE_MAX * disk.free_bytes for disk, size_bytes in waiting.items())
 
-    def _check_backlog(self, now_ms: int) -> Iterator[Finding]:
+    def check_uploads(self) -> Iterator[Finding]:
+        """Finds whether uploads are behind, or records that wait for them are filling a disk."""
+        now_ms = self.clock.monotonic_ms()
         behind = [
             uploader
             for uploader in self.uploaders.values()

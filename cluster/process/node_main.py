@@ -17,7 +17,6 @@ import logging
 import os
 import platform
 import signal
-import time
 from collections.abc import Callable, Coroutine, Sequence
 from functools import partial
 from pathlib import Path
@@ -29,13 +28,13 @@ from ...proto.errors import KafkaConfigurationError
 from ...transport.background import keep_running, start_task, watch_failures
 from ...transport.local_sockets import cut_self_off
 from ...transport.node_network import NodeNetwork
-from ...transport.tls.certificates import expiries, renewal_errors, watch_all
+from ...transport.tls.certificates import watch_all
 from ..problems import Problems
 from ..settings.config_errors import PROTECTS_NOTHING
 from ..settings.node_config import Address
 from .allocator import return_freed_memory
 from .census import log_census
-from .certificate_problems import check_certificates
+from .checks import process_checks, start_checks
 from .failed_tasks import FailedTasks
 from .garbage import GarbageCollector
 from .grpc_threads import read_without_pool
@@ -212,9 +211,7 @@ async def _serve(
     if not os.isatty(0):  # on a terminal, this signal means that the terminal was closed
         loop.add_signal_handler(signal.SIGHUP, look_at_certificates.set)
     tasks = [
-        keep_running(
-            partial(watch_all, partial(_report_certificates, node), look_at_certificates), name="watch-certificates"
-        ),
+        keep_running(partial(watch_all, look_at_certificates), name="watch-certificates"),
         start_task(
             warn_of_loopback_names(config.listen_addresses, lambda: node.not_ready() is None), name="check-host-names"
         ),
@@ -231,8 +228,10 @@ async def _serve(
             collector.started()
             tasks.append(keep_running(collector.watch_young_objects, name="watch-young-objects"))
             node.show_failed_tasks(failed_tasks.names)  # early in its start, a node has no list of problems yet
-            tasks.append(keep_running(partial(ProcessWatch().run, lambda: node.problems), name="process-watch"))
-            _report_certificates(node)
+            process_watch = ProcessWatch()
+            tasks.append(keep_running(process_watch.run, name="process-watch"))
+            if node.problems is not None:
+                tasks += start_checks(node.problems, process_checks(process_watch))
             http = f" http={monitor.address}" if monitor.address else ""
             report_to_starter(f"READY node={role}-{node_id} pid={os.getpid()} {addresses}{http} {_VERSION_FIELDS}")
             if on_ready is not None:
@@ -259,12 +258,6 @@ async def _serve(
         logger.critical("%s_while_stopping node=%d", failure_event, node_id, exc_info=node.failure)
         code = exit_code_of(node.failure) or FAILED
     return code or (FAILED if node.left_logs_open else STOPPED)
-
-
-def _report_certificates(node: Node) -> None:
-    if node.problems is not None:
-        now_s = time.time()  # TLS goes by the real clock
-        node.problems.update("certificates", check_certificates(expiries(), renewal_errors(), now_s))
 
 
 async def _call_when_ready(node: Node, on_ready: Callable[[], None]) -> None:

@@ -11,12 +11,12 @@ import errno
 import logging
 import resource
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from ...proto.problems_pb2 import ProblemKind
 from ...transport.local_sockets import open_descriptors
-from ..problems import Finding, Problems
+from ..problems import Finding
 from .pauses import PAUSES, PROBE_S
 
 logger = logging.getLogger(__name__)
@@ -28,8 +28,7 @@ STALLS_MIN: Final = 3
 """One long pause, as when a virtual machine is moved, is over by the time anybody could act."""
 STALLED_S_MIN: Final = 10.0
 DESCRIPTORS_SHARE_MAX: Final = 0.9
-_PROBES_PER_LOOK: Final = 10
-_LOOKS_PER_COUNT: Final = 5
+_PROBES_PER_COUNT: Final = 50
 
 _STALLS: Final = (
     "It stops responding for seconds, again and again. Usually its disk freezes. Check the disk, and whether the "
@@ -49,20 +48,14 @@ class ProcessWatch:
         self._descriptors_max = 0
         self._stalls: deque[_Stall] = deque()
         self._lacks_descriptors_until_s = float("-inf")
+        self._logged: set[Finding] = set()
 
-    async def run(self, list_of_node: Callable[[], Problems | None]) -> None:
-        """Measures the process until it is cancelled. `list_of_node` returns None while the node has no list."""
+    async def run(self) -> None:
+        """Measures the process until it is cancelled."""
         loop = asyncio.get_running_loop()
         while True:
-            for _ in range(_LOOKS_PER_COUNT):
-                for _ in range(_PROBES_PER_LOOK):
-                    await self._probe(loop)
-                if (problems := list_of_node()) is not None:
-                    findings = list(self.check(loop.time()))
-                    for finding in findings:
-                        if not problems.has(finding.kind):
-                            logger.warning("process_in_trouble problem=%r", finding.message)
-                    problems.update(self, findings)
+            for _ in range(_PROBES_PER_COUNT):
+                await self._probe(loop)
             limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
             if limit != resource.RLIM_INFINITY:
                 used = await asyncio.to_thread(count_descriptors)
@@ -89,8 +82,15 @@ class ProcessWatch:
             self._lacks_descriptors_until_s = now_s + WINDOW_S
         self._descriptors_max = limit
 
-    def check(self, now_s: float) -> Iterator[Finding]:
-        """Finds what the measurements of the last minute show."""
+    def check(self, now_s: float) -> list[Finding]:
+        """Finds what the measurements of the last minute show, and logs what is new."""
+        findings = list(self._find(now_s))
+        for finding in set(findings) - self._logged:
+            logger.warning("process_in_trouble problem=%r", finding.message)
+        self._logged = set(findings)
+        return findings
+
+    def _find(self, now_s: float) -> Iterator[Finding]:
         if len(self._stalls) >= STALLS_MIN and sum(stall.length_s for stall in self._stalls) >= STALLED_S_MIN:
             yield Finding(ProblemKind.NODE_STALLS, _STALLS)
         if now_s < self._lacks_descriptors_until_s:

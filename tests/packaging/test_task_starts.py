@@ -79,8 +79,9 @@ def named_tasks(source: str) -> Iterator[tuple[str, str]]:
             "keep_running": "starts again †" if "on_fatal" in keywords else "starts again",
             "self._run_in_background": "starts again †",
             "start_log_task": "fails that log",
+            "Check": "starts again",
         }.get(ast.unparse(call.func))
-        name = keywords.get("name")
+        name = call.args[0] if ast.unparse(call.func) == "Check" else keywords.get("name")
         if outcome is not None and isinstance(name, ast.Constant):
             yield str(name.value), outcome
 

@@ -101,17 +101,15 @@ def renewal_errors() -> list[str]:
     return sorted({certificates.renewal_error for certificates in list(_IN_USE)} - {""})
 
 
-async def watch_all(on_look: Callable[[], None], hurry: asyncio.Event) -> None:
+async def watch_all(hurry: asyncio.Event) -> None:
     """Looks at the files of all certificates now, every minute, and whenever `hurry` is set, until cancelled.
 
     Otherwise a process that opens no connections for months would tell nobody that its certificates expire.
-    `on_look` is called after each look.
     """
     while True:
         hurry.clear()
         if _IN_USE:
             await asyncio.to_thread(look_at_all)
-        on_look()
         with suppress(TimeoutError):
             async with asyncio.timeout(LOOK_EVERY_S):
                 await hurry.wait()

@@ -150,7 +150,7 @@ MUTANTS: Final = (
         "Uploads that fail are reported no sooner than slow ones.",
         "The status is healthy while the disks fill.",
         "B11",
-        rewrite(Tiering, "_check_backlog", ("(BEHIND_MS_MAX if uploader.error else SLOW_MS_MAX)", "SLOW_MS_MAX")),
+        rewrite(Tiering, "check_uploads", ("(BEHIND_MS_MAX if uploader.error else SLOW_MS_MAX)", "SLOW_MS_MAX")),
     ),
     _mutant(
         "metadata_list_all_objects",

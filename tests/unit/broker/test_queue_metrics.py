@@ -26,6 +26,7 @@ def test_only_a_new_deletion_is_an_event_so_that_a_restart_pages_nobody() -> Non
         share = Mock(topic="mails", partition=0, progress=progress)
         groups.share_offsets.describe = AsyncMock(return_value=Mock(partitions=[share]))
         asyncio.run(queues.refresh())
+        problems.run(queues.check)
         return problems.event_counts[ProblemKind.JOBS_DELETED]
 
     no_answer = None

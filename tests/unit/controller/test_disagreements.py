@@ -47,7 +47,7 @@ class Cluster:
         self.state = cluster_of(1, 2, 3)
         self.state.create_topic("a", 1, 3)
         self.problems = Problems(SystemClock(), controller_id=1)
-        self.disagreements = Disagreements(self.problems, {}, {})
+        self.disagreements = Disagreements({}, {})
         for broker_id, lines in enumerate(files, 1):
             self.start(broker_id, lines)
 
@@ -69,7 +69,7 @@ class Cluster:
         return self.state.image.topic_config("a", {}, BrokerId(broker_id))
 
     def named(self, kind: ProblemKind.ValueType, word: str = "") -> list[int]:
-        self.disagreements.update(self.state.image, is_active=True)
+        self.problems.update("settings", self.disagreements.check(self.state.image, is_active=True))
         found = [problem for problem in self.problems.current() if problem.kind == kind and word in problem.message]
         return sorted(problem.broker_id for problem in found)
 
@@ -235,9 +235,9 @@ def test_a_standby_controller_names_only_itself() -> None:
     cluster = Cluster(ACLS, ACLS, {**ACLS, **FOR_EVER})
     cluster.state.run(controller_file=pb.ControllerFileCommand(settings={"unclean.leader.election.enable": "false"}))
     own_file = {"unclean.leader.election.enable": "true"}
-    standby = Disagreements(cluster.problems, own_file, authorization_entries(Authorization()))
-    standby.update(cluster.state.image, is_active=True)
-    standby.update(cluster.state.image, is_active=False)
+    standby = Disagreements(own_file, authorization_entries(Authorization()))
+    cluster.problems.update(standby, standby.check(cluster.state.image, is_active=True))
+    cluster.problems.update(standby, standby.check(cluster.state.image, is_active=False))
     assert {(each.kind, each.broker_id) for each in cluster.problems.current()} == {(RETENTION, -1), (DIFFERS, -1)}
 
 

@@ -149,7 +149,7 @@ def test_a_process_that_opens_no_connections_still_notices_changes(
 
     async def main() -> None:
         files = Files(tmp_path, days=10)
-        watching = asyncio.create_task(watch_all(lambda: None, asyncio.Event()))
+        watching = asyncio.create_task(watch_all(asyncio.Event()))
 
         def is_logged(event: str) -> bool:
             return any(message.startswith(event) for message in caplog.messages)
