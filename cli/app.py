@@ -152,7 +152,7 @@ def klamm(
     """Start and manage a Klamm cluster on this machine, and administer, read and write any cluster."""
 
 
-def _chosen_servers(servers: str | None, profile: str | None) -> str | None:
+def _chosen_servers(servers: str | None, profile: str | None) -> str:
     if servers is not None and profile is None:
         return servers
     from .chosen_cluster import chosen_servers  # here, because it imports all that manages local processes

@@ -19,7 +19,6 @@ import typer
 from ..client.environment import REGISTRY_VARIABLE, registry_in_variable, registry_url_in
 from ..client.security import FILE_VARIABLE
 from ..deploy.machine.errors import DeployError
-from ..deploy.machine.standing_cluster import StandingCluster, exists
 from ..proto.errors import KafkaConfigurationError
 from ..schemas.registry_client import (
     RegistryClient,
@@ -33,8 +32,7 @@ from ..schemas.registry_client import (
 from ..schemas.registry_login import TIMEOUT_S, addresses, with_login
 from ..schemas.schema import InvalidSchemaError
 from ..schemas.subjects import suggestion
-from .chosen_cluster import remote_servers
-from .folder import FOLDER, bootstrap_servers_here
+from .chosen_cluster import chosen_cluster, use_running_cluster
 from .terminal.output import GIVEN_SERVERS, PROFILE, client_errors, fail, say
 
 _SUBJECT_NOT_FOUND: Final = 40401
@@ -150,9 +148,9 @@ def registry_settings(url: str | None, servers: str | None, profile: str | None)
 
 def _registry_of_cluster(servers: str | None, profile: str | None) -> str | None:
     """Returns the registry of the chosen cluster, and selects the file with its login."""
-    if remote_servers(servers, profile) is None and exists(FOLDER):
-        bootstrap_servers_here()
-        return ",".join(StandingCluster.load(FOLDER).layout.registry_urls) or None
+    chosen = chosen_cluster(servers, profile)
+    if isinstance(chosen, Path):
+        return ",".join(use_running_cluster(chosen).registry_urls) or None
     path = os.environ.get(FILE_VARIABLE)
     return registry_url_in(Path(path)) if path else None
 

@@ -15,11 +15,10 @@ import typer
 
 from ..client.security import FILE_VARIABLE
 from ..deploy.machine.errors import DeployError
-from ..deploy.machine.standing_cluster import exists
 from ..schemas.registry_client import RegistrySettings
 from ..transport.keepalive import enable_keepalive
+from .chosen_cluster import has_running_broker, own_cluster_at
 from .chosen_registry import RegistryUrl, registry_settings
-from .folder import FOLDER
 from .terminal.output import GIVEN_SERVERS, PROFILE, BootstrapServers, client_errors, reachable_servers, say
 
 _LOOPBACK: Final = ("127.0.0.1", "localhost", "::1")
@@ -68,13 +67,11 @@ def console(
     """
     with client_errors():
         servers = _grpc_servers(bootstrap_servers) if login else reachable_servers(bootstrap_servers)
-        # Only the cluster in this folder can be broken on purpose, and only if no other one was named.
-        folder = FOLDER if bootstrap_servers is None or _is_here(bootstrap_servers) else None
         _serve(
             servers,
             host,
             port,
-            folder,
+            _own_folder(servers),
             settings,
             registry=_registry(context, registry_url),
             login=login,
@@ -100,10 +97,10 @@ def _registry(context: typer.Context, url: str | None) -> RegistrySettings | Non
     return settings and replace(settings, timeout_s=_REGISTRY_S_MAX)
 
 
-def _is_here(servers: str) -> bool:
-    from ..deploy.machine.standing_cluster import StandingCluster
-
-    return exists(FOLDER) and StandingCluster.load(FOLDER).layout.bootstrap_servers == servers
+def _own_folder(servers: str | None) -> Path | None:
+    """Returns the folder of the cluster here if it runs at these addresses. Only its nodes can be broken on purpose."""
+    cluster = own_cluster_at(servers) if servers else None
+    return cluster.layout.folder if cluster is not None and has_running_broker(cluster) else None
 
 
 def _serve(
@@ -133,7 +130,7 @@ def _serve(
     settings: dict[str, Any] = {} if servers is None else {"bootstrap_servers": servers}
     if login:
         settings |= _without_user()
-    nodes = FolderNodes(folder) if folder is not None and exists(folder) else None
+    nodes = None if folder is None else FolderNodes(folder)
     try:
         contents = Contents(None if settings_file is None else ConsoleSettings.load(settings_file), registry)
     except ConsoleSettingsError as error:

@@ -15,14 +15,13 @@ from typing import Annotated, BinaryIO, Final
 
 import typer
 
-from ..client.environment import share_a_broker
 from ..deploy.machine import control_process
 from ..deploy.machine.errors import DeployError
 from ..deploy.machine.layout import BROKER, ClusterLayout
-from ..deploy.machine.standing_cluster import StandingCluster, exists, no_cluster
+from ..deploy.machine.standing_cluster import StandingCluster
 from ..transport.log_rotation import OLDER_LOG_SUFFIX
-from .chosen_cluster import remote_servers
-from .folder import FOLDER, Folder
+from .chosen_cluster import chosen_cluster, own_cluster_at
+from .folder import NamedFolder
 from .terminal.output import PROFILE, client_errors
 
 _TIME: Final = re.compile(r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d,\d{3}")
@@ -40,7 +39,7 @@ def logs(
         int, typer.Option("--last", "--tail", "-n", min=0, max=10**9, metavar="N", help="Show the last N lines.")
     ] = 100,
     follow: Annotated[bool, typer.Option("--follow", "-f", help="Keep showing new lines until Ctrl-C.")] = False,
-    folder: Folder = FOLDER,
+    folder: NamedFolder = None,
     # Accepted only to explain where the logs of such a cluster are.
     bootstrap_servers: Annotated[
         str | None, typer.Option("--bootstrap-servers", "--bootstrap-server", hidden=True)
@@ -50,7 +49,7 @@ def logs(
 
     These are the nodes of `klamm up`, whether they are running or not. Their lines are merged by time.
     """
-    layout = _local_layout(folder, bootstrap_servers, context.meta.get(PROFILE))
+    layout = _local_layout(chosen_cluster(bootstrap_servers, context.meta.get(PROFILE), folder))
     files = [_LogFile(path) for path in _log_paths(layout, nodes or [])]
     with suppress(KeyboardInterrupt):
         _print_new_lines(files, last)
@@ -59,23 +58,19 @@ def logs(
             _print_new_lines(files, None)
 
 
-def _local_layout(folder: Path, servers: str | None, profile: str | None) -> ClusterLayout:
-    """Returns the layout of the cluster in the folder.
+def _local_layout(chosen: Path | str) -> ClusterLayout:
+    """Returns the layout of the chosen cluster.
 
-    :raises DeployError: the folder has no cluster, or another cluster is meant
+    :raises DeployError: its folder is not known
     """
-    if folder == FOLDER or servers or profile:
-        servers = remote_servers(servers, profile)
-    layout = StandingCluster.load(folder).layout if exists(folder) else None
-    own = "" if layout is None else f"{layout.bootstrap_servers},{layout.kafka_bootstrap_servers}"
-    if servers is not None and not share_a_broker(servers, own):
+    cluster = StandingCluster.load(chosen) if isinstance(chosen, Path) else own_cluster_at(chosen)
+    if cluster is None:
         raise DeployError(
-            f"the logs of the cluster at {servers} are on its own machines; read them there, for example with "
-            "`journalctl -u klamm-node`, `docker logs` or `kubectl logs`"
+            f"the logs of the cluster at {chosen} are not in this folder. If `klamm up` has started it, name its "
+            "folder with --folder. Otherwise read them on its machines, for example with `journalctl -u klamm-node`, "
+            "`docker logs` or `kubectl logs`"
         )
-    if layout is None:
-        raise no_cluster(folder)
-    return layout
+    return cluster.layout
 
 
 def _log_paths(layout: ClusterLayout, names: list[str]) -> list[Path]:

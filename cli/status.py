@@ -15,12 +15,12 @@ from ..client.operations.status.cluster_status import ClusterStatus, wait_until_
 from ..client.operations.status.problems import Finding
 from ..deploy.machine.errors import DeployError
 from ..deploy.machine.local_status import REGISTRY_TIMEOUT_S
-from ..deploy.machine.standing_cluster import StandingCluster, exists, no_cluster
+from ..deploy.machine.standing_cluster import StandingCluster
 from ..proto.severity import Severity
 from ..schemas.registry_client import RegistryClient
-from .chosen_cluster import remote_servers
+from .chosen_cluster import chosen_cluster
 from .chosen_registry import known_registry
-from .folder import FOLDER, Folder
+from .folder import NamedFolder
 from .terminal.output import PROFILE, Json, Servers, client_errors, reachable_servers, say
 
 
@@ -34,27 +34,23 @@ def status(
     strict: Annotated[
         bool, typer.Option("--strict", help="Also fail if a note is a warning or is critical. Use this for monitoring.")
     ] = False,
-    folder: Folder = FOLDER,
+    folder: NamedFolder = None,
     as_json: Json = False,
 ) -> None:
     """Show the state of controllers, brokers and topics. The exit code is 0 if the cluster is healthy, and
     otherwise 1.
     """
-    if folder != FOLDER and (bootstrap_servers is not None or context.meta.get(PROFILE)):
-        raise typer.BadParameter("--folder names a cluster, so it cannot be used with --profile or --bootstrap-servers")
-    servers = remote_servers(bootstrap_servers, context.meta.get(PROFILE)) if folder == FOLDER else None
-    if servers is None:
-        ask = _local(folder)
+    chosen = chosen_cluster(bootstrap_servers, context.meta.get(PROFILE), folder)
+    if isinstance(chosen, Path):
+        ask = _local(chosen)
     else:
-        ask = _with_registry(_remote(servers), known_registry(context, None, REGISTRY_TIMEOUT_S))
+        ask = _with_registry(_remote(chosen), known_registry(context, None, REGISTRY_TIMEOUT_S))
     with client_errors(suggests_status=False):
         cluster_status = wait_until_healthy(ask, timeout, _say_waiting) if wait else ask()
         _show(cluster_status, as_json, strict=strict)
 
 
 def _local(folder: Path) -> Callable[[], ClusterStatus]:
-    if not exists(folder):
-        raise DeployError(f"{no_cluster(folder)}, or name a broker of another one with --bootstrap-servers")
     return lambda: StandingCluster.load(folder).status()
 
 

@@ -161,9 +161,8 @@ def up(
             except PortInUseError as error:
                 if any(error.port == spec.port for spec in cluster.layout.registries):
                     raise DeployError(f"{error}; choose another port with --registry-port") from error
-                raise DeployError(
-                    f"{error}; stop that program first, because the cluster in {folder} cannot change its ports"
-                ) from error
+                remedy = f"{_stop_owner(error)} first, because the cluster in {folder} cannot change its ports"
+                raise DeployError(f"{error}; {remedy}") from error
             except BaseException:
                 if (settings or bucket) and not is_existing:  # it would keep a wrong setting for good
                     remove(folder, keeps_bucket=had_bucket)  # that may be all that is left of an earlier cluster
@@ -183,7 +182,7 @@ def down(folder: Folder = FOLDER) -> None:
     check_operating_system()
     if not exists(folder):
         check_no_nodes(folder)
-        say(f"There is no cluster in {folder}.")
+        _say_no_cluster(folder)
         return
     with lock(folder):
         cluster = StandingCluster.load(folder)
@@ -210,7 +209,7 @@ def clean(
     check_operating_system()
     if not exists(folder):
         check_no_nodes(folder)
-        say(f"There is no cluster in {folder}.")
+        _say_no_cluster(folder)
         return
     removable_folders(folder)  # do not ask to confirm a deletion that would fail
     if not yes and not typer.confirm(f"Delete the cluster in {folder.absolute()} with all topics and records?"):
@@ -220,6 +219,10 @@ def clean(
     say(f"Deleted the cluster in {folder}.")
     if left:
         say(f"Other files in the folder were kept: {', '.join(left)}")
+
+
+def _say_no_cluster(folder: Path) -> None:
+    say(f"There is no cluster in {folder}. For one in another folder, use --folder.")
 
 
 def read_settings(texts: list[str] | None) -> SortedSettings:
@@ -318,7 +321,18 @@ def check_ports(plan: ClusterPlan) -> None:
             raise typer.BadParameter(message, param_hint=moved)
     taken = {option: error for option in ports if (error := _first_taken(plan.host, ports[option])) is not None}
     if taken:
-        raise DeployError(f"{next(iter(taken.values()))}; choose other ports with {' and '.join(taken)}")
+        first = next(iter(taken.values()))
+        remedy = f"choose other ports with {' and '.join(taken)}"
+        if first.cluster_folder is not None:
+            remedy = f"use that one, {_stop_owner(first)}, or {remedy}"
+        raise DeployError(f"{first}; {remedy}")
+
+
+def _stop_owner(error: PortInUseError) -> str:
+    """Returns the advice to stop the program that has a port."""
+    if error.cluster_folder is None:
+        return "stop that program"
+    return f"stop it with `klamm down{option_for(error.cluster_folder)}`"
 
 
 def existing_cluster(folder: Path, options: UpOptions) -> StandingCluster:

@@ -69,7 +69,7 @@ def _servers_option(callback: Callable[..., str | None]) -> Any:
         metavar="HOST:PORT,...",
         callback=callback,
         help="The gRPC addresses of some brokers. Or use --profile NAME. Default: the cluster in .klamm, in "
-        f"{SERVERS_VARIABLE} or of the current profile.",
+        f"{SERVERS_VARIABLE} or of the current profile, or else the usual ports of this machine.",
     )
 
 

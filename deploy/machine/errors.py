@@ -30,12 +30,18 @@ def check_operating_system() -> None:
 
 
 class PortInUseError(DeployError):
-    """Another program uses a port that a node needs."""
+    """Another program uses a port that a node needs.
 
-    def __init__(self, host: str, port: int, owner: str | None) -> None:
-        super().__init__(f"port {port} on {host} is in use by {owner or 'another program'}")
+    :param cluster_folder: the folder of that program's cluster, if it is a node of `klamm up`
+    """
+
+    def __init__(self, host: str, port: int, owner: str | None, cluster_folder: Path | None = None) -> None:
+        if cluster_folder is None:
+            super().__init__(f"port {port} on {host} is in use by {owner or 'another program'}")
+        else:
+            super().__init__(f"a Klamm cluster already runs from {cluster_folder}, and uses port {port}")
         self.port = port
-        self.owner = owner
+        self.cluster_folder = cluster_folder
 
 
 class PortForbiddenError(DeployError):

@@ -40,6 +40,8 @@ REGISTRY: Final = "registry"
 COMBINED: Final = "node"
 LOG_FILE: Final = "log.txt"
 CONFIG_FILE: Final = "node.properties"
+STATE_FILE: Final = "cluster.json"
+"""Only a cluster of `klamm up` has this file in its folder."""
 BUCKET_FOLDER: Final = "bucket"
 _LONG_PROCESS: Final = f"{CONTROLLER}-99"
 

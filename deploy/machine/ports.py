@@ -17,10 +17,12 @@ import errno
 import random
 import socket
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Final
 
 from ...proto.operating_system import can_share_held_port
 from .errors import PortForbiddenError, PortInUseError
+from .layout import CONFIG_FILE, STATE_FILE
 
 UNASSIGNED_PORTS: Final = range(20_000, 30_000)
 """Kernels do not hand these out by default: Linux begins at 32768, and macOS at 49152."""
@@ -47,7 +49,7 @@ class PortReservation:
                 self._socket = _draw(host)
         except OSError as error:
             if error.errno == errno.EADDRINUSE:
-                raise PortInUseError(host, port, describe_port_owner(port)) from error
+                raise _port_in_use(host, port) from error
             if error.errno == errno.EACCES:
                 raise PortForbiddenError(host, port) from error
             raise
@@ -59,15 +61,27 @@ class PortReservation:
             self._socket.close()
 
 
-def describe_port_owner(port: int) -> str | None:
-    """Returns the name and pid of the process that uses this TCP port, if the system allows it."""
+def _port_in_use(host: str, port: int) -> PortInUseError:
+    """Returns an error that names the process which uses this TCP port, if the system allows it."""
     import psutil  # imported here, because it is slow and only needed for an error
 
     # A process that listens comes first. If there is none, any process that uses the port is named.
     for _, pid in sorted((status != psutil.CONN_LISTEN, pid) for pid, at, status in _tcp_sockets() if at == port):
         with contextlib.suppress(psutil.Error):  # it has just ended
             process = psutil.Process(pid)
-            return f"{process.name()} (pid {process.pid}: {' '.join(process.cmdline())[:80]})"
+            owner = f"{process.name()} (pid {process.pid}: {' '.join(process.cmdline())[:80]})"
+            return PortInUseError(host, port, owner, _cluster_folder(pid))
+    return PortInUseError(host, port, None)
+
+
+def _cluster_folder(pid: int) -> Path | None:
+    """Returns the folder of the cluster if this process is a node of `klamm up`, which works in a folder inside it."""
+    import psutil
+
+    with contextlib.suppress(psutil.Error, OSError):  # it belongs to another user
+        node_folder = Path(psutil.Process(pid).cwd())
+        if (node_folder / CONFIG_FILE).is_file() and (node_folder.parent / STATE_FILE).is_file():
+            return node_folder.parent
     return None
 
 

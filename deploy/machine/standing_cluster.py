@@ -39,6 +39,7 @@ from .layout import (
     CONTROLLER,
     LOG_FILE,
     REGISTRY,
+    STATE_FILE,
     ClusterLayout,
     NodeSpec,
     lay_out,
@@ -60,7 +61,7 @@ STATE_VERSION: Final = 3
 FOLDER_VARIABLE: Final = "KLAMM_FOLDER"
 LOCK_FILE: Final = "lock"
 _OWN_NAMES: Final = (
-    *("cluster.json*", control_process.LOG_FILE, "quorum-*", "security", "sockets", ".gitignore", BUCKET_FOLDER),
+    *(f"{STATE_FILE}*", control_process.LOG_FILE, "quorum-*", "security", "sockets", ".gitignore", BUCKET_FOLDER),
     *(f"{role}-[0-9]*" for role in (BROKER, CONTROLLER, COMBINED, REGISTRY)),
 )
 """Patterns for the files and folders that a cluster writes to."""
@@ -393,7 +394,7 @@ def default_folder() -> Path:
 
 def state_path(folder: Path) -> Path:
     """Returns the path of the state file."""
-    return folder / "cluster.json"
+    return folder / STATE_FILE
 
 
 def recorded_processes(state: Any, folder: Path) -> dict[str, ProcessIdentity]:
@@ -440,7 +441,9 @@ def lock(folder: Path) -> Iterator[None]:
 
 def no_cluster(folder: Path) -> ClusterStateError:
     """Returns the error for commands that need a cluster."""
-    return ClusterStateError(f"there is no cluster in {folder}; start one with `klamm up`")
+    return ClusterStateError(
+        f"there is no cluster in {folder}; start one with `klamm up`, or name another folder with --folder"
+    )
 
 
 def free_registry_port(layout: ClusterLayout) -> int:

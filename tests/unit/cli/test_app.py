@@ -20,6 +20,7 @@ from klamm.cli.app import main
 from klamm.cli.console import listen
 from klamm.cli.terminal import output as terminal
 from klamm.cli.terminal.output import client_errors
+from klamm.client.config import DEFAULT_BOOTSTRAP_SERVERS
 from klamm.client.network.loop_thread import loop_thread
 from klamm.client.operations.status.cluster_status import ClusterStatus, NodeStatus, TopicStatus
 from klamm.client.structs import Problem, ProblemList
@@ -117,6 +118,27 @@ def test_every_option_whose_ports_are_taken_is_named(klamm: Klamm, taken_port: i
         second = listener.getsockname()[1]
         refused = klamm("up", *_small_cluster(), "--kafka-port", str(taken_port), "--controller-port", str(second))
     assert refused.errors.endswith("choose other ports with --kafka-port and --controller-port\n")
+
+
+@pytest.mark.parametrize("has_own_cluster", [False, True])
+def test_up_names_the_folder_of_the_cluster_that_has_its_ports(klamm: Klamm, has_own_cluster: bool) -> None:
+    options = _small_cluster()
+    plan = ClusterPlan(1, 1, first_kafka_port=int(options[5]), first_broker_port=int(options[7]))
+    other = StandingCluster.create(Path("other project/.klamm"), plan).layout
+    if has_own_cluster:
+        StandingCluster.create(Path(".klamm"), replace(plan, first_controller_port=int(options[9])))
+    other.brokers[0].folder.mkdir()
+    other.brokers[0].config_path.touch()
+    program = [sys.executable, "-c", "import sys; sys.stdin.read()"]
+    with socket.create_server(("127.0.0.1", plan.first_kafka_port)) as listener:
+        node = subprocess.Popen(
+            program, cwd=other.brokers[0].folder, stdin=subprocess.PIPE, pass_fds=[listener.fileno()]
+        )
+    with node:
+        refused = klamm("up", *options)
+    assert refused.code == 1
+    assert f"a Klamm cluster already runs from {other.folder}" in refused.errors
+    assert f"`klamm down --folder '{other.folder}'`" in refused.errors
 
 
 def test_an_existing_cluster_keeps_its_ports(klamm: Klamm, taken_port: int) -> None:
@@ -280,7 +302,78 @@ def test_client_commands_find_the_cluster_of_this_folder(
     klamm("groups", "list")
     klamm("topics", "list", "--bootstrap-servers", "there:1")
     here = "127.0.0.1:19192,127.0.0.1:19193"
-    assert asked == [None, here, here, "there:1"]
+    assert asked == [DEFAULT_BOOTSTRAP_SERVERS, here, here, "there:1"]
+
+
+ANY_CLUSTER = ["status", "topics list", "verify", "doctor", "console", "controller list"]
+
+
+@pytest.mark.parametrize("command", ANY_CLUSTER)
+def test_a_folder_without_a_cluster_means_the_default_address(
+    klamm: Klamm, asked: list[str | None], command: str
+) -> None:
+    klamm(*command.split())
+    assert asked == [DEFAULT_BOOTSTRAP_SERVERS]
+
+
+@pytest.mark.parametrize("command", ANY_CLUSTER)
+def test_no_other_cluster_stands_in_for_the_stopped_one_of_this_folder(
+    klamm: Klamm, asked: list[str | None], command: str
+) -> None:
+    StandingCluster.create(Path(".klamm"), ClusterPlan(1, 1))
+    done = klamm(*command.split())
+    assert (done.code, asked) == (1, []) and "is not running" in done.errors
+
+
+@pytest.mark.parametrize("command", [*ANY_CLUSTER, "logs", "schemas list"])
+def test_no_other_cluster_stands_in_for_that_of_the_folder_variable(
+    klamm: Klamm, asked: list[str | None], monkeypatch: pytest.MonkeyPatch, command: str
+) -> None:
+    monkeypatch.setenv("KLAMM_FOLDER", "elsewhere")
+    done = klamm(*command.split())
+    assert (done.code, asked) == (1, []) and "no cluster in elsewhere" in done.errors
+
+
+@pytest.mark.parametrize("command", ANY_CLUSTER)
+def test_an_address_wins_over_a_damaged_folder(klamm: Klamm, asked: list[str | None], command: str) -> None:
+    Path(".klamm").mkdir()
+    state_path(Path(".klamm")).write_text("{}", encoding="utf-8")
+    done = klamm(*command.split(), "--bootstrap-servers", "there:1")
+    assert (done.errors, asked) == ("", ["there:1"])
+
+
+@pytest.mark.parametrize("command", ["status", "logs"])
+def test_the_folder_option_wins_even_if_it_names_the_usual_folder(
+    klamm: Klamm, asked: list[str | None], monkeypatch: pytest.MonkeyPatch, command: str
+) -> None:
+    monkeypatch.setenv("KLAMM_BOOTSTRAP_SERVERS", "there:1")
+    done = klamm(command, "--folder", ".klamm")
+    assert (done.code, asked) == (1, []) and "no cluster in .klamm" in done.errors
+    assert klamm(command, "--folder", ".klamm", "--bootstrap-servers", "there:1").code == 2
+
+
+@pytest.mark.parametrize("command", ["down", "clean --yes", "broker kill 1", "controller pause 1", "logs"])
+def test_commands_for_processes_say_how_to_name_another_folder(
+    klamm: Klamm, asked: list[str | None], command: str
+) -> None:
+    done = klamm(*command.split())
+    assert not asked and "--folder" in done.output + done.errors
+
+
+@pytest.mark.parametrize("state", ["running", "stopped", "damaged"])
+def test_the_console_of_an_address_controls_the_nodes_of_this_folder_only_if_they_run_there(
+    klamm: Klamm, monkeypatch: pytest.MonkeyPatch, state: str
+) -> None:
+    cluster = StandingCluster.create(Path(".klamm"), ClusterPlan(1, 1))
+    if state == "running":
+        monkeypatch.setattr(StandingCluster, "states", lambda _: {"broker-1": ProcessState.RUNNING})
+    if state == "damaged":
+        state_path(Path(".klamm")).write_text("{}", encoding="utf-8")
+    serve = Mock()
+    monkeypatch.setattr(terminal, "_connect", lambda servers: (Mock(), servers))
+    monkeypatch.setattr("klamm.cli.console._serve", serve)
+    assert klamm("console", "--bootstrap-servers", cluster.layout.bootstrap_servers).code == 0
+    assert serve.call_args.args[3] == (cluster.layout.folder if state == "running" else None)
 
 
 def test_client_commands_do_not_guess_where_the_cluster_of_this_folder_is(
@@ -420,12 +513,6 @@ def test_status_of_a_named_cluster_ignores_the_cluster_of_this_folder(
         loop_thread().run(named.stop())
     assert (done.code, done.errors) == (0, "")
     assert all(address in done.output for address in named.bootstrap_servers.split(","))
-
-
-def test_status_without_a_cluster_says_how_to_reach_another(klamm: Klamm) -> None:
-    done = klamm("status")
-    assert done.code == 1
-    assert "klamm up" in done.errors and "--bootstrap-servers" in done.errors
 
 
 # --- words and names ---------------------------------------------------------------------------------------------

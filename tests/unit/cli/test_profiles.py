@@ -14,6 +14,7 @@ import typer
 from harness.klamm_command import KLAMM, run_klamm
 from harness.samples import sample
 from klamm.cli.terminal import output
+from klamm.client.config import DEFAULT_BOOTSTRAP_SERVERS
 from klamm.client.security import FILE_VARIABLE, settings_in_file
 from klamm.deploy.machine.errors import DeployError
 from klamm.deploy.machine.node_process import ProcessState
@@ -112,7 +113,7 @@ def test_the_current_profile_is_one_source_like_the_others(connections: list[Con
     assert "--profile production" in klamm("topics list", **{VARIABLE: "other:1"})[1]
     klamm("profile unset")
     klamm("topics list", **{VARIABLE: "other:1"})
-    assert [servers for servers, _ in connections] == [None, PRODUCTION, PRODUCTION, "other:1"]
+    assert [servers for servers, _ in connections] == [DEFAULT_BOOTSTRAP_SERVERS, PRODUCTION, PRODUCTION, "other:1"]
     assert connections[1][1] == {
         "security_protocol": "SASL_SSL",
         "ssl_cafile": str(Path("ca.pem").absolute()),
