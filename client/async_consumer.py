@@ -244,6 +244,7 @@ class AsyncConsumer(ConsumerBase, Generic[V, K]):
         retry_backoff_ms: int = 100,
         max_consecutive_failures: int = 10,
         concurrency: int = 1,
+        drain_timeout_ms: int | None = 20_000,
     ) -> None:
         """Awaits `handler` for each record and commits it, as `Consumer.run` does.
 
@@ -252,7 +253,12 @@ class AsyncConsumer(ConsumerBase, Generic[V, K]):
 
         :param concurrency: how many records may be handled at once, each in its own task. Records with the same
             partition and key are handled one after the other, in order. With more than 1 and a transaction, results
-            are held until their record can be committed, so `send_and_wait` returns no offset.
+            are held until their record can be committed, so `send_and_wait` returns no offset. A failing record
+            keeps its place among them. When `max_consecutive_failures` records have failed since the last success,
+            only the oldest is tried again.
+        :param drain_timeout_ms: how long a stop or a rebalance waits for the calls if `concurrency` is above 1, in
+            milliseconds, or None for no limit. Calls that still run then are cancelled, which uses up no attempt. The
+            default lets a service end within the 30 seconds that Kubernetes gives it.
         :raises IllegalStateError: the handler has not awaited a send
         """
         options = RunOptions(
@@ -264,6 +270,7 @@ class AsyncConsumer(ConsumerBase, Generic[V, K]):
             max_consecutive_failures,
             is_async=True,
             concurrency=concurrency,
+            drain_timeout_ms=drain_timeout_ms,
         )
         await self._run_service(options)
 

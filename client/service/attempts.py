@@ -131,20 +131,15 @@ class Attempts:
         else:
             raise error
 
-    def blame(
-        self, record: ConsumerRecord, error: Exception, *, has_turn: bool = True, is_isolated: bool = False
-    ) -> Suspect:
-        """Counts a failure as the record's fault. Raises the error if it is that of the record's dead letter.
-
-        `outage_guard.py` explains the last two parameters.
-        """
+    def blame(self, record: ConsumerRecord, error: Exception) -> Suspect:
+        """Counts a failure as the record's fault. Raises the error if it is that of the record's dead letter."""
         suspect = self.suspects.add(record)
         if suspect.final_error is None:
-            self._use_attempt(record, suspect, error, has_turn=has_turn, is_isolated=is_isolated)
+            self._use_attempt(record, suspect, error)
         elif isinstance(error, TOO_LARGE) and not suspect.is_too_large_to_copy:
             suspect.is_too_large_to_copy = True
         else:
-            error.add_note(f"The dead letter for {_address(record)} could not be written.")
+            error.add_note(f"The dead letter for {address_of(record)} could not be written.")
             raise error
         return suspect
 
@@ -180,10 +175,10 @@ class Attempts:
             suspect = self.suspects.get(record)
             if suspect is not None and suspect.final_error is not None:
                 error_name = type(ungrouped(suspect.final_error)).__name__
-                logger.warning("dead_letter_written record=%r error=%s", _address(record), error_name)
+                logger.warning("dead_letter_written record=%r error=%s", address_of(record), error_name)
         self.suspects.forget_before(offsets)
 
-    def check_may_continue(self, record: ConsumerRecord, suspect: Suspect, dead_letters_in_a_row: int) -> None:
+    def check_may_continue(self, record: ConsumerRecord, suspect: Suspect, dead_letters_in_a_row: int = 0) -> None:
         """Raises the error with which the service must end at this record, if there is one.
 
         :param dead_letters_in_a_row: how many records right before this one have used up their attempts
@@ -191,14 +186,16 @@ class Attempts:
         error = suspect.final_error
         if error is None:
             if suspect.slow_calls >= _SLOW_CALLS_MAX:
-                raise KafkaConfigurationError(f"{_address(record)} cannot be committed, because {suspect.slow_reason}")
+                raise KafkaConfigurationError(
+                    f"{address_of(record)} cannot be committed, because {suspect.slow_reason}"
+                )
             return
         if self._options.dead_letter_topic is None:
-            error.add_note(f"The service has stopped at {_address(record)}, because it has no dead_letter_topic.")
+            error.add_note(f"The service has stopped at {address_of(record)}, because it has no dead_letter_topic.")
             raise error
         limit = self._options.max_consecutive_failures
         if not suspect.is_bad and dead_letters_in_a_row + 1 >= limit:
-            error.add_note(f"The service has stopped at {_address(record)}, after max_consecutive_failures={limit}.")
+            error.add_note(f"The service has stopped at {address_of(record)}, after max_consecutive_failures={limit}.")
             raise error
 
     def _halve(self, records: Sequence[ConsumerRecord]) -> None:
@@ -221,32 +218,22 @@ class Attempts:
             suspect.slow_calls += 1
         suspect.slow_reason = reason
 
-    def _use_attempt(
-        self, record: ConsumerRecord, suspect: Suspect, error: Exception, *, has_turn: bool, is_isolated: bool
-    ) -> None:
-        attempts_max = self._options.attempts
+    def _use_attempt(self, record: ConsumerRecord, suspect: Suspect, error: Exception) -> None:
         cause = ungrouped(error)
         suspect.is_bad = isinstance(cause, BadRecordError)
         suspect.attempts += 1
-        suspect.attempts_in_turn += has_turn
-        counted = suspect.attempts if is_isolated else suspect.attempts_in_turn
-        is_last = suspect.is_bad or counted >= attempts_max
-        suspect.waits_for_turn = suspect.attempts >= attempts_max and not has_turn and not is_last
-        logger.log(
-            logging.WARNING if has_turn or is_last else logging.INFO,  # an outage must not flood the log
+        is_last = suspect.is_bad or suspect.attempts >= self._options.attempts
+        logger.warning(
             "record_failed record=%r attempt=%d error=%s%s",
-            _address(record),
+            address_of(record),
             suspect.attempts,
             type(cause).__name__,
             _stack(cause) if is_last and not suspect.is_bad else "",
         )
         if is_last:
             suspect.final_error = error
-            return
-        # A record that has had to wait for its turn gets the same pauses then as it would have had alone.
-        is_late_turn = has_turn and suspect.attempts >= attempts_max
-        failure_count = suspect.attempts_in_turn if is_late_turn else suspect.attempts
-        suspect.retry_at_ms = self._clock.monotonic_ms() + self._pauses.pause_after_ms(failure_count)
+        else:
+            suspect.retry_at_ms = self._clock.monotonic_ms() + self._pauses.pause_after_ms(suspect.attempts)
 
     def _give_up(self, record: ConsumerRecord, suspect: Suspect) -> Generator[InUserCode, Any, int]:
         if self._options.dead_letter_topic is None:
@@ -288,7 +275,8 @@ def _named_by(error: BaseException, records: Sequence[ConsumerRecord]) -> Consum
     return next((record for record in records if (record.topic, record.partition, record.offset) == address), None)
 
 
-def _address(record: ConsumerRecord) -> str:
+def address_of(record: ConsumerRecord) -> str:
+    """Returns how the log and the errors name a record."""
     return f"offset {record.offset} of {record.topic}-{record.partition}"
 
 

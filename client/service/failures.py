@@ -90,7 +90,7 @@ def _seconds_in(retry_after: float | timedelta | str) -> float:
 
 
 def _own_fault(error: BaseException) -> Fault | None:
-    if isinstance(error, _REFUSED_CONTENT):
+    if isinstance(error, (errors.BadRecordError, *_REFUSED_CONTENT)):
         return Fault.RECORD
     if isinstance(error, errors.KafkaError):
         if error.retriable or isinstance(error, _TEMPORARY):
@@ -110,8 +110,6 @@ class Suspect:
     """
 
     attempts: int = 0  # those that have failed through the record's own fault
-    attempts_in_turn: int = 0  # those of them that count even during an outage (see `outage_guard.py`)
-    waits_for_turn: bool = False  # it would have used up its attempts, but its last failure did not count
     outages: int = 0  # the calls that have failed without its fault, in a concurrent service
     retry_at_ms: float = 0
     final_error: Exception | None = None  # set when the record gets no further attempt

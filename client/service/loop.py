@@ -4,7 +4,7 @@
 are generators of steps (see `rebalance.py`), and keep these rules:
 
 * An offset is committed only when everything that was sent for the records before it is stored.
-* A stop or a rebalance waits for the running calls. Cancelling one would not stop a thread that it has started.
+* A stop or a rebalance waits for the running calls: with concurrency, for `drain_timeout_ms` at most.
 * The pause before a retry keeps no transaction open.
 * Only a record's own fault uses up its attempts (see `failures.py`).
 """

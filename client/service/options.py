@@ -34,6 +34,7 @@ class RunOptions:
     max_consecutive_failures: int
     is_async: bool
     concurrency: int = 1
+    drain_timeout_ms: int | None = None
     takes_lists: bool = False
     max_records: int = 1  # in one call of the handler
 
@@ -52,6 +53,9 @@ class RunOptions:
             number = getattr(self, name)
             if type(number) is not int or number < least:
                 raise invalid(name, number, f"a whole number of at least {least}")
+        timeout_ms = self.drain_timeout_ms
+        if timeout_ms is not None and (type(timeout_ms) is not int or timeout_ms < 0):
+            raise invalid("drain_timeout_ms", timeout_ms, "a whole number of at least 0, or None for no limit")
 
     def producer_core(self) -> ProducerCore | None:
         """Returns the core of the producer, if there is one."""

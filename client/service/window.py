@@ -3,12 +3,15 @@
     from      to         when
     (read)    queued     an earlier record with the same key is unfinished
     (read)    ready      otherwise; a queued record follows when the one before it is finished
-    ready     running    `start`: a slot is free, and it is the oldest ready record that may start
-    running   paused     `pause`: the call has failed. The record keeps its key, and nothing else waits for it
+    ready     running    `start`: it has a slot, or one is free and it is the oldest ready record that may start
+    running   paused     `pause`: the call has failed or was cancelled. The record keeps its key and its slot
     paused    ready      its pause is over
     running   finished   `finish`: its results are stored, or held for a transaction
     finished  paused     `pause`: a broker has refused its held results. Its key has moved on by then
     finished  (gone)     `remove`: it is committed, together with all earlier records of its partition
+
+A record has its slot from its first call until it is finished, so no more records than slots can be failing. Only while
+the program has paused its partition does it give the slot up.
 
 Each limit applies to all partitions together. When it is reached, a partition may still use its even share of the
 limit, so a stuck partition cannot crowd out the others. The window therefore holds about twice each limit
@@ -54,6 +57,8 @@ class Entry:
     results: Sequence[Any] = ()
     result_bytes: int = 0
     is_finished: bool = False
+    is_failing: bool = False  # its last call has used up an attempt, and it has another one
+    successes_at_start: int | None = None  # how many calls had succeeded before its first one began
     duration_ms: float = 0  # of its last call
     retry_at_ms: float | None = None  # set while it is paused
 
@@ -84,18 +89,20 @@ class Window:
         self._limits = limits
         self._is_paused = is_paused
         self._next_number = 0
-        self._ready: list[tuple[int, Entry]] = []  # a heap
+        self._in_slots: set[Entry] = set()
+        self._ready: list[tuple[int, Entry]] = []  # a heap of the ready records that need a slot
+        self._retries: list[tuple[int, Entry]] = []  # a heap of those that have one
         self._blocked: list[Entry] = []  # ready records that were not allowed to start
-        self._pauses: list[tuple[float, int, Entry]] = []  # a heap, which also has pauses that were cut short
-        self._kept_slots: list[float] = []  # a heap of the times until which paused records keep their slots
+        self._pauses: list[tuple[float, int, Entry]] = []  # a heap
         self._closes_gaps = False
+        self._retries_only_oldest = False
 
     # --- reading --------------------------------------------------------------------------------------------------
 
     @property
     def has_free_slot(self) -> bool:
         """True if another record could start. If `start` has returned none, more records should be read."""
-        return len(self.running) + len(self._kept_slots) < self._slots
+        return len(self._in_slots) < self._slots
 
     @property
     def records_to_read(self) -> int:
@@ -136,11 +143,13 @@ class Window:
     def start(self, now_ms: float) -> Entry | None:
         """Returns the record to handle next, or None if none may start now."""
         self.end_pauses(now_ms)
-        while self._ready and self.has_free_slot:
-            _, entry = heappop(self._ready)
+        while self._retries or (self._ready and self.has_free_slot):
+            _, entry = heappop(self._retries or self._ready)
             if self._may_start(entry):
-                self.running[entry] = now_ms
-                return entry
+                self._in_slots.add(entry)
+                if not self._waits_for_older(entry):
+                    self.running[entry] = now_ms
+                    return entry
             self._blocked.append(entry)
         return None
 
@@ -148,6 +157,7 @@ class Window:
         """Notes that a running record can be committed with these results, and lets the next one of its key start."""
         lane = entry.lane
         del self.running[entry]
+        self._in_slots.remove(entry)
         self._count(lane, 0, 0, result_bytes - entry.result_bytes)
         entry.results = results
         entry.result_bytes = result_bytes
@@ -158,41 +168,46 @@ class Window:
             if self._closes_gaps:
                 self.reconsider()
 
-    def pause(self, entry: Entry, until_ms: float, *, keeps_slot_until_ms: float | None = None) -> None:
-        """Lets a running, finished or paused record start again at this time."""
+    def pause(self, entry: Entry, until_ms: float) -> None:
+        """Lets a running or finished record start again at this time."""
         self.running.pop(entry, None)
         entry.is_finished = False
         entry.retry_at_ms = until_ms
         heappush(self._pauses, (until_ms, entry.number, entry))
-        if keeps_slot_until_ms is not None:
-            heappush(self._kept_slots, keeps_slot_until_ms)
 
     def halt(self, entry: Entry) -> None:
         """Notes that the service ends at this record, so that no later one of its partition starts."""
         self.running.pop(entry, None)
+        self._in_slots.discard(entry)
         entry.is_finished = False
         entry.lane.halted_at = min(entry.lane.halted_at, entry.number)
 
     def end_pauses(self, now_ms: float) -> None:
         """Makes the records ready whose pauses are over, without starting any."""
-        while self._kept_slots and self._kept_slots[0] <= now_ms:
-            heappop(self._kept_slots)
         while self._pauses and self._pauses[0][0] <= now_ms:
-            until_ms, _, entry = heappop(self._pauses)
-            if entry.retry_at_ms == until_ms:
-                entry.retry_at_ms = None
-                self._make_ready(entry)
+            _, _, entry = heappop(self._pauses)
+            entry.retry_at_ms = None
+            self._make_ready(entry)
+
+    def retry_only_oldest(self, only_oldest: bool) -> None:
+        """With True, all failing records but the oldest wait in their slots."""
+        has_ended = self._retries_only_oldest and not only_oldest
+        self._retries_only_oldest = only_oldest
+        if has_ended:
+            self.reconsider()
 
     def reconsider(self) -> None:
-        """Lets `start` look again at the records that it has passed over, such as those of a paused partition."""
+        """Frees the slots of paused partitions, and lets `start` look again at the records that it has passed over."""
+        self._in_slots = {entry for entry in self._in_slots if entry in self.running or not self._is_paused(entry.lane)}
+        while self._retries:  # they may have just lost their slots
+            self._blocked.append(self._retries.pop()[1])
         while self._blocked:
             self._make_ready(self._blocked.pop())
 
     @property
     def next_deadline_ms(self) -> float:
-        """When a pause ends or a slot becomes free: perhaps too early, never too late."""
-        pause_end_ms = self._pauses[0][0] if self._pauses else math.inf
-        return min(pause_end_ms, self._kept_slots[0] if self._kept_slots else math.inf)
+        """When the next pause ends."""
+        return self._pauses[0][0] if self._pauses else math.inf
 
     # --- commits --------------------------------------------------------------------------------------------------
 
@@ -258,7 +273,9 @@ class Window:
         del self.lanes[lane.partition]
         usage = lane.usage
         self._count(lane, -usage.records, -usage.record_bytes, -usage.result_bytes)
+        self._in_slots.difference_update(lane.entries)
         # A sorted list is a heap.
+        self._retries = sorted(item for item in self._retries if item[1].lane is not lane)
         self._ready = sorted(item for item in self._ready if item[1].lane is not lane)
         self._pauses = sorted(item for item in self._pauses if item[2].lane is not lane)
         self._blocked = [entry for entry in self._blocked if entry.lane is not lane]
@@ -268,8 +285,17 @@ class Window:
         lane = entry.lane
         if lane.is_suspended or self._is_paused(lane) or (self._closes_gaps and not _is_gap(entry)):
             return False
+        if entry in self._in_slots:
+            return True
         # Only the oldest record of a partition lets its held results be committed, so it must always start.
         return entry.previous is None or self._has_room_for_results(lane)
+
+    def _waits_for_older(self, entry: Entry) -> bool:
+        if not (self._retries_only_oldest and entry.is_failing):
+            return False
+        # A record that may not start would never show that the outage is over, so nobody waits for it.
+        older = (other for other in self._in_slots if other.number < entry.number)
+        return any(other.is_failing and self._may_start(other) for other in older)
 
     def _has_room_for_results(self, lane: Lane) -> bool:
         return self._is_within(self._limits.result_bytes, self.usage.result_bytes, lane.usage.result_bytes)
@@ -295,7 +321,7 @@ class Window:
             del queues[entry.record.key]
 
     def _make_ready(self, entry: Entry) -> None:
-        heappush(self._ready, (entry.number, entry))
+        heappush(self._retries if entry in self._in_slots else self._ready, (entry.number, entry))
 
 
 def _unfinished(lane: Lane) -> Iterator[Entry]:

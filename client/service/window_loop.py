@@ -1,13 +1,15 @@
 """The loop of an asyncio service that handles many records at once, in a sliding window (see `window.py`).
 
-It reads whenever a slot is free, and commits in the background, so a slow or failing record holds up only its own key.
+It reads whenever a slot is free, and commits in the background, so other keys go on beside a slow or failing record.
 Records that are finished behind an unfinished one cannot be committed, and the next owner of their partition would
 repeat them. So before a stop or a rebalance, the service *drains*: it starts only the records that close such gaps.
+After `drain_timeout_ms`, it cancels the calls that still run.
 """
 
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -26,7 +28,7 @@ from .failures import Fault, fault_of
 from .loop import COMMIT_INTERVAL_MS, ServiceLoop
 from .options import RunOptions
 from .results import ResultRouter
-from .watchdog import CHECK_INTERVAL_MS
+from .watchdog import CHECK_INTERVAL_MS, STOP_TIMEOUT_S
 from .window import Entry, Usage, Window
 from .window_calls import WindowCalls
 from .window_commits import WindowCommits
@@ -34,15 +36,14 @@ from .window_reader import WindowReader
 
 _RECORDS_PER_SLOT: Final = 100
 """The other slots stay busy while one call takes this many times as long as usual. A kill can repeat that much."""
-_DRAIN_MS_MAX: Final = 20_000
-"""Kubernetes kills a process 30 seconds after it has asked it to stop."""
 
 
 @dataclass(slots=True)
 class _Drain:
     """The time before a stop or a rebalance in which gaps are closed."""
 
-    end_ms: int
+    end_ms: float  # no call starts after this time
+    cancel_at_ms: float
     may_commit: bool  # False if the partitions are gone, or a commit has failed
 
     def may_start(self, now_ms: int) -> bool:
@@ -64,6 +65,8 @@ class WindowLoop(ServiceLoop):
         self._window: Window = Window(options.concurrency, limits, lambda lane: self._reader.is_paused(lane))
         window = self._window
         self._membership = membership
+        self._concurrency = options.concurrency
+        self._drain_timeout_ms = math.inf if options.drain_timeout_ms is None else options.drain_timeout_ms
         self._reader: WindowReader = WindowReader(core, group, window)
         self._router = ResultRouter(options.producer) if isinstance(options.producer, AsyncProducer) else None
         self._calls = WindowCalls(
@@ -102,9 +105,10 @@ class WindowLoop(ServiceLoop):
             self._was_interrupted = True
             raise
         finally:
-            self._drain = _Drain(end_ms=0, may_commit=False)
+            self._drain = _Drain(end_ms=0, cancel_at_ms=0, may_commit=False)
             try:
-                await self._calls.cancel()
+                self._calls.cancel("run was interrupted")
+                await self._calls.wait_until_ended()
                 await end_tasks(self._committing)
             finally:
                 if self._router is not None:
@@ -132,6 +136,7 @@ class WindowLoop(ServiceLoop):
         self._group.member.last_poll_ms = int(next(iter(self._window.running.values()), now_ms))
         self._review_partitions()
         self._start_calls(now_ms)
+        self._cancel_late_calls(now_ms)
         may_use_cluster = now_ms >= self._paused_until_ms
         if self._drain is None and may_use_cluster and not self._is_joining:
             await self._guarded(self._read)
@@ -176,7 +181,6 @@ class WindowLoop(ServiceLoop):
             # If a call has blocked the event loop, it has lasted about as long as that.
             slow_entry = next((entry for entry in lane.entries if entry.duration_ms > blocked_ms / 2), lane.entries[0])
             self._attempts.interrupted([slow_entry.record], blocked_ms)
-            self._calls.guard.dropped(lane)
             self._reader.drop(lane)
 
     async def _read(self) -> None:
@@ -203,7 +207,7 @@ class WindowLoop(ServiceLoop):
 
     def _on_call_ended(self) -> None:
         self._start_calls(self._clock.monotonic_ms())
-        if self._window.has_free_slot:
+        if len(self._window.running) < self._concurrency:  # there is something to read, or a pause to time
             self._membership.wake()
 
     # --- commits --------------------------------------------------------------------------------------------------
@@ -238,7 +242,6 @@ class WindowLoop(ServiceLoop):
         self._membership.wake()
 
     def _on_committed(self, entries: Sequence[Entry], offsets: Offsets) -> None:
-        self._calls.guard.committed(entries)
         self._reader.committed(entries)
         self._attempts.committed([entry.record for entry in entries], offsets)
         self._progress.committed(offsets)
@@ -254,9 +257,20 @@ class WindowLoop(ServiceLoop):
         member = self._group.member
         has_partitions = member.topics is None or member.state in (MemberState.STABLE, MemberState.PREPARING)
         # The group waits for max_poll_interval_ms, and the last call that starts needs time too.
-        drain_ms = min(_DRAIN_MS_MAX, self._core.config.max_poll_interval_ms // 4)
-        self._drain = _Drain(end_ms=now_ms + drain_ms, may_commit=has_partitions and not member.lost)
+        gaps_ms = min(self._drain_timeout_ms, self._core.config.max_poll_interval_ms // 4)
+        self._drain = _Drain(
+            end_ms=now_ms + gaps_ms,
+            cancel_at_ms=now_ms + self._drain_timeout_ms,
+            may_commit=has_partitions and not member.lost,
+        )
         self._window.close_gaps(True)
+
+    def _cancel_late_calls(self, now_ms: int) -> None:
+        drain = self._drain
+        if drain is None or now_ms < drain.cancel_at_ms:
+            return
+        self._calls.cancel(f"a stop or a rebalance waits only for drain_timeout_ms={self._drain_timeout_ms}")
+        drain.cancel_at_ms = now_ms + STOP_TIMEOUT_S * 1000  # a handler can ignore it, or hang while it cleans up
 
     def _is_drained(self, now_ms: int) -> bool:
         drain = self._drain

@@ -62,7 +62,7 @@ def test_the_pauses_of_different_keys_overlap_outside_of_transactions(transactio
         await service.stop_at(20)
         failed_calls = [order for order in shop.calls if order in hopeless]
         assert sorted(failed_calls[:3]) == sorted(failed_calls[3:6]) == hopeless
-        assert failed_calls.count(3) <= 3 + 1  # its first call began while older records were running
+        assert sorted(failed_calls) == sorted(hopeless * 3)
         assert {shop.calls.count(order) for order in range(20) if order not in hopeless} == {1}
         assert await shop.dead_offsets() == hopeless
 
@@ -70,59 +70,48 @@ def test_the_pauses_of_different_keys_overlap_outside_of_transactions(transactio
 
 
 @in_both_modes
-@pytest.mark.parametrize(("count", "every", "attempts"), [(100, 1, 4), (6, 1, 4), (100, 2, 4), (100, 1, 1)])
-def test_an_outage_costs_no_more_dead_letters_than_without_concurrency(
-    transactional_id: str | None, count: int, every: int, attempts: int
+@pytest.mark.parametrize(("count", "dead_letters"), [(100, 1), (6, 6)])
+def test_an_outage_uses_up_only_the_attempts_of_the_oldest_record_once_ten_have_failed(
+    transactional_id: str | None, count: int, dead_letters: int
 ) -> None:
-    def dead_letters_with(concurrency: int) -> int:
-        dead_letters = []
+    async def story(shop: Shop) -> None:
+        async def store(_: int) -> None:
+            await asyncio.sleep(0.3)
+            if shop.world.loop.time() < back_at_s:
+                raise ConnectionError
 
-        async def story(shop: Shop) -> None:
-            async def store(order: int) -> None:
-                await asyncio.sleep(0.3)
-                if order % every == 0 and shop.world.loop.time() < back_at_s:
-                    raise ConnectionError
+        await shop.order(range(count), keys=count)
+        service = await shop.service(transactional_id)
+        back_at_s = shop.world.loop.time() + 2.9
+        service.start(store, concurrency=50, attempts=4)
+        await service.stop_at(count)
+        assert sorted(await shop.dead_offsets()) == list(range(dead_letters))
 
-            await shop.order(range(count), keys=count)
-            service = await shop.service(transactional_id)
-            back_at_s = shop.world.loop.time() + 2.9
-            service.start(store, concurrency=concurrency, attempts=attempts)
-            await service.stop_at(count if concurrency > 1 else min(count, 12))
-            dead_letters.extend(await shop.dead_offsets())
-
-        play(story)
-        return len(dead_letters)
-
-    assert dead_letters_with(50) <= dead_letters_with(1) > 0
+    play(story)
 
 
-@pytest.mark.parametrize(("every", "attempts"), [(5, 1), (10, 3), (19, 3)])
-def test_a_long_partial_outage_costs_no_more_dead_letters_with_slow_calls_either(every: int, attempts: int) -> None:
-    """A serial service spends most of such an outage on the good records, and writes no dead letter in that time."""
+@pytest.mark.parametrize(("every", "attempts"), [(2, 4), (5, 1), (10, 3), (19, 3)])
+def test_in_a_partial_outage_each_failing_record_gets_its_attempts_and_becomes_a_dead_letter(
+    every: int, attempts: int
+) -> None:
+    async def story(shop: Shop) -> None:
+        async def store(order: int) -> None:
+            await asyncio.sleep(1)
+            if order in failing:
+                raise ConnectionError
 
-    def dead_letters_with(concurrency: int) -> int:
-        dead_letters = []
+        failing = range(0, 20 * every, every)
+        await shop.order(range(20 * every), keys=1000)
+        service = await shop.service("billing-1")
+        service.start(store, concurrency=50, attempts=attempts)
+        await service.stop_at(20 * every)
+        assert await shop.dead_offsets() == list(failing)
+        assert {shop.calls.count(order) for order in failing} == {attempts}
 
-        async def story(shop: Shop) -> None:
-            async def store(order: int) -> None:
-                await asyncio.sleep(1)
-                if order % every == 0:
-                    raise ConnectionError
-
-            await shop.order(range(20 * every), keys=1000)
-            service = await shop.service("billing-1")
-            service.start(store, concurrency=concurrency, attempts=attempts)
-            await asyncio.sleep(60)
-            dead_letters.extend(await shop.dead_offsets())
-            await service.stop_at(0)
-
-        play(story)
-        return len(dead_letters)
-
-    assert 0 < dead_letters_with(50) <= dead_letters_with(1)
+    play(story)
 
 
-def test_a_hopeless_record_among_good_ones_does_not_wait_for_the_turn_after_a_dead_letter() -> None:
+def test_a_hopeless_record_among_good_ones_leaves_no_gap_for_a_stop() -> None:
     async def story(shop: Shop) -> None:
         async def store(order: int) -> None:
             await asyncio.sleep(4)
@@ -141,29 +130,21 @@ def test_a_hopeless_record_among_good_ones_does_not_wait_for_the_turn_after_a_de
 
 @in_both_modes
 @pytest.mark.parametrize("good_orders", [0, 300])
-def test_a_lasting_outage_ends_it_no_sooner_than_without_concurrency(
-    transactional_id: str | None, good_orders: int
-) -> None:
-    def seconds_until_the_end(concurrency: int) -> float:
-        failure_times = []
+def test_a_lasting_outage_ends_it_unless_other_calls_succeed(transactional_id: str | None, good_orders: int) -> None:
+    async def story(shop: Shop) -> None:
+        async def store(order: int) -> None:
+            await asyncio.sleep(0.01)
+            if order < 12:
+                raise LookupError
 
-        async def story(shop: Shop) -> None:
-            async def store(order: int) -> None:
-                await asyncio.sleep(0.01)
-                if order < 12:
-                    failure_times.append(shop.world.loop.time())
-                    raise LookupError
+        await shop.order(range(12 + good_orders), keys=1000)
+        service = await shop.service(transactional_id)
+        service.start(store, concurrency=50, max_consecutive_failures=4)
+        with nullcontext() if good_orders else pytest.raises(LookupError):
+            await service.stop_at(12 + good_orders)
+        assert sorted(await shop.dead_offsets()) == list(range(12 if good_orders else 3))
 
-            await shop.order(range(12 + good_orders), keys=1000)
-            service = await shop.service(transactional_id)
-            with pytest.raises(LookupError):
-                await service.start(store, concurrency=concurrency, max_consecutive_failures=4)
-            assert await shop.dead_offsets() == [0, 1, 2]
-
-        play(story)
-        return failure_times[-1] - failure_times[0]
-
-    assert seconds_until_the_end(50) >= 0.8 * seconds_until_the_end(1)  # the pauses vary by a fifth
+    play(story)
 
 
 @in_both_modes
@@ -272,7 +253,7 @@ def test_without_dead_letters_it_commits_up_to_an_unreadable_record(transactiona
 
 @in_both_modes
 @pytest.mark.parametrize("is_outage", [True, False])
-def test_successes_from_before_an_outage_permit_no_further_dead_letters(
+def test_only_the_dead_letters_of_records_that_started_after_the_last_success_count(
     transactional_id: str | None, is_outage: bool
 ) -> None:
     async def story(shop: Shop) -> None:
@@ -287,7 +268,7 @@ def test_successes_from_before_an_outage_permit_no_further_dead_letters(
         service.start(store, concurrency=12, attempts=1, max_consecutive_failures=3)
         with pytest.raises(ConnectionError) if is_outage else nullcontext():
             await service.stop_at(30)
-        assert len(await shop.dead_offsets()) == (2 if is_outage else 6)
+        assert sorted(await shop.dead_offsets()) == [0, 2, 4, 6, 8, 10, *((12, 13) if is_outage else ())]
 
     play(story)
 
@@ -384,21 +365,18 @@ def test_hopeless_records_that_are_the_last_ones_left_do_not_end_it() -> None:
     play(story)
 
 
-@pytest.mark.parametrize("is_outage", [True, False])
-def test_the_backlog_of_one_key_ends_it_only_if_nothing_has_worked_since_the_key_began_to_fail(is_outage: bool) -> None:
+def test_the_backlog_of_one_failing_key_ends_it_when_no_other_key_has_work_left() -> None:
     async def story(shop: Shop) -> None:
         async def store(order: int) -> None:
             await asyncio.sleep(1 if order % 4 == 0 else 0.3)
-            is_last_key_left = order >= 12
-            if order % 4 == 0 and (is_last_key_left or not is_outage):
+            if order % 4 == 0:
                 raise LookupError
 
         await shop.order(range(32), keys=4)
         service = await shop.service("billing-1")
-        service.start(store, concurrency=50, attempts=2, max_consecutive_failures=3)
-        with pytest.raises(LookupError) if is_outage else nullcontext():
-            await service.stop_at(32)
-        assert await shop.dead_offsets() == ([12, 16] if is_outage else list(range(0, 32, 4)))
+        with pytest.raises(LookupError):
+            await service.start(store, concurrency=50, attempts=2, max_consecutive_failures=3)
+        assert await shop.dead_offsets() == [0, 4, 8, 12]  # the first two had started before the last success
 
     play(story)
 
@@ -474,14 +452,14 @@ def test_a_key_that_fails_for_ten_minutes_fills_only_the_window_and_other_partit
 
 
 @pytest.mark.job("simulator")
-@pytest.mark.parametrize("retry_after", [None, 1])
-def test_other_keys_go_on_while_more_keys_than_slots_keep_being_refused(retry_after: int | None) -> None:
+@pytest.mark.parametrize(("refused", "retry_after"), [(40, None), (50, 1)])
+def test_other_keys_go_on_until_refused_keys_have_all_slots(refused: int, retry_after: int | None) -> None:
     async def story(shop: Shop) -> None:
         done = set()
 
         async def call(order: int) -> None:
             await asyncio.sleep(0.2)
-            if order < 60:
+            if order < refused:
                 raise RetriableError(retry_after=retry_after)
             done.add(order)
 
@@ -489,7 +467,7 @@ def test_other_keys_go_on_while_more_keys_than_slots_keep_being_refused(retry_af
         service = await shop.service("billing-1")
         service.start(call, concurrency=50)
         await asyncio.sleep(20)
-        assert done == set(range(60, 460))
+        assert done == (set(range(refused, 460)) if refused < 50 else set())
         await service.stop_at(0)
         assert await shop.committed() == 0
 

@@ -6,6 +6,7 @@ from datetime import UTC, datetime, timedelta
 from email.utils import format_datetime
 
 import pytest
+from klamm.client import ConsumerRecord
 from klamm.client.service.failures import Fault, asked_pause_ms, fault_of
 from klamm.proto import errors
 
@@ -28,6 +29,13 @@ def test_an_error_keeps_its_fault_when_a_handler_wraps_it() -> None:
         assert fault_of(error) is fault
         assert fault_of(wrapper) is fault
         assert fault_of(ExceptionGroup("tasks", [ValueError(), wrapper])) is fault
+
+
+def test_a_bad_record_is_at_fault_whatever_its_error_was_raised_from() -> None:
+    error = errors.BadRecordError("too old", ConsumerRecord("orders", 0, 0, 0, 0, 0, b"", b"", None, None, -1, -1, -1))
+    error.__cause__ = errors.RetriableError()
+    assert fault_of(error) is Fault.RECORD
+    assert fault_of(ExceptionGroup("tasks", [error])) is Fault.RECORD
 
 
 def test_the_pause_that_an_error_asks_for_can_be_the_text_of_a_header() -> None:

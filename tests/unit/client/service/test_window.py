@@ -1,9 +1,10 @@
-"""Which records a window starts and commits, and how its guard tells an outage from hopeless records."""
+"""Which records a window starts and commits, and what its guard does after failures."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 
+import pytest
 from klamm.client import ConsumerRecord, TopicPartition
 from klamm.client.service.outage_guard import OutageGuard
 from klamm.client.service.window import Entry, Lane, Usage, Window
@@ -44,7 +45,7 @@ def test_the_oldest_record_of_a_free_key_takes_a_free_slot() -> None:
     assert offsets(start(window)) == [1]
 
 
-def test_a_paused_record_holds_up_only_its_key_and_the_commit_behind_it() -> None:
+def test_a_paused_record_holds_up_its_key_and_the_commit_behind_it() -> None:
     window = new_window(slots=2)
     add(window, "abbc")
     first, failing = start(window)
@@ -56,22 +57,34 @@ def test_a_paused_record_holds_up_only_its_key_and_the_commit_behind_it() -> Non
     assert start(window, 100) == [failing]
 
 
-def test_a_record_can_keep_its_slot_for_a_part_of_its_pause() -> None:
+def test_a_failing_record_keeps_its_slot_until_it_is_finished() -> None:
     window = new_window(slots=1)
     add(window, "ab")
-    window.pause(start(window)[0], 5000, keeps_slot_until_ms=1000)
-    assert window.next_deadline_ms == 1000
-    assert start(window, 999) == []
-    assert offsets(start(window, 1000)) == [1]
+    [failing] = start(window)
+    window.pause(failing, 5000)
+    assert window.next_deadline_ms == 5000
+    assert start(window, 4999) == []
+    assert start(window, 5000) == [failing]
+    window.finish(failing)
+    assert offsets(start(window, 5000)) == [1]
 
 
-def test_a_pause_that_is_cut_short_starts_its_record_once() -> None:
-    window = new_window(slots=2)
-    add(window, "a")
-    [entry] = start(window)
-    window.pause(entry, 5000)
-    window.pause(entry, 0)
-    assert start(window, 6000) == [entry]
+def test_the_records_of_a_paused_partition_give_up_their_slots_and_wait_for_new_ones() -> None:
+    paused: list[Lane] = []
+    window = Window(1, Usage(PLENTY, PLENTY, PLENTY), is_paused=paused.__contains__)
+    lane = add(window, "a", partition=0)
+    add(window, "b", partition=1)
+    [failing] = start(window)
+    window.pause(failing, 100)
+    window.end_pauses(100)
+    paused.append(lane)
+    window.reconsider()
+    [other] = start(window, 100)
+    paused.clear()
+    window.reconsider()
+    assert start(window, 100) == []
+    window.finish(other)
+    assert start(window, 100) == [failing]
 
 
 def test_a_full_window_leaves_each_partition_its_share() -> None:
@@ -146,44 +159,61 @@ def test_a_dropped_partition_leaves_nothing_behind() -> None:
     window.drop(lane)
     assert start(window, 1) == []
     assert window.usage == Usage()
+    add(window, "ab")
+    assert len(start(window, 1)) == 2
 
 
-def guard_after(outcomes: str, limit: int = 3) -> tuple[OutageGuard, list[Entry]]:
-    """Calls one record after the other. An "x" fails, and a "." succeeds."""
-    window = new_window(slots=1)
-    guard = OutageGuard(window, limit)
+def guard_after(outcomes: str) -> tuple[Window, OutageGuard, list[Entry]]:
+    """Calls one record after the other, with a limit of three. An "x" fails until the time 100, and a "." succeeds."""
+    window = new_window(slots=len(outcomes))
+    guard = OutageGuard(window, 3)
     add(window, range(len(outcomes)))
     failing = []
-    for now_ms, outcome in enumerate(outcomes):
-        [entry] = start(window, now_ms)
+    for outcome in outcomes:
+        entry = window.start(0)
+        assert entry is not None
+        guard.started(entry)
         if outcome == "x":
-            guard.failed(entry, now_ms)
-            window.pause(entry, PLENTY)
+            entry.is_failing = True
+            guard.failed(entry)
+            window.pause(entry, 100)
             failing.append(entry)
         else:
-            guard.succeeded(entry)
+            guard.succeeded()
             window.finish(entry)
-    return guard, failing
+    return window, guard, failing
 
 
-def test_only_the_oldest_record_uses_up_attempts_unless_successes_far_outnumber_failures() -> None:
-    guard, failing = guard_after("x." * 50)
-    assert [guard.is_oldest(entry) for entry in failing] == [True] + [False] * 49
-    assert not any(map(guard.fails_in_isolation, failing))
-    guard, failing = guard_after("x.xx" + "." * 100)
-    assert [guard.fails_in_isolation(entry) for entry in failing] == [True, True, False]
+@pytest.mark.parametrize(("outcomes", "retried"), [("xx", [0, 1]), ("xx.xx", [0, 1, 3, 4]), ("x.xxx", [0])])
+def test_only_the_oldest_record_is_tried_again_when_enough_have_failed_since_the_last_success(
+    outcomes: str, retried: list[int]
+) -> None:
+    window, _, _ = guard_after(outcomes)
+    assert offsets(start(window, 100)) == retried
 
 
-def dead_letters_in_a_row(outcomes: str) -> list[int]:
-    guard, failing = guard_after(outcomes)
-    counts = []
-    for entry in failing:
-        counts.append(guard.dead_letters_in_a_row(entry))
-        guard.gave_up(entry, len(outcomes), is_bad=False)
-    return counts
+def test_a_success_lets_the_waiting_records_start_at_once() -> None:
+    window, guard, failing = guard_after("xxx")
+    assert start(window, 100) == failing[:1]
+    guard.succeeded()
+    assert start(window, 100) == failing[1:]
 
 
-def test_dead_letters_are_in_a_row_in_their_partition_or_while_the_latest_records_all_fail() -> None:
-    assert dead_letters_in_a_row("x.x.x.x.x") == [0, 0, 0, 0, 0]
-    assert dead_letters_in_a_row("xxx.x.") == [0, 1, 2, 0]
-    assert dead_letters_in_a_row("x.x.xxx")[:3] == [0, 1, 2]
+def test_no_record_waits_for_an_older_one_that_may_not_start() -> None:
+    window, guard, [oldest, *_] = guard_after("xxx")
+    window.suspend(oldest.lane, True)
+    other = add(window, "a", partition=1).entries[0]
+    window.halt(oldest)  # this frees a slot
+    assert start(window) == [other]
+    other.is_failing = True
+    guard.failed(other)
+    window.pause(other, 100)
+    assert start(window, 100) == [other]
+
+
+@pytest.mark.parametrize(("outcomes", "counts"), [("xxx", [0, 1, 2]), ("xxx.", [0, 0, 0]), ("xx.xxx", [0, 0, 0, 1, 2])])
+def test_dead_letters_are_in_a_row_if_their_records_started_after_the_last_success(
+    outcomes: str, counts: list[int]
+) -> None:
+    _, guard, failing = guard_after(outcomes)
+    assert [guard.gave_up(entry) for entry in failing] == counts
