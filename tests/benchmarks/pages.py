@@ -242,7 +242,7 @@ def write_services(page: Path, results: Results) -> None:
     """Writes the tables on services. :raises IncompleteError: a row has failed."""
     _refuse_failures(results)
     figures = {name: samples[KLAMM] for result in results.values() for name, samples in result.figures.items()}
-    measures = (service.SHARE, service.CALLS, service.AFTER_STOP, service.AFTER_REBALANCE)
+    measures = (service.SHARE, service.CALLS, service.FAILED, service.AFTER_STOP, service.AFTER_REBALANCE)
     lines = [
         (title, *(spread(figures.get(service.figure(workload, measure), ())) for measure in measures))
         for workload, title in service.WORKLOADS.items()

@@ -136,7 +136,7 @@ TABLES: Final = (
     _klamm_only("write", "a polars frame into a topic, against a produce loop", tables.write, 0),
 )
 SERVICES: Final = (
-    _klamm_only("service-uneven", "a service on six kinds of uneven work", service.uneven, 1, alone=True),
+    _klamm_only("service-uneven", "a service on eight kinds of uneven work", service.uneven, 1, alone=True),
     _klamm_only("service-rebalance", "the calls that a rebalance repeats", service.rebalance, 1, alone=True),
     _klamm_only("service-batches", "run_batches into PostgreSQL, against a loop", service.batches, 1, alone=True),
 )

@@ -3,9 +3,9 @@
 Arguments: servers, the topics of the orders, the results and the dead letters, the workload, the seconds to measure,
 and the number of copies. A second copy joins after half of the time, and both go on for half of it once it works.
 
-It prints its share of the ideal rate, its successful calls for each record, how many of them were repetitions, and how
-many the next start would repeat. A record counts for the rate if its call has ended in time, and its result can be read
-after the stop.
+It prints its share of the ideal rate, its successful calls for each record, its failed calls, how many successful calls
+were repetitions, and how many the next start would repeat. A record counts for the rate if its call has ended in time,
+and its result can be read after the stop.
 """
 
 import asyncio
@@ -28,14 +28,18 @@ KEYS = 5000
 BACKLOG = max(5000, 80 * SECONDS) * COPIES
 RARE = 0.01
 SLOW_CALL_S = 30
-ALLOWED_CALLS_PER_S = 20
+REFUSAL_S = 0.1
+RATE_LIMITS = {"limited": 20, "throttled": SLOTS // 10}  # in calls a second
+OUTAGE_BEGINS_S = SECONDS / 4
+OUTAGE_S = SECONDS / 4
 IDEAL_RATES = {
     "even": SLOTS,
     "tail": SLOTS / (1 - RARE + RARE * SLOW_CALL_S),
     "runs": SLOTS,
     "flaky": SLOTS * (1 - RARE),
     "bad": SLOTS * (1 - RARE),
-    "limited": ALLOWED_CALLS_PER_S,
+    "outage": SLOTS * (1 - OUTAGE_S / SECONDS),
+    **RATE_LIMITS,
 }
 
 
@@ -44,6 +48,8 @@ class Api:
 
     def __init__(self) -> None:
         self.successes: list[tuple[int, float]] = []  # the number of the order, and when its call ended
+        self.failed_calls = 0
+        self._first_call_at_s: float | None = None
         self._failed: set[int] = set()
         self._busy_keys: set[bytes] = set()
         self._tokens = 0.0
@@ -56,14 +62,20 @@ class Api:
         self._busy_keys.add(record.key)
         try:
             return await self._answer(record)
+        except Exception:
+            self.failed_calls += 1
+            raise
         finally:
             self._busy_keys.remove(record.key)
 
     async def _answer(self, record: ConsumerRecord) -> int:
         number, call_ms, is_rare = map(int, record.value.split())
-        if WORKLOAD == "limited" and not self._take_token():
-            await asyncio.sleep(0.1)
+        if WORKLOAD in RATE_LIMITS and not self._take_token(RATE_LIMITS[WORKLOAD]):
+            await asyncio.sleep(REFUSAL_S)
             raise RetriableError("429")
+        if WORKLOAD == "outage" and self._is_down():
+            await asyncio.sleep(REFUSAL_S)
+            raise ConnectionError("503")
         await asyncio.sleep(SLOW_CALL_S if is_rare and WORKLOAD == "tail" else call_ms / 1000)
         if is_rare and WORKLOAD == "bad":
             raise BadRecordError("bad", record)
@@ -73,9 +85,15 @@ class Api:
         self.successes.append((number, time.monotonic()))
         return number
 
-    def _take_token(self) -> bool:
+    def _is_down(self) -> bool:
         now_s = time.monotonic()
-        self._tokens = min(ALLOWED_CALLS_PER_S, self._tokens + (now_s - self._filled_at_s) * ALLOWED_CALLS_PER_S)
+        if self._first_call_at_s is None:
+            self._first_call_at_s = now_s
+        return OUTAGE_BEGINS_S <= now_s - self._first_call_at_s < OUTAGE_BEGINS_S + OUTAGE_S
+
+    def _take_token(self, calls_per_s: int) -> bool:
+        now_s = time.monotonic()
+        self._tokens = min(calls_per_s, self._tokens + (now_s - self._filled_at_s) * calls_per_s)
         self._filled_at_s = now_s
         if self._tokens < 1:
             return False
@@ -144,7 +162,8 @@ async def main() -> None:
     called = {number for number, _ in api.successes}
     in_time = {number for number, ended_at_s in api.successes if ended_at_s < stopped_at_s}
     share = len(in_time & stored) / SECONDS / IDEAL_RATES[WORKLOAD]
-    print(share, len(api.successes) / len(called), len(api.successes) - len(called), len(called - stored))
+    repeated = len(api.successes) - len(called)
+    print(share, len(api.successes) / len(called), api.failed_calls, repeated, len(called - stored))
 
 
 logging.disable(logging.WARNING)

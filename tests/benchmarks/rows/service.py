@@ -17,10 +17,13 @@ WORKLOADS: Final = {
     "flaky": "one record in 100 fails once",
     "bad": "one record in 100 raises `BadRecordError`",
     "limited": "the API allows 20 calls a second",
+    "throttled": "the API allows 5 calls a second",
+    "outage": "the API is down for a quarter of the time",
 }
 INTERRUPTED_WORKLOADS: Final = ("even", "runs")
 SHARE: Final = "share of the ideal rate"
 CALLS: Final = "successful calls for each record"
+FAILED: Final = "failed calls"
 AFTER_STOP: Final = "repeated after a stop"
 AFTER_REBALANCE: Final = "repeated after a rebalance"
 WAYS: Final = {
@@ -56,19 +59,21 @@ def faults(work: Work) -> Iterator[Sample]:
 
 
 def uneven(work: Work) -> Iterator[Sample]:
-    """Six services with a `transactional_id` and `concurrency=50` run side by side for a minute, each on six
+    """Eight services with a `transactional_id` and `concurrency=50` run side by side for a minute, each on six
     partitions, and are then stopped cleanly. A call takes 0.5 to 1.5 s. The ideal rate is 50 divided by the mean time
-    of a call, or the API's limit. A call that has succeeded but has no committed result counts as repeated."""
-    for workload, (share, calls, _, uncommitted) in _serve_side_by_side(work, WORKLOADS, copies=1):
+    of a call while the API is up, or the API's limit. A call that has succeeded but has no committed result counts as
+    repeated. The handler raises `RetriableError` for a rate limit, and lets the errors of the outage through."""
+    for workload, (share, calls, failed, _, uncommitted) in _serve_side_by_side(work, WORKLOADS, copies=1):
         yield Sample(figure(workload, SHARE), share, "times")
         yield Sample(figure(workload, CALLS), calls, "times")
+        yield Sample(figure(workload, FAILED), failed, "calls")
         yield Sample(figure(workload, AFTER_STOP), uncommitted, "calls")
 
 
 def rebalance(work: Work) -> Iterator[Sample]:
     """A second copy joins such a service after half a minute. Both go on for half a minute after its first call, and
     count the calls for records that had succeeded before."""
-    for workload, (_, _, repeated, _) in _serve_side_by_side(work, INTERRUPTED_WORKLOADS, copies=2):
+    for workload, (_, _, _, repeated, _) in _serve_side_by_side(work, INTERRUPTED_WORKLOADS, copies=2):
         yield Sample(figure(workload, AFTER_REBALANCE), repeated, "calls")
 
 

@@ -97,15 +97,20 @@ def test_the_tables_of_services_have_a_line_for_each_measurement(page: Path) -> 
     start = results.load(page.with_suffix(".json"))["start"]
     measured = {key: replace(start, figures={}) for key in SETS["services"]}
     for workload in service.WORKLOADS:
-        for measure, value in ((service.SHARE, 0.9), (service.CALLS, 1.01), (service.AFTER_STOP, 3)):
+        for measure, value in {
+            service.SHARE: 0.9,
+            service.CALLS: 1.01,
+            service.FAILED: 7,
+            service.AFTER_STOP: 3,
+        }.items():
             measured["service-uneven"].add(service.figure(workload, measure), "", KLAMM, value)
     measured["service-rebalance"].add(service.figure("even", service.AFTER_REBALANCE), "", KLAMM, 0)
     for way, cost_us in (("getmany", 10), ("run_batches", 15), ("run", 1000)):
         measured["service-batches"].add(way, "", KLAMM, cost_us)
     pages.write_services(page, measured)
     assert "| `run_batches` | 15 | 1.5 |" in page.read_text()
-    assert "| even | 0.9 | 1.01 | 3 | 0 |" in page.read_text()
-    assert page.read_text().count("| 0.9 | 1.01 | 3 |") == len(service.WORKLOADS)
+    assert "| even | 0.9 | 1.01 | 7 | 3 | 0 |" in page.read_text()
+    assert page.read_text().count("| 0.9 | 1.01 | 7 | 3 |") == len(service.WORKLOADS)
 
 
 def test_the_percentiles_of_klamm_and_kafka_are_published_unless_one_of_them_has_failed(page: Path) -> None:
