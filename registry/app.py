@@ -5,7 +5,6 @@ Starlette's router is not used: it matches the decoded path, in which the `%2F` 
 
 from __future__ import annotations
 
-import asyncio
 import json
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
@@ -17,6 +16,7 @@ from starlette.responses import Response
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from ..cluster.process.bounded_log import BoundedLog
+from ..cluster.process.time_slice import next_turn
 from ..cluster.security import audit_trail
 from ..transport.http_limits import EXCHANGE
 from . import schema_routes as schemas
@@ -172,7 +172,7 @@ async def _respond(
     await send({"type": "http.response.start", "status": 200 if headers else 204, "headers": headers})
     await send({"type": "http.response.body", "body": body or b"", "more_body": has_more})
     while has_more and not (EXCHANGE in scope and scope[EXCHANGE].transport.is_closing()):
-        await asyncio.sleep(0)  # other requests get their turn
+        await next_turn()
         body, has_more = await anext(rest)
         await send({"type": "http.response.body", "body": body, "more_body": has_more})
 
