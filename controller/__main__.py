@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from ..cluster.problems import Problems, check_tasks
+from ..cluster.problems import Problems
 from ..proto.operating_system import USE_WSL
 
 if sys.platform == "win32":  # before the other imports, which fail there
@@ -99,10 +99,6 @@ class _Controller:
     def problems(self) -> Problems | None:
         """The controller's list of problems, or None early in its start."""
         return None if self._server is None else self._server.problems
-
-    def show_failed_tasks(self, names: Sequence[str]) -> None:
-        if self._server is not None:
-            self._server.problems.update("tasks", check_tasks(names))
 
     def not_ready(self) -> str | None:
         return "the controller is starting" if self._server is None else self._server.not_ready()

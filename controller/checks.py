@@ -1,7 +1,7 @@
 """The list of a controller's checks. Each returns what is wrong now, and need not clear anything.
 
 Some run periodically, and the others whenever the metadata, the controller's role or the verdict on the clocks change.
-Events and the outcomes of elections are reported where they happen.
+Events, and what elections find out about partitions and unreachable leaders, are reported where they happen.
 """
 
 from __future__ import annotations
@@ -64,7 +64,7 @@ class ControllerChecks:
         own_access = {} if with_broker else authorization_entries(config.authorization)
         self._disagreements = Disagreements(config.published_settings, own_access)
         self._recovery = _NO_RECOVERY  # as of the last check for lost settings
-        clocks.on_change = lambda: problems.run(clocks.check)
+        clocks.on_verdict = lambda: problems.run(clocks.check)
 
     def start(self) -> list[asyncio.Task[None]]:
         """Starts the periodic checks. The caller must cancel their tasks."""

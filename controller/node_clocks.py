@@ -68,8 +68,8 @@ class NodeClocks:
         self._voters = voters
         self._peers: dict[Node, _Peer] = {}
         self._wrong: dict[int, str] = {}  # the messages by broker id; NONE_ID for everything else
-        self.on_change: Callable[[], None] = lambda: None
-        """Called when `check` has a new answer."""
+        self.on_verdict: Callable[[], None] = lambda: None
+        """Called whenever `check` may have a new answer."""
 
     def received(self, role: Role, node_id: int, stamp: ClockStamp) -> None:
         """Takes the stamp of a message that has just arrived."""
@@ -158,9 +158,8 @@ class NodeClocks:
         for broker_id, message in messages.items():
             if broker_id not in self._wrong:
                 logger.warning("clock_off broker=%d message=%r", broker_id, message)
-        if messages != self._wrong:
-            self._wrong = messages
-            self.on_change()
+        self._wrong = messages
+        self.on_verdict()
 
 
 def _about_broker(offset_ms: int) -> str:

@@ -45,7 +45,14 @@ async def run(settings: RegistrySettings, testing: Path | None = None) -> int:
     except KafkaConfigurationError as error:  # a certificate
         print_error(f"registry: {error}")
         return NEEDS_A_HUMAN
-    return await serve("registry", settings, server, _exit_code_of, failure_event="registry_failed")
+    return await serve(
+        "registry",
+        settings,
+        server,
+        _exit_code_of,
+        failure_event="registry_failed",
+        show_failed_tasks=server.show_failed_tasks,
+    )
 
 
 def _exit_code_of(error: Exception) -> int | None:

@@ -1,7 +1,7 @@
 """The list of a broker's checks. Each returns what is wrong now, and need not clear anything.
 
-Most run periodically. Events and the problems of single replicas are reported where they happen, because no check
-should visit all partitions.
+Most run periodically. Events and the problems of single replicas, such as records that were set aside, are reported
+where they happen, because no check should visit all partitions.
 """
 
 from __future__ import annotations
@@ -68,6 +68,7 @@ class BrokerChecks:
         self.compaction: Final = CompactionWatch(lambda: log_dirs.managers)
         self.producers: Final = ProducerWatch(lambda: log_dirs.managers, self._memory_bytes)
         log_dirs.add_failure_listener(lambda _: problems.run(self._check_log_dirs))
+        problems.run(self._check_log_dirs)  # a full disk can be the reason why the start does not get any further
 
     def start(self, tiering: Tiering | None) -> list[asyncio.Task[None]]:
         """Starts the periodic checks, and the tasks that observe for them. The caller must cancel the tasks."""

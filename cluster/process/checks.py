@@ -1,6 +1,6 @@
 """Runs a node's periodic checks. A check returns what is wrong now, and need not clear anything.
 
-A broker's checks are listed in broker/monitoring/checks.py, and a controller's in controller/checks.py. The two that
+A broker's checks are listed in broker/monitoring/checks.py, and a controller's in controller/checks.py. Those that
 are about the process, whatever its roles, are listed here.
 """
 
@@ -14,8 +14,9 @@ from typing import NamedTuple
 
 from ...transport.background import keep_running
 from ...transport.tls.certificates import expiries, renewal_errors
-from ..problems import Finding, Problems
+from ..problems import Finding, Problems, check_tasks
 from .certificate_problems import check_certificates
+from .failed_tasks import FailedTasks
 from .process_watch import ProcessWatch
 
 
@@ -34,11 +35,12 @@ def start_checks(problems: Problems, checks: Iterable[Check]) -> list[asyncio.Ta
     return [keep_running(partial(_keep_checking, problems, check), name=check.name) for check in checks]
 
 
-def process_checks(watch: ProcessWatch) -> list[Check]:
+def process_checks(watch: ProcessWatch, failed_tasks: FailedTasks) -> list[Check]:
     """Returns the checks of a process. A combined node runs them once for both of its roles."""
     loop = asyncio.get_running_loop()
     return [
         Check("process-check", lambda: watch.check(loop.time()), pause_s=1),
+        Check("task-check", lambda: check_tasks(failed_tasks.names), pause_s=1),
         # TLS goes by the real clock.
         Check("certificate-check", lambda: check_certificates(expiries(), renewal_errors(), time.time()), pause_s=1),
     ]

@@ -77,9 +77,6 @@ class Node(Monitored, Protocol):
     async def stop(self) -> None:
         """Stops in order, also after a start that failed half-way."""
 
-    def show_failed_tasks(self, names: Sequence[str]) -> None:
-        """Reports the background tasks of this process that have failed lately, in place of those reported before."""
-
     @property
     def problems(self) -> Problems | None:
         """The list in which the problems of the whole process are reported, or None if there is none."""
@@ -181,11 +178,13 @@ async def serve(
     *,
     failure_event: str,
     on_ready: Callable[[], None] | None = None,
+    show_failed_tasks: Callable[[Sequence[str]], None] = lambda _: None,
 ) -> int:
     """Runs the node on this loop until it is told to stop, or fails; returns the exit code. A failure that needs a
-    traceback is logged as `failure_event`. `on_ready` is called once /readyz says so, too.
+    traceback is logged as `failure_event`. `on_ready` is called once /readyz says so, too. A node without a list
+    of problems passes `show_failed_tasks`, which gets the names of the tasks that have failed lately.
     """
-    failed_tasks = FailedTasks(node.show_failed_tasks)
+    failed_tasks = FailedTasks(show_failed_tasks)
     collector = GarbageCollector(PAUSES)
     with watch_failures(asyncio.get_running_loop(), failed_tasks.note), collector.installed():
         return await _serve(role, config, node, exit_code_of, failure_event, on_ready, failed_tasks, collector)
@@ -227,11 +226,10 @@ async def _serve(
         if addresses is not None:
             collector.started()
             tasks.append(keep_running(collector.watch_young_objects, name="watch-young-objects"))
-            node.show_failed_tasks(failed_tasks.names)  # early in its start, a node has no list of problems yet
             process_watch = ProcessWatch()
             tasks.append(keep_running(process_watch.run, name="process-watch"))
             if node.problems is not None:
-                tasks += start_checks(node.problems, process_checks(process_watch))
+                tasks += start_checks(node.problems, process_checks(process_watch, failed_tasks))
             http = f" http={monitor.address}" if monitor.address else ""
             report_to_starter(f"READY node={role}-{node_id} pid={os.getpid()} {addresses}{http} {_VERSION_FIELDS}")
             if on_ready is not None:

@@ -121,10 +121,6 @@ class CombinedNode:
         """The broker's list, so that the status shows a problem of the whole process once."""
         return self._broker.problems
 
-    def show_failed_tasks(self, names: Sequence[str]) -> None:
-        """Lets the broker report the failed tasks of the whole process, so that the status shows them once."""
-        self._broker.show_failed_tasks(names)
-
     def not_ready(self) -> str | None:
         """Returns the reason why one of the roles is not ready, or None."""
         controller = "the controller is starting" if self._controller is None else self._controller.not_ready()

@@ -25,7 +25,6 @@ class Node:
     def request_stop(self): pass
     async def wait_for_stop(self): pass
     async def stop(self): pass
-    def show_failed_tasks(self, names): pass
     def metrics(self): return ()
     def not_ready(self): return None
 
