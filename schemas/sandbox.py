@@ -12,7 +12,7 @@ import contextlib
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, Final, NamedTuple, Self, TypeVar
 
@@ -85,9 +85,8 @@ class BlockingSandbox:
 
     def compare(self, new: Schema, old: Schema, direction: Direction, *, lenient: bool = False) -> list[Difference]:
         """Returns the incompatible changes and the hazards."""
-        return [
-            Difference(*fields) for fields in self._call("compare", [new, old], direction=direction, lenient=lenient)
-        ]
+        rows = self._call("compare", [new, old], direction=direction, lenient=lenient)
+        return [replace(Difference(*fields), kinds=tuple(kinds)) for *fields, kinds in rows]
 
     def decode(self, jobs: Sequence[Job | tuple[Schema, bytes]]) -> list[Decoded]:
         """Returns a result for each record, in order."""

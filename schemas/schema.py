@@ -135,6 +135,9 @@ class Difference:
     """False for a hazard: Confluent's registry accepts the change, but data can be lost or misread."""
     is_remark: bool = False
     """True for advice that is not even a hazard. It is shown with the hazards, and never refuses a version."""
+    kinds: tuple[str, ...] = ()
+    """Avro's constants for an incompatibility, such as `TYPE_MISMATCH`. Programs look for them in messages."""
 
     def __str__(self) -> str:
-        return f"{self.path} {self.problem}. {self.remedy}"
+        kinds = f" ({', '.join(self.kinds)})" if self.kinds else ""
+        return f"{self.path} {self.problem}{kinds}. {self.remedy}"

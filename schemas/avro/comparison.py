@@ -5,12 +5,21 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import replace
+from typing import Final
 
 from ..schema import Difference, Direction
 from .hazards import ANOTHER_FIELD, branch_hazards, default_hazards, describe, looks_generated, value_hazards
 from .model import NO_DEFAULT, Field, Type
 from .printer import text_of
 from .resolution import PROMOTIONS, branches_for, can_read, names_match, sources, unreadable_symbols
+
+# The constants of Java's `SchemaCompatibility.SchemaIncompatibilityType`.
+_NAME_MISMATCH: Final = "NAME_MISMATCH"
+_FIXED_SIZE_MISMATCH: Final = "FIXED_SIZE_MISMATCH"
+_MISSING_ENUM_SYMBOLS: Final = "MISSING_ENUM_SYMBOLS"
+_MISSING_DEFAULT: Final = "READER_FIELD_MISSING_DEFAULT_VALUE"
+_TYPE_MISMATCH: Final = "TYPE_MISMATCH"
+_MISSING_UNION_BRANCH: Final = "MISSING_UNION_BRANCH"
 
 
 def differences(new: Type, old: Type, direction: Direction) -> list[Difference]:
@@ -20,7 +29,7 @@ def differences(new: Type, old: Type, direction: Direction) -> list[Difference]:
     distinct = list(dict.fromkeys(walk.types(reader, writer, new.root_path)))
     if can_read(reader, writer):
         # Java's check accepts any branch of a union that fits, even if no reader would pick that one.
-        distinct = [replace(difference, is_incompatible=False) for difference in distinct]
+        distinct = [replace(difference, is_incompatible=False, kinds=()) for difference in distinct]
     if walk.generated_defaults and text_of(new, has_defaults=False) == text_of(old, has_defaults=False):
         problem = "differs only in a default that looks generated, so each start of the program may add a version"
         remedy = "Give it a constant default, or none."
@@ -36,13 +45,14 @@ class _Walk:
         self._alias_owners = _alias_owners(reader)
 
     def types(self, reader: Type, writer: Type, path: str) -> Iterator[Difference]:
-        if writer.kind == "union":
+        if reader.kind == "union":
+            for branch in writer.members if writer.kind == "union" else [writer]:
+                yield from map(_inside_union, self._branch(reader, branch, path))
+        elif writer.kind == "union":
             for branch in writer.members:
                 yield from self._branch(reader, branch, path)
-        elif reader.kind == "union":
-            yield from self._branch(reader, writer, path)
         elif reader.kind != writer.kind and reader.kind not in PROMOTIONS.get(writer.kind, ()):
-            yield Difference(path, self._change(reader, writer), ANOTHER_FIELD)
+            yield Difference(path, self._change(reader, writer), ANOTHER_FIELD, kinds=(_TYPE_MISMATCH,))
         elif (reader, writer) not in self._seen:
             self._seen.add((reader, writer))
             yield from self._names(reader, writer, path)
@@ -60,17 +70,22 @@ class _Walk:
                 yield from _hazards(path, branch_hazards(fitting[0], best))
         elif len(alike) == 1 and len(union.members) <= 2:  # most likely, it has been renamed
             yield from self.types(alike[0], writer, path)
-        elif self._is_reader_new:
-            yield Difference(path, f"can no longer be {writer}", f"Keep {writer} in a union with the new type.")
         else:
-            yield Difference(path, f"can now be {writer}, which the old version cannot read", ANOTHER_FIELD)
+            yield self._missing_branch(reader, writer, path)
+
+    def _missing_branch(self, reader: Type, writer: Type, path: str) -> Difference:
+        kinds = (_MISSING_UNION_BRANCH if reader.kind == "union" else _TYPE_MISMATCH,)
+        if self._is_reader_new:
+            remedy = f"Keep {writer} in a union with the new type."
+            return Difference(path, f"can no longer be {writer}", remedy, kinds=kinds)
+        return Difference(path, f"can now be {writer}, which the old version cannot read", ANOTHER_FIELD, kinds=kinds)
 
     def _names(self, reader: Type, writer: Type, path: str) -> Iterator[Difference]:
         remedy = "Keep the name."
         if self._is_reader_new and (writer.namespace or not reader.namespace):
             remedy = f'Keep the name, or add "aliases": ["{writer.full_name}"] to the type.'
         if not names_match(reader, writer):
-            yield Difference(path, self._change(reader, writer), remedy)
+            yield Difference(path, self._change(reader, writer), remedy, kinds=(_NAME_MISMATCH,))
         elif writer.full_name not in (reader.full_name, *reader.aliases):
             problem = f"{self._change(reader, writer)}, and some readers compare the namespace, too"
             yield Difference(path, problem, remedy, is_incompatible=False)
@@ -81,14 +96,16 @@ class _Walk:
     def _contents(self, reader: Type, writer: Type, path: str) -> Iterator[Difference]:
         if reader.size != writer.size:
             old, new = self._old_and_new(reader, writer)
-            yield Difference(path, f"changes its size from {old.size} to {new.size} bytes", ANOTHER_FIELD)
+            problem = f"changes its size from {old.size} to {new.size} bytes"
+            yield Difference(path, problem, ANOTHER_FIELD, kinds=(_FIXED_SIZE_MISMATCH,))
         if symbols := ", ".join(unreadable_symbols(reader, writer)):
             if self._is_reader_new:
+                problem = f"no longer has {symbols}"
                 remedy = 'Keep the symbols, or give the enum itself a "default"; that of the field does not help.'
-                yield Difference(path, f"no longer has {symbols}", remedy)
             else:
+                problem = f"now has {symbols}, which the old version cannot read"
                 remedy = 'First register a version in which the enum itself has a "default".'
-                yield Difference(path, f"now has {symbols}, which the old version cannot read", remedy)
+            yield Difference(path, problem, remedy, kinds=(_MISSING_ENUM_SYMBOLS,))
         for item, written in zip(reader.members, writer.members, strict=True):
             yield from self.types(item, written, path + ("[]" if reader.kind == "array" else "{}"))
         taken = Counter(source.name for field in reader.fields.values() for source in sources(field, writer))
@@ -115,16 +132,26 @@ class _Walk:
     def _missing_default(self, field: Field, path: str) -> Difference:
         if not self._is_reader_new:
             remedy = "Keep it, or first register a version that gives it a default."
-            return Difference(path, "was removed, and has no default in the old version", remedy)
+            return Difference(
+                path, "was removed, and has no default in the old version", remedy, kinds=(_MISSING_DEFAULT,)
+            )
         is_nullable = any(branch.kind == "null" for branch in field.type.members) and field.type.kind == "union"
         advice = 'Add "default": null' if is_nullable else "Give it a default"
-        return Difference(path, "is new and has no default", f'{advice}, or, if it was renamed, "aliases".')
+        remedy = f'{advice}, or, if it was renamed, "aliases".'
+        return Difference(path, "is new and has no default", remedy, kinds=(_MISSING_DEFAULT,))
 
     def _change(self, reader: Type, writer: Type) -> str:
         return "changes from {} to {}".format(*map(describe, self._old_and_new(reader, writer)))
 
     def _old_and_new(self, reader: Type, writer: Type) -> tuple[Type, Type]:
         return (writer, reader) if self._is_reader_new else (reader, writer)
+
+
+def _inside_union(difference: Difference) -> Difference:
+    """Adds the constant with which Java reports every incompatibility inside a union of the reader."""
+    if not difference.kinds or _MISSING_UNION_BRANCH in difference.kinds:
+        return difference
+    return replace(difference, kinds=(*difference.kinds, _MISSING_UNION_BRANCH))
 
 
 def _hazards(path: str, hazards: Iterator[tuple[str, str]]) -> list[Difference]:

@@ -46,5 +46,7 @@ def test_the_verdicts_are_the_same_and_without_a_difference_java_reads_rightly(t
         assert avro.check(pair.reader).stored == java["text"]
         is_compatible = not any(each.is_incompatible for each in pair.differences())
         assert is_compatible == (java.get("verdict") == "COMPATIBLE"), (pair, java)
+        kinds = {kind for difference in pair.differences() for kind in difference.kinds}
+        assert kinds >= set(java.get("kinds", [])), (pair, java)
         for data, again in zip(records, java.get("records", []), strict=True):
             assert is_read_rightly(by_fastavro(data, pair.writer), by_fastavro(bytes.fromhex(again), pair.reader)), pair

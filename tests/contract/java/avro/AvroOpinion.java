@@ -13,7 +13,7 @@ import org.apache.avro.generic.GenericDatumWriter;
 import org.apache.avro.io.DecoderFactory;
 import org.apache.avro.io.EncoderFactory;
 
-/** For each case in a JSON file: the reader's text, the verdict, and the records as the reader would write them. */
+/** For each case in a JSON file: the reader's text, the verdict with its kinds, and the records as the reader would write them. */
 public class AvroOpinion {
   public static void main(String[] files) throws Exception {
     ObjectMapper json = new ObjectMapper();
@@ -33,7 +33,10 @@ public class AvroOpinion {
     Schema reader = new Schema.Parser(NameValidator.STRICT_VALIDATOR).parse(each.get("reader").asText());
     opinion.put("text", reader.toString());
     Schema writer = new Schema.Parser(NameValidator.STRICT_VALIDATOR).parse(each.get("writer").asText());
-    opinion.put("verdict", SchemaCompatibility.checkReaderWriterCompatibility(reader, writer).getType().name());
+    var compatibility = SchemaCompatibility.checkReaderWriterCompatibility(reader, writer);
+    opinion.put("verdict", compatibility.getType().name());
+    ArrayNode kinds = opinion.putArray("kinds");
+    compatibility.getResult().getIncompatibilities().forEach(found -> kinds.add(found.getType().name()));
     ArrayNode records = opinion.putArray("records");
     for (JsonNode record : each.get("records")) {
       byte[] data = HexFormat.of().parseHex(record.asText());

@@ -101,23 +101,50 @@ def test_the_table_of_changes() -> None:
 def test_a_field_inside_a_union_is_named() -> None:
     old, new = (record(field(["null", record(*own, name="Address")], "address")) for own in ([], [field("int", "zip")]))
     [found] = differences(old, new)
-    assert f"text {found} ```" in " ".join(PAGE.split())
+    assert str(found).startswith("Order.address.zip is new and has no default (")
     [found] = differences(new, old, Direction.FORWARD)
-    assert str(found).startswith("Order.address.zip was removed, and has no default in the old version. Keep it")
+    assert str(found).startswith("Order.address.zip was removed, and has no default in the old version (")
+
+
+def test_the_message_on_the_page() -> None:
+    old, new = (record(field(record(*own, name="Address"), "address")) for own in ([], [field("int", "zip")]))
+    [found] = differences(old, new)
+    assert f"text {found} ```" in " ".join(PAGE.split())
 
 
 @pytest.mark.parametrize(
     ("old", "new", "message"),
     [
-        ("long", "int", "Order.a changes from long to int."),
-        (["null", "int"], "int", "Order.a can no longer be null."),
-        ({"type": "array", "items": enum("AB")}, {"type": "array", "items": enum("A")}, "Order.a[] no longer has B."),
+        ("long", "int", "Order.a changes from long to int (TYPE_MISMATCH)."),
+        (["null", "int"], "int", "Order.a can no longer be null (TYPE_MISMATCH)."),
+        ({"type": "array", "items": enum("AB")}, {"type": "array", "items": enum("A")}, "Order.a[] no longer has B ("),
         (decimal(9, 2), decimal(9, 4), "Order.a changes from bytes (decimal 9,2) to bytes (decimal 9,4), so Java"),
     ],
 )
 def test_messages(old: Any, new: Any, message: str) -> None:
     [found] = differences(record(field(old)), record(field(new)))
     assert str(found).startswith(message)
+
+
+@pytest.mark.parametrize(
+    ("writer", "reader", "kinds"),
+    [
+        (NONE, record(name="Sale"), "NAME_MISMATCH"),
+        (fixed(1), fixed(2), "FIXED_SIZE_MISMATCH"),
+        (enum("AB"), enum("A"), "MISSING_ENUM_SYMBOLS"),
+        (NONE, PLAIN, "READER_FIELD_MISSING_DEFAULT_VALUE"),
+        ("long", "int", "TYPE_MISMATCH"),
+        (["null", "int"], "int", "TYPE_MISMATCH"),
+        ("string", ["null", "int"], "MISSING_UNION_BRANCH"),
+        (["null", "int"], ["int"], "MISSING_UNION_BRANCH"),
+        (["null", NONE], ["null", PLAIN], "READER_FIELD_MISSING_DEFAULT_VALUE, MISSING_UNION_BRANCH"),
+    ],
+)
+def test_a_message_has_avros_constant_in_both_directions(writer: Any, reader: Any, kinds: str) -> None:
+    [backward] = differences(writer, reader)
+    [forward] = differences(reader, writer, Direction.FORWARD)
+    assert f" ({kinds}). " in str(backward)
+    assert f" ({kinds}). " in str(forward)
 
 
 def test_a_default_that_looks_generated_is_only_a_remark() -> None:
