@@ -120,7 +120,7 @@ _WORDINGS: Final = {
         "Set {read_committed}.",
     ),
     WarningKind.RECORDS_SKIPPED: _Wording(
-        "had no valid offset of group {group!r} for {topic}-{partition} and began at the end, so it skipped the "
+        "had no valid offset{of_group} for {topic}-{partition} and began at the end, so it skipped the "
         "records from offset {first} through offset {last}.",
         "Set {earliest}.",
     ),

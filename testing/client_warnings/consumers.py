@@ -24,7 +24,8 @@ def records_skipped(history: History) -> Iterator[ClientWarning]:
     """Finds consumers that start at the end of a log and so skip records.
 
     Programs also ask for the end of a log to show a lag, and for a group's offsets without being its consumer. So the
-    warning needs a client that belongs to the group, fetches at the end, and never fetches what it has skipped.
+    warning needs a client that fetches at the end, and never fetches what it has skipped. The client must also belong
+    to the group, or have asked for an offset that is out of range: a tail without a group starts at the end on purpose.
     """
     members = {
         (request.client, request.group) for request in history.requests if request.api in (*_JOINS, "OffsetCommit")
@@ -32,21 +33,29 @@ def records_skipped(history: History) -> Iterator[ClientWarning]:
     for parts in history.by_client_and_place(*_READING):
         group: str | None = None
         first_wanted: int | None = None  # set while the consumer has no position
+        is_out_of_range = False
         tries = 0
         for at, part in enumerate(parts):
             api = part.request.api
+            is_member = (part.client, group) in members
             if api == "OffsetFetch" and part.succeeded:
                 group = part.request.group
                 first_wanted = 0 if part.seen.offset is None else None
             elif api == "Fetch" and part.error == _OUT_OF_RANGE:
                 first_wanted = part.offset
+                is_out_of_range = True
             elif api == "Fetch" and part.succeeded:
                 first_wanted = None
-            elif first_wanted is not None and _is_reset(part, LATEST) and (part.client, group) in members:
+                is_out_of_range = False
+            elif first_wanted is not None and _is_reset(part, LATEST) and (is_member or is_out_of_range):
                 first = max(first_wanted, part.seen.log_start_offset or 0)
                 tries += 1
                 if first < part.offset and tries <= _RESETS_MAX and _reads_only_from(part.offset, parts[at:]):
-                    yield part.warning(WarningKind.RECORDS_SKIPPED, group=group, first=first, last=part.offset - 1)
+                    of_group = "" if group is None else f" of group {group!r}"
+                    last = part.offset - 1
+                    yield part.warning(
+                        WarningKind.RECORDS_SKIPPED, group=group, of_group=of_group, first=first, last=last
+                    )
                     break
 
 

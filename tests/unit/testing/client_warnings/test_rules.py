@@ -10,6 +10,7 @@ from harness.request_story import Story
 from klamm.faults.seen_request import SeenPartition
 from klamm.proto.client_warnings.catalog import WarningKind
 from klamm.testing.client_warnings.history import EARLIEST, LATEST, BrokerFinding
+from klamm.testing.client_warnings.rules import find_warnings
 
 LOST: dict[str, Any] = {"outcome": "response_lost", "fault": "lose_response()"}
 HELD: dict[str, Any] = {"outcome": "pending", "fault": "hold()"}
@@ -17,6 +18,7 @@ TOO_LARGE: dict[str, Any] = {"error": "MESSAGE_TOO_LARGE"}
 INJECTED: dict[str, Any] = {**TOO_LARGE, "fault": 'error("MESSAGE_TOO_LARGE")'}
 IN_TRANSACTION: dict[str, Any] = {"transactional_id": "t", "producer_id": 7}
 LOADING: dict[str, Any] = {"error": "COORDINATOR_LOAD_IN_PROGRESS"}
+EXPIRED: dict[str, Any] = {"error": "OFFSET_OUT_OF_RANGE"}
 KEYS = [b"%d" % number for number in range(6)]
 
 
@@ -66,6 +68,7 @@ MISTAKES = [
         "records_skipped",
         Story().join().committed(2).fetch(2, 2, error="OFFSET_OUT_OF_RANGE").look_up(LATEST, 9, 4).fetch(9, 9),
     ),
+    ("records_skipped", Story().fetch(2, 2, **EXPIRED).look_up(LATEST, 9, 4).fetch(9, 9)),
     ("reset_after_refused_offset_fetch", Story(library="").committed(None, **LOADING).look_up(LATEST, 5).fetch(5, 5)),
     (
         "reset_after_refused_offset_fetch",
@@ -114,6 +117,12 @@ CORRECT = {
     "latest on an empty log": Story().join().committed(None).look_up(LATEST, 5, 5).fetch(5, 5),
     "a look at the lag": Story().join().committed(None).look_up(LATEST, 5).fetch(5, 5).fetch(0, 5, connection=2),
     "a tail without a group": Story().committed(None).look_up(LATEST, 5).fetch(5, 5),
+    "an expired offset in an empty log": Story().fetch(2, 2, **EXPIRED).look_up(LATEST, 9, 9).fetch(9, 9),
+    "an offset beyond the end": Story().fetch(12, 12, **EXPIRED).look_up(LATEST, 9, 4).fetch(9, 9),
+    "a look at the lag after an expired offset": Story().fetch(2, 2, **EXPIRED).look_up(LATEST, 9, 4).fetch(4, 9),
+    "a tail long after an expired offset": (
+        Story().fetch(2, 2, **EXPIRED).fetch(4, 6).committed(None).look_up(LATEST, 9, 4).fetch(9, 9)
+    ),
     "another reader while offsets load": (
         Story(library="").committed(None, **LOADING).look_up(LATEST, 5).fetch(5, 5).committed(3)
     ),
@@ -195,3 +204,9 @@ def test_a_similar_name_is_no_typing_error_if_the_topic_is_in_use() -> None:
     assert Story().fetch(0, 0, topic="order").kinds(finding) == ["mistyped_topic"]
     assert Story().fetch(0, 1, topic="order").kinds(finding) == []
     assert Story().fetch(0, 0, topic="order").fetch(0, 1).kinds(finding) == []
+
+
+def test_skipped_records_are_reported_without_a_group() -> None:
+    [warning] = find_warnings(Story().fetch(2, 2, **EXPIRED).look_up(LATEST, 9, 4).fetch(9, 9).requests)
+    assert warning.group is None and "group" not in warning.message
+    assert "from offset 4 through offset 8" in warning.message
