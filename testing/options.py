@@ -37,7 +37,9 @@ class ClusterOptions:
         """
         if arguments or not keywords.keys() <= set(_MARK_ARGUMENTS):
             wrong = [*map(repr, arguments), *(f"{name}=" for name in keywords if name not in _MARK_ARGUMENTS)]
-            raise ValueError(f"the mark klamm takes {', '.join(f'{n}=' for n in _MARK_ARGUMENTS)}, but not {wrong[0]}")
+            raise ValueError(
+                f"@pytest.mark.klamm takes {', '.join(f'{n}=' for n in _MARK_ARGUMENTS)}, but not {wrong[0]}"
+            )
         return replace(self, **{**keywords, "settings": {**self.settings, **as_texts(keywords.get("settings", {}))}})
 
 

@@ -234,7 +234,7 @@ def _klamm_kit(request: pytest.FixtureRequest) -> Iterator[Kit]:
         request.node.stash[KIT] = kit
         request.node.stash[_LOG_SIZES] = log_sizes(kit.cluster.layout.members)
         if options != pool.options and "klamm_session" in request.fixturenames:
-            message = "the mark klamm gives this test another cluster than the one that its fixtures get from"
+            message = "@pytest.mark.klamm gives this test another cluster than the one that its fixtures get from"
             request.node.warn(pytest.PytestWarning(f"{message} klamm_session"))
         stack.enter_context(_environment(kit.environment()))
         close_all()  # a test without the kit may have connected to another cluster
@@ -320,11 +320,12 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
         warned = warning_report.check(item, kit, report)
         if not report.passed:
             kit.core.watch.take_problems(with_crashes=False)  # they may only follow from the failure
-            report.sections += [("Warnings about clients", text) for text in [warning_report.text_of(report)] if text]
         elif reasons := [*kit.core.take_problems(), *warned]:
             report.outcome = "failed"
             report.longrepr = "\n".join(reasons)
             vars(report).pop("wasxfail", None)  # with it, pytest would show a failure and exit with 0
+        if report.failed:
+            warning_report.move_into_report(item.config, report)
     if report.failed and report.when != "teardown":
         # The error about a crashed program already ends with its output.
         shown = call.excinfo.exconly() if call.excinfo else report.longreprtext
@@ -344,7 +345,9 @@ def _sections(item: pytest.Item, kit: Kit) -> Iterator[tuple[str, str]]:
     """Returns the titles and texts for the report of a failed test. Empty ones are left out."""
     from ..deploy.machine.node_warnings import warnings_since
 
-    yield "Warnings of Klamm's nodes", "\n".join(warnings_since(kit.cluster.layout.members, item.stash[_LOG_SIZES]))
+    logged = warnings_since(kit.cluster.layout.members, item.stash[_LOG_SIZES])
+    # The warnings about clients have a section of their own.
+    yield "Warnings of Klamm's nodes", "\n".join(line for line in logged if " client_warning kind=" not in line)
     yield from kit.core.programs.outputs()
     yield "Requests that Klamm has seen", _timeline(kit)
 

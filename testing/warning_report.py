@@ -1,4 +1,7 @@
-"""Decides which warnings about clients fail a test in pytest, and prints the summary at the end of the session."""
+"""Decides which warnings about clients fail a test in pytest, and prints them.
+
+A test's warnings are printed once: in its report if it has failed, and otherwise in the summary of the session.
+"""
 
 from __future__ import annotations
 
@@ -8,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 import pytest
 
 from ..proto.client_warnings.libraries import without_serial_number
+from .pytest_output import prints_whole_reports
 
 if TYPE_CHECKING:
     from .kit import Kit
@@ -60,7 +64,7 @@ def check(item: pytest.Item, kit: Kit, report: pytest.TestReport) -> list[str]:
     try:
         allowed = _kinds([*item.config.getini(MARK), *(name for mark in marks for name in mark.args)])
     except ValueError as error:
-        return [f"klamm: the mark {MARK}: {error}"]
+        return [f"klamm: @pytest.mark.{MARK}: {error}"]
     if _mode(item.config) == "ignore" or report.skipped or any(not mark.args for mark in marks):
         return []
     try:
@@ -72,13 +76,23 @@ def check(item: pytest.Item, kit: Kit, report: pytest.TestReport) -> list[str]:
     )
     if not warnings or _mode(item.config) != "error":
         return []
-    kinds = ", ".join(f'"{kind}"' for kind in dict.fromkeys(warning.kind for warning in warnings))
-    return [*map(str, warnings), f"If that is intended, mark the test with @pytest.mark.{MARK}({kinds})"]
+    return [*map(str, warnings), _how_to_allow(warning.kind for warning in warnings)]
 
 
-def text_of(report: pytest.TestReport) -> str:
-    """Formats the warnings for the report of a test that has failed for another reason, which they may explain."""
-    return "\n".join(f"{kind}: {message} {remedy}" for kind, _, message, remedy in getattr(report, _ATTRIBUTE, ()))
+def move_into_report(config: pytest.Config, report: pytest.TestReport) -> None:
+    """Shows the warnings of a failed test beside the failure, which they may explain, instead of in the summary."""
+    if not prints_whole_reports(config):
+        return
+    warnings = vars(report).pop(_ATTRIBUTE, ())
+    lines = [f"{kind}: {message} {remedy}" for kind, _, message, remedy in warnings]
+    if lines and lines[0] not in report.longreprtext:  # they may be the failure
+        lines.append(_how_to_allow(kind for kind, *_ in warnings))
+        report.sections.append(("Warnings about clients", "\n".join(lines)))
+
+
+def _how_to_allow(kinds: Iterable[str]) -> str:
+    arguments = ", ".join(f'"{kind}"' for kind in dict.fromkeys(kinds))
+    return f"If that is intended, mark the test with @pytest.mark.{MARK}({arguments})"
 
 
 def summary(reports: Iterable[object]) -> Iterator[str]:
@@ -94,4 +108,5 @@ def summary(reports: Iterable[object]) -> Iterator[str]:
             yield f"and {len(tests) - _TESTS_SHOWN_MAX} more"
         yield from (f"  {kind}: {message}", f"  {remedy}", "")
     if warnings:
-        yield f"To leave out a kind, name it in the mark or in the option {MARK}."
+        yield _how_to_allow(kind for kind, _ in warnings)
+        yield f"For all tests, list the kinds under {MARK} in pytest's configuration."

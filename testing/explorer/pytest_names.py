@@ -33,7 +33,8 @@ def check(item: Any) -> None:
         except AttributeError:
             raise ValueError(
                 f"the explorer does not work with pytest {pytest.__version__}, which has no {name}. "
-                "Upgrade Klamm, install an older pytest, or remove the mark. The rest of the test kit is not affected."
+                "Upgrade Klamm, install an older pytest, or remove @pytest.mark.klamm_explore. "
+                "The rest of the test kit is not affected."
             ) from None
 
 

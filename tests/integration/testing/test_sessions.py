@@ -117,7 +117,7 @@ def test_a_session_whose_program_connects_at_import(pytester: pytest.Pytester, m
     result.assert_outcomes(passed=7, failed=3, errors=1)
     result.stdout.fnmatch_lines(
         [
-            "klamm: the mark klamm takes brokers=*, but not broker=",
+            "klamm: @pytest.mark.klamm takes brokers=*, but not broker=",
             'A fault has no action: klamm.on("Produce")',
             "*could not be healed, so the next test gets a new one*",
             "*gives this test another cluster than*klamm_session",
