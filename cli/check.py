@@ -10,7 +10,7 @@ import typer
 
 from ..deploy.control.rule_check import check_broker, check_rule
 from ..faults.fault_rule import FaultRule
-from ..testing.explorer.options import SEEDS_DEFAULT, Options, read_options
+from ..testing.explorer.options import OUTAGE_SECONDS_DEFAULT, SEEDS_DEFAULT, Options, read_options
 from ..testing.explorer.report import findings_lines, headline, run_line, summary_lines
 from ..testing.explorer.search import Exploration, Runner, explore
 from ..testing.explorer.trial import Cause, Run, Trial
@@ -48,6 +48,9 @@ def check(
     runs: Annotated[int | None, typer.Option(help="Try at most this many faults.")] = None,
     seeds: Annotated[int, typer.Option(help="The number of mixtures of faults.")] = SEEDS_DEFAULT,
     seed: Annotated[int, typer.Option(help="The seed of the first mixture.")] = 0,
+    outage_seconds: Annotated[
+        float, typer.Option(help="How long a reader and a writer get no answer in an outage.")
+    ] = OUTAGE_SECONDS_DEFAULT,
     only: Annotated[Texts, _repeated("--only", "KIND", "Try only faults of this kind.")] = None,
     skip: Annotated[Texts, _repeated("--skip", "KIND", "Do not try faults of this kind.")] = None,
     also: Annotated[Texts, _repeated("--also", "KIND", "Also try faults of this kind.")] = None,
@@ -77,7 +80,15 @@ def check(
     try:
         kinds: dict[str, Any] = {"only": only, "skip": skip, "also": also, "clients": clients, "inputs": inputs}
         given = {name: value for name, value in kinds.items() if value}
-        options = read_options(seconds=seconds, runs=runs, seeds=seeds, seed=seed, keep_going=keep_going, **given)
+        options = read_options(
+            seconds=seconds,
+            runs=runs,
+            seeds=seeds,
+            seed=seed,
+            outage_seconds=outage_seconds,
+            keep_going=keep_going,
+            **given,
+        )
         wanted = parse_each(parse_topics, topics, "--topic", "orders partitions=3")
         wanted = [replace(spec, settings=plain_settings(spec.settings.items(), "--topic")) for spec in wanted]
         templates = parse_each(parse_variables, variables, "--env", "KAFKA_BROKERS")

@@ -80,6 +80,7 @@ def add_fault(
     lose_response: Annotated[bool, _flag("--lose-response", "Action: do the work, then disconnect.")] = False,
     no_response: Annotated[bool, _flag("--no-response", "Action: do the work, and never answer.")] = False,
     delay: Annotated[float | None, _seconds("Action: wait this long.")] = None,
+    outage: Annotated[float | None, _seconds("Action: answer none of these requests for this long.")] = None,
     late: Annotated[float | None, _seconds("Action: disconnect, and do the work this much later.")] = None,
     throttle: Annotated[float | None, _seconds("Action: tell the client to slow down, as a quota does.")] = None,
     hold: Annotated[bool, _flag("--hold", "Action: keep the request until `klamm fault release` or `drop`.")] = False,
@@ -302,6 +303,8 @@ def _state(fault: FaultStatus) -> str:
         return "removed"
     if fault.held:
         return "holding"
+    if fault.hits and fault.rule.action.kind == "outage":
+        return "begun"
     return "done" if fault.hits == fault.rule.selector.times else "armed"
 
 

@@ -21,10 +21,19 @@ InterruptionKind = Literal[
     "second_copy",
 ]
 ActionKind = Literal[
-    "error", "lose_request", "lose_response", "no_response", "delay", "late", "throttle", "hold", InterruptionKind
+    "error",
+    "lose_request",
+    "lose_response",
+    "no_response",
+    "delay",
+    "outage",
+    "late",
+    "throttle",
+    "hold",
+    InterruptionKind,
 ]
 _ENDS_BY_ITSELF: Final = frozenset(
-    ["error", "lose_request", "lose_response", "no_response", "delay", "late", "throttle"]
+    ["error", "lose_request", "lose_response", "no_response", "delay", "outage", "late", "throttle"]
 )
 BUCKET: Final = "Bucket"
 """Stands for an API in the faults of a broker's calls to its bucket. Faults without an API do not hit those."""
@@ -122,7 +131,7 @@ class Action:
     whole_response: bool = False
     """The error is given for the response, not for its partitions."""
     seconds: float | None = None
-    """For `delay`, `late`, `throttle` and `kill`: their time in seconds."""
+    """For `delay`, `outage`, `late`, `throttle` and `kill`: their time in seconds."""
     record: str | None = None
     """For `bad_record`: its kind."""
 
@@ -144,7 +153,7 @@ class Action:
     @property
     def only_slows(self) -> bool:
         """True if other faults may hit the same request."""
-        return self.kind in ("delay", "throttle")
+        return self.kind in ("delay", "outage", "throttle")
 
     def hits_response(self, api: str) -> bool:
         """Returns True if the broker does the work before this happens.

@@ -2,14 +2,15 @@
 
     broker to server                             server to broker
     hello   broker id, pid                       call  number, command, arguments
-    seen    request                              hits  number of the question, fault ids
+    seen    request                              hits  number of the question, faults
     ask     number, fault ids, request, after work
     reached fault id, request
     finding kind, client id, library, facts
     done    number of the call, result, error
 
 A broker asks when a request matches a fault, because only the server can count for the whole cluster. It says `reached`
-when the fault takes effect. Both ends come from one installation, so the format has no version.
+when the fault takes effect. Each fault in `hits` is a pair of its id and, for an outage, the time at which that ends.
+Both ends come from one installation, so the format has no version.
 """
 
 from __future__ import annotations

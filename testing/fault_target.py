@@ -85,6 +85,18 @@ class FaultTarget(Generic[Added]):
         __tracebackhide__ = True
         return self._aim(Action(kind="delay", seconds=seconds, after_work=after_work))
 
+    def outage(self, seconds: float) -> Added:
+        """Makes all selected requests wait, on all brokers, from the first of them until the time is over.
+
+        Unlike with `delay`, a client cannot get through by trying again, and a request is lost if its client
+        disconnects in the meantime.
+
+        :param seconds: how long the outage lasts
+        :raises ValueError: `seconds` is negative, or the requests were selected with `times` or `rate`
+        """
+        __tracebackhide__ = True
+        return self._aim(Action(kind="outage", seconds=seconds))
+
     def late(self, seconds: float = 0.5) -> Added:
         """Closes the connection at once, and does the work later, so that the client's next attempt can overtake it.
 

@@ -78,27 +78,27 @@ class Waits(WaitLimits):
     ) -> T:
         """Waits like the function `wait_for`, within this kit's limits."""
         __tracebackhide__ = True
-        return wait_for(self._checked(look), what, min(timeout_s, self.timeout_s_max), rest)
+        return wait_for(self._checked(look), what, self.timeout_for(timeout_s), rest)
 
     def wait_until(self, condition: Condition[T], timeout_s: float, what: str) -> T:
         """Waits as `Kit.wait_until` describes."""
         __tracebackhide__ = True
-        return ConditionWait[T](condition, min(timeout_s, self.timeout_s_max), what).run(self._check)
+        return ConditionWait[T](condition, self.timeout_for(timeout_s), what).run(self._check)
 
     def eventually(self, check: Check[T], timeout_s: float, what: str) -> T:
         """Waits as `Kit.eventually` describes."""
         __tracebackhide__ = True
-        return AssertionWait[T](check, min(timeout_s, self.timeout_s_max), what).run(self._check)
+        return AssertionWait[T](check, self.timeout_for(timeout_s), what).run(self._check)
 
     async def async_wait_until(self, condition: Condition[T], timeout_s: float, what: str) -> T:
         """Waits as `AsyncKit.wait_until` describes."""
         __tracebackhide__ = True
-        return await ConditionWait[T](condition, min(timeout_s, self.timeout_s_max), what).run_async(self._check)
+        return await ConditionWait[T](condition, self.timeout_for(timeout_s), what).run_async(self._check)
 
     async def async_eventually(self, check: Check[T], timeout_s: float, what: str) -> T:
         """Waits as `AsyncKit.eventually` describes."""
         __tracebackhide__ = True
-        return await AssertionWait[T](check, min(timeout_s, self.timeout_s_max), what).run_async(self._check)
+        return await AssertionWait[T](check, self.timeout_for(timeout_s), what).run_async(self._check)
 
     def _checked(self, look: Callable[[], T]) -> Callable[[], T]:
         def checked() -> T:

@@ -19,12 +19,18 @@ _POLL_SECONDS: Final = 0.05
 
 
 class WaitLimits:
-    """What can end a wait early."""
+    """What can end a wait early, or make it longer."""
 
     def __init__(self) -> None:
         self.checks: list[Callable[[], None]] = []
         """They are called before each poll, and raise an exception if there is no point in waiting."""
         self.timeout_s_max = math.inf
+        self.extra_s = 0.0
+        """Is added to each timeout, for an outage that the test's author has not planned for."""
+
+    def timeout_for(self, timeout_s: float) -> float:
+        """Returns how long a wait may take if its caller has asked for `timeout_s`."""
+        return min(timeout_s, self.timeout_s_max) + self.extra_s
 
 
 class Fault:
@@ -83,7 +89,7 @@ class Fault:
         :raises ProgramError: a program of `Kit.run` has crashed, and is not started again
         """
         __tracebackhide__ = True
-        timeout_s = min(timeout_s, self._limits.timeout_s_max)
+        timeout_s = self._limits.timeout_for(timeout_s)
         deadline = monotonic() + timeout_s
         while (request := self._hit(hits)) is None:
             if self._control.status(self.id).is_removed:

@@ -47,12 +47,19 @@ class CountedFault:
     last_reached: SeenRequest | None = None
     held: dict[str, SeenRequest] = field(default_factory=dict)
     is_removed: bool = False
+    outage_end: float | None = None  # on the clock of the requests; None until the outage has begun
 
     @property
     def is_armed(self) -> bool:
-        """True if it has hits left."""
+        """True if it has hits left. An outage is limited by its time instead."""
         times = self.rule.selector.times
-        return not self.is_removed and (times is None or self.hits < times)
+        return not self.is_removed and (times is None or self.hits < times or self.rule.action.kind == "outage")
+
+    def is_in_outage(self, request: SeenRequest) -> bool:
+        """Returns True if the request came before the end of the outage. The first such request begins it."""
+        if self.outage_end is None:
+            self.outage_end = request.began + (self.rule.action.seconds or 0)
+        return request.began < self.outage_end
 
     def status(self) -> FaultStatus:
         return FaultStatus(self.id, self.rule, self.matched, self.hits, tuple(self.held.values()), self.is_removed)
@@ -93,9 +100,9 @@ class FaultTable:
     def decide(self, fault_ids: Sequence[int], request: SeenRequest, *, after_work: bool) -> list[CountedFault]:
         """Counts a request for these faults, and returns those that hit it, in the order in which they act.
 
-        Delays and throttles combine with other faults. Among the other faults only the oldest hits, and the rest wait
-        for the next request. A fault that waits for the nth response counts requests before their work. It is returned
-        if this is the nth request, and the broker asks about it again after the work.
+        Delays, outages and throttles combine with other faults. Among the other faults only the oldest hits, and the
+        rest wait for the next request. A fault that waits for the nth response counts requests before their work. It is
+        returned if this is the nth request, and the broker asks about it again after the work.
         """
         chosen: list[CountedFault] = []
         other: list[CountedFault] = []
@@ -105,6 +112,8 @@ class FaultTable:
             if fault.is_armed and not (after_work and selector.nth > 1):
                 fault.matched += 1
             if not fault.is_armed or fault.matched < selector.nth:
+                continue
+            if action.kind == "outage" and not fault.is_in_outage(request):
                 continue
             if action.hits_response(request.api) and not after_work:
                 chosen.append(fault)

@@ -15,9 +15,19 @@ from ..machine.layout import ClusterLayout
 
 __tracebackhide__ = True  # pytest shows the line of the test, and none of these
 
-_TIMED: Final = frozenset({"delay", "late", "throttle"})
-_NEVER_AFTER_WORK: Final = frozenset({"lose_request", "late"})
-_OF_REGISTRY: Final = ("error", "lose_request", "lose_response", "no_response", "delay", "late", "hold", "kill")
+_TIMED: Final = frozenset({"delay", "outage", "late", "throttle"})
+_NEVER_AFTER_WORK: Final = frozenset({"lose_request", "outage", "late"})
+_OF_REGISTRY: Final = (
+    "error",
+    "lose_request",
+    "lose_response",
+    "no_response",
+    "delay",
+    "outage",
+    "late",
+    "hold",
+    "kill",
+)
 _MEMBERSHIP: Final = (
     "JoinGroup SyncGroup Heartbeat LeaveGroup ConsumerGroupHeartbeat ShareGroupHeartbeat StreamsGroupHeartbeat"
 )
@@ -49,6 +59,8 @@ def check_rule(rule: FaultRule) -> None:
         raise ValueError(f"{action.kind} gives no error, so it takes neither an error's name nor whole_response")
     if action.after_work and action.kind in _NEVER_AFTER_WORK:
         raise ValueError(f"{action.kind} happens before the work, so it cannot have after_work")
+    if action.kind == "outage" and (rule.selector.times, rule.selector.rate) != (1, 1):
+        raise ValueError("an outage hits all selected requests while it lasts, so it takes neither times nor rate")
     _check_seconds(action)
 
 

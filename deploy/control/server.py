@@ -226,7 +226,7 @@ class ControlServer:
                 self._send_faults(link)
 
     def _answer(self, link: BrokerLink, number: int, hits: list[CountedFault]) -> None:
-        link.send("hits", number, [fault.id for fault in hits])
+        link.send("hits", number, [(fault.id, fault.outage_end) for fault in hits])
         if not all(fault.is_armed for fault in hits):
             for other_link in self._links.connected():
                 self._send_faults(other_link)  # so that the brokers stop asking about this fault

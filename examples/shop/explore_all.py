@@ -16,8 +16,9 @@ from bugs import BUGS
 def explore(bug):
     """Returns whether the result is the right one."""
     began = time.monotonic()
+    options = ["-q", "--tb=line", "-m", "klamm_explore", "-p", "no:cacheprovider"]
     result = subprocess.run(
-        [sys.executable, "-m", "pytest", "-q", "-m", "klamm_explore", "-p", "no:cacheprovider", *sys.argv[1:]],
+        [sys.executable, "-m", "pytest", *options, *sys.argv[1:]],
         env={**os.environ, "SHOP_BUG": bug},
         cwd=Path(__file__).parent,
         capture_output=True,

@@ -124,8 +124,10 @@ class Agent:
 
     def _receive(self, message: list[Any]) -> None:
         match message:
-            case ["hits", number, fault_ids]:
-                self._answer(number, [self._faults[fault_id] for fault_id in fault_ids])
+            case ["hits", number, hits]:
+                for fault_id, outage_end in hits:
+                    self._faults[fault_id].outage_end = outage_end
+                self._answer(number, [self._faults[fault_id] for fault_id, _ in hits])
             case ["call", number, name, arguments] if name in self._own_commands:
                 self._own_commands[name](**arguments)
                 self.send("done", number, None, None)
@@ -184,6 +186,7 @@ class ActiveFault:
     def __init__(self, fault_id: int, rule: FaultRule) -> None:
         self.id = fault_id
         self.rule = rule
+        self.outage_end: float | None = None  # the server sets it, so that all brokers agree
         self.ended: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
     def hits_response(self, api: str) -> bool:
@@ -378,6 +381,10 @@ class Exchange(Generic[Response]):
         self._reach(fault)
         if action.kind == "delay":
             await self._wait(fault, self.request.began + (action.seconds or 0))
+        elif action.kind == "outage":
+            await self._wait(fault, fault.outage_end, self.response)
+            if self.response.cancelled():  # a broker that is away never sees a request that its client has given up
+                raise self._lose("request_lost")
         elif action.kind == "late":
             await self._close_connection(self._lose("unanswered"))
             await self._wait(fault, time.monotonic() + (action.seconds or 0))

@@ -13,7 +13,7 @@ from ...deploy.machine.polling import monotonic
 from ..kit import Kit
 from ..program import Program, ProgramError
 from .kit_run import KitRun
-from .trial import Failure, Run, Trial
+from .trial import Failure, Run, Trial, outage_seconds_of
 
 FOLDER_VARIABLE: Final = "KLAMM_RUN_FOLDER"
 """Names a folder that is new and empty in each run, for the files of the test and its programs."""
@@ -43,13 +43,14 @@ class CommandRunner:
         began = monotonic()
         with tempfile.TemporaryDirectory(prefix="klamm-run-", ignore_cleanup_errors=True) as folder:
             try:
-                run = self._run(KitRun(trial, patience_s, has_threads=False), folder)
+                run = self._run(trial, patience_s, folder)
             finally:
                 self._core.reset()
         return replace(run, seconds=monotonic() - began)
 
-    def _run(self, kit_run: KitRun, folder: str) -> Run:
+    def _run(self, trial: Trial, patience_s: float | None, folder: str) -> Run:
         kit = self._kit
+        kit_run = KitRun(trial, patience_s, has_threads=False)
         variables = {FOLDER_VARIABLE: folder, "PATH": os.environ.get("PATH", os.defpath)}
         # This is not one of the kit's programs: no fault may kill it, and its failure is not a crash.
         test = Program(
@@ -66,7 +67,7 @@ class CommandRunner:
             for line in self._programs:
                 kit.run(["/bin/sh", "-c", line], env=variables).name = line
             test.start()
-            failure = self._failure_of(test)
+            failure = self._failure_of(test, outage_seconds_of(trial))
             run = kit_run.finish(has_failed=failure is not None)
             return run if failure is None else replace(run, failure=failure, details=self._details(test))
         finally:
@@ -74,7 +75,7 @@ class CommandRunner:
             kit_run.finish()
             kit_run.end_checks()
 
-    def _failure_of(self, test: Program) -> Failure | None:
+    def _failure_of(self, test: Program, outage_s: float) -> Failure | None:
         began = monotonic()
         try:
             code = test.wait(timeout_s=self._timeout_s)
@@ -82,7 +83,7 @@ class CommandRunner:
             return Failure("timeout", f"`{test.name}` has not ended after {monotonic() - began:.0f} s")
         except ProgramError as error:
             return Failure("crash", str(error))
-        seconds = monotonic() - began
+        seconds = monotonic() - began - outage_s
         if code == 0:
             self._slowest_pass_s = max(self._slowest_pass_s, seconds)
             return None

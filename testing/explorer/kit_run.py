@@ -17,7 +17,7 @@ from ..interruption import Interruption, await_idle
 from ..kit import Kit
 from ..kit_core import KitCore
 from ..program import ProgramError
-from .trial import Cause, Failure, Run, Trial, family_of
+from .trial import Cause, Failure, Run, Trial, family_of, outage_seconds_of
 
 _THREAD_GRACE_SECONDS: Final = {"refusal": 0.0, "bad_record": 10.0}
 """How long waits continue after a thread has died. A program may stop at a refused write, so nothing more will come."""
@@ -47,6 +47,7 @@ class KitRun:
             self._excepthook = threading.excepthook
             threading.excepthook = self._note_thread_error
         core.waits.timeout_s_max = self._patience_s or math.inf
+        core.waits.extra_s = outage_seconds_of(self._trial)
         core.waits.checks.append(self._check_threads)
         core.faults.are_all_optional = bool(self._trial)
         core.excuses = partial(self._excuses, core)
@@ -68,6 +69,7 @@ class KitRun:
         if threading.excepthook == self._note_thread_error:
             threading.excepthook = self._excepthook
         core.waits.timeout_s_max = math.inf
+        core.waits.extra_s = 0.0
         core.waits.checks.remove(self._check_threads)
         for fault in self._faults.values():
             fault.remove()
@@ -107,7 +109,8 @@ class KitRun:
         """Passes over extra results that the fault may explain, so that a later check can still show a loss."""
         has_restarted = any(program.crashes and program.restarts_after_crash for program in core.programs.all)
         is_kept = error.kinds == {"unexpected"} and self._has("bad_record")
-        if is_surplus := is_kept or (error.kinds == {"doubled"} and self._has("refusal") and has_restarted):
+        may_repeat = has_restarted and (self._has("refusal") or self._has("outage"))
+        if is_surplus := is_kept or (error.kinds == {"doubled"} and may_repeat):
             self._surplus = [Failure("surplus", str(error))]
         return is_surplus
 

@@ -11,12 +11,15 @@ from ...client.operations.wording import did_you_mean
 
 SECONDS_DEFAULT: Final = 60.0
 SEEDS_DEFAULT: Final = 20
+OUTAGE_SECONDS_DEFAULT: Final = 12.0
+"""Longer than the timeouts of up to ten seconds that programs commonly give to `poll` and `flush`."""
 DEFAULT_FAMILIES: Final = (
     "lose_response",
     "lose_request",
     "error",
     "refusal",
     "delay",
+    "outage",
     "late",
     "kill",
     "refusal_kill",
@@ -41,6 +44,7 @@ class Options:
     runs: float = math.inf
     seeds: int = SEEDS_DEFAULT
     seed: int = 0
+    outage_seconds: float = OUTAGE_SECONDS_DEFAULT
     families: frozenset[str] = frozenset(DEFAULT_FAMILIES)
     named: frozenset[str] = frozenset()
     """The families that the user asked for by name."""
@@ -56,6 +60,7 @@ def read_options(
     runs: int | None = None,
     seeds: int = SEEDS_DEFAULT,
     seed: int = 0,
+    outage_seconds: float = OUTAGE_SECONDS_DEFAULT,
     only: str | Iterable[str] = (),
     skip: str | Iterable[str] = (),
     also: str | Iterable[str] = (),
@@ -74,6 +79,10 @@ def read_options(
         raise ValueError(f"there is no argument {name!r}{did_you_mean(name, known)}; there are {', '.join(known)}")
     if seconds is not None and (not isinstance(seconds, int | float) or not seconds >= 0):
         raise ValueError(f"seconds must be a number that is not negative, not {seconds!r}")
+    if not isinstance(outage_seconds, int | float) or not 0 < outage_seconds < math.inf:
+        raise ValueError(
+            f"an outage must last more than 0 seconds, not {outage_seconds!r}; to try none, skip the kind outage"
+        )
     for name, number in (("runs", 0 if runs is None else runs), ("seeds", seeds), ("seed", seed)):
         if not isinstance(number, int) or number < 0:
             raise ValueError(f"{name} must be a whole number that is not negative, not {number!r}")
@@ -89,6 +98,7 @@ def read_options(
         runs=math.inf if runs is None else runs,
         seeds=seeds,
         seed=seed,
+        outage_seconds=float(outage_seconds),
         families=families,
         named=chosen | added,
         clients=_names(clients),

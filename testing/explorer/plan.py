@@ -107,8 +107,10 @@ _RANK_PER_OCCURRENCE: Final = 3.2
 _RANK_OF_RESTART_PAIRS: Final = 6.5
 _RANK_OF_REFUSAL_KILL: Final = 4.5
 _RANK_OF_SLOW_PARTITION: Final = 5.0
+_RANK_OF_OUTAGE: Final = 11.5  # it is slow, so quicker faults get their chance first
+_RANK_OF_IDLE_OUTAGE: Final = 14.0
 _SLOW_PARTITIONS_MAX: Final = 3
-_NEVER_MIXED: Final = ("refusal", "bad_record", "second_copy")
+_NEVER_MIXED: Final = ("refusal", "bad_record", "outage", "second_copy")
 _NEED_RESTARTS: Final = ("kill", "refusal_kill", "second_copy")
 _NEED_SEVERAL_BROKERS: Final = ("kill_broker", "move_leader", "move_coordinator")
 _COMMIT_WAIT_SECONDS_MAX: Final = 6.0
@@ -135,6 +137,7 @@ def make_plan(baselines: Sequence[Run], options: Options) -> Plan:
     ranked = [
         *(candidate for target in targets for candidate in _faults_at(target, baselines[-1])),
         *(candidate for target in targets for candidate in _slow_partitions(target, baselines[-1], may_kill)),
+        *_outages(targets, baselines[-1], options.outage_seconds),
         *_bad_records(baselines, options),
         *_restart_pairs(targets),
     ]
@@ -219,13 +222,8 @@ def _slow_partitions(target: Target, baseline: Run, may_kill: bool) -> Iterator[
     """Returns faults that let the records of a topic's other partitions overtake those of one."""
     if target.api not in ("Fetch", "Produce"):
         return
-    parts = (partition for request in target.requests for partition in request.partitions)
-    used = {
-        partition.partition or 0
-        for partition in parts
-        if partition.records and target.selector.selects(partition.topic, None)
-    }
-    for place, partition in enumerate(sorted(used)[:_SLOW_PARTITIONS_MAX] if len(used) > 1 else ()):
+    used = _used_partitions(target)
+    for place, partition in enumerate(used[:_SLOW_PARTITIONS_MAX] if len(used) > 1 else ()):
         rank = _RANK_OF_SLOW_PARTITION + place
         selector = replace(target.selector, partition=partition)
         if baseline.brokers > 1:
@@ -234,6 +232,32 @@ def _slow_partitions(target: Target, baseline: Run, may_kill: bool) -> Iterator[
             yield rank, (FaultRule(replace(selector, times=4), _NOT_LEADER),)
         if target.api == "Produce" and may_kill:  # it may commit what the faster partitions have acknowledged
             yield rank - 0.5, (FaultRule(selector, replace(_KILL, seconds=_seconds_to_commit(target, 1, baseline))),)
+
+
+def _outages(targets: Sequence[Target], baseline: Run, seconds: float) -> Iterator[tuple[float, Trial]]:
+    """Returns an outage for each reader and each writer, which begins with its first request."""
+    for target in targets:
+        if target.api not in ("Fetch", "ShareFetch", "Produce"):
+            continue
+        selector = target.selector
+        used = _used_partitions(target)
+        if target.api == "Fetch" and len(used) > 1 and baseline.brokers > 1:
+            # The other brokers still deliver, because a reader may begin to count the silence at its first record.
+            selector = replace(selector, partition=used[-1])
+        # Most searches get to only one reader, which should not be that of a framework's idle internal topic.
+        rank = _RANK_OF_OUTAGE if used else _RANK_OF_IDLE_OUTAGE
+        yield rank, (FaultRule(selector, Action(kind="outage", seconds=seconds)),)
+
+
+def _used_partitions(target: Target) -> list[int]:
+    """Returns the sorted numbers of the partitions in which the target has read or written records."""
+    parts = (partition for request in target.requests for partition in request.partitions)
+    used = {
+        partition.partition or 0
+        for partition in parts
+        if partition.records and target.selector.selects(partition.topic, None)
+    }
+    return sorted(used)
 
 
 def _seconds_to_commit(target: Target, nth: int, baseline: Run) -> float:

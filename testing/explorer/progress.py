@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
+from ...faults.fault_rule import FaultRule
 from .trial import MIXED, Run, Trial, kind_of
 
 _BEST_COUNT: Final = 3
@@ -41,14 +42,15 @@ class Progress:
     def order(self, plan: Sequence[Trial]) -> tuple[list[Trial], list[Trial]]:
         """Returns the trials that run whatever the clock says, and the others.
 
-        The former are those that failed last time, the best of each kind, and the best few others. They run even if
-        they have passed before, because the program may have changed. A resumed search also gets a few new ones, so
-        that it always advances. In both lists, those that have passed come last.
+        The former are those that failed last time, the best of each kind, and the best few others. The outages of a
+        reader and of a writer count as different kinds. These trials run even if they have passed before, because the
+        program may have changed. A resumed search also gets a few new ones, so that it always advances. In both lists,
+        those that have passed come last.
         """
         passed = self.passed_of(plan)
         best: dict[str, Trial] = {}
         for trial in plan:
-            best.setdefault(kind_of(trial), trial)
+            best.setdefault(_kind_with_side(trial), trial)
         first = [trial for kind, trial in best.items() if kind != MIXED]
         first += [trial for trial in plan if trial not in first][:_BEST_COUNT]
         if passed:
@@ -65,6 +67,13 @@ class Progress:
         passed = [name for name in names if results.get(name) is False]
         failed = [name for name in names if results.get(name)]
         return replace(self, passed=[] if passed == names else passed, failed=failed)
+
+
+def _kind_with_side(trial: Trial) -> str:
+    """Returns the trial's kind, and for an outage also its API, which tells a reader from a writer."""
+    kind = kind_of(trial)
+    cause = trial[0]
+    return f"{kind} of {cause.selector.api}" if kind == "outage" and isinstance(cause, FaultRule) else kind
 
 
 def _name(trial: Trial) -> str:

@@ -46,11 +46,12 @@ def pytest_configure(config: pytest.Config) -> None:
     """Declares the mark."""
     config.addinivalue_line(
         "markers",
-        f"{MARK}(seconds=60, runs=None, seeds=20, seed=0, only=(), skip=(), also=(), clients=(), inputs=(), "
-        "keep_going=False, share=True): "
+        f"{MARK}(seconds=60, runs=None, seeds=20, seed=0, outage_seconds=12, only=(), skip=(), also=(), "
+        "clients=(), inputs=(), keep_going=False, share=True): "
         "run the test again and again with faults, and report the smallest one that makes it fail. "
         "`seconds` or `runs` is the budget; `runs` alone has no time limit, and shrinking a failure may take longer. "
         "`seeds` is the number of mixtures of faults, and `seed` the seed of the first. "
+        "`outage_seconds` is how long a reader and a writer get no answer. "
         "`only`, `skip` and `also` name kinds of faults (docs/testing/explorer.md). "
         "`clients` are the client ids whose requests are hit; by default all. "
         "`inputs` are topics that the test fills with its own producer: they get bad records, and it gets no faults. "

@@ -12,6 +12,7 @@ import pytest
 
 from ...deploy.machine.polling import monotonic
 from ..program import ProgramError
+from ..pytest_output import prints_whole_reports
 from .board import Board
 from .kit_run import KitRun
 from .options import Options
@@ -19,7 +20,7 @@ from .progress import Progress
 from .pytest_names import add_to_traceback, end_fixtures, run_once
 from .report import findings_lines, headline, run_line, summary_lines
 from .search import Exploration, explore, help_explore
-from .trial import Failure, FailureKind, Run, Trial
+from .trial import Failure, FailureKind, Run, Trial, outage_seconds_of
 
 
 def explore_item(
@@ -35,7 +36,7 @@ def explore_item(
         cache.set(key, asdict(exploration.progress))
     first = next((finding.run.details for finding in exploration.findings if finding.run.details), None)
     reports: list[pytest.TestReport] = first or exploration.baseline.details
-    lines = _describe(reports, exploration, is_verbose=item.config.getoption("verbose") > 1)
+    lines = _describe(reports, exploration, item.config)
     # The runs have kept the fixtures of wider scopes. Those that the next test does not need end now.
     rest = end_fixtures(item.session, nextitem)
     if rest.excinfo is not None:
@@ -79,7 +80,8 @@ class _ItemRunner:
         self._failures = []
         if is_timed := self._timeout is not None and not self._timeout.func_only:
             item.ihook.pytest_timeout_cancel_timer(item=item)
-            item.ihook.pytest_timeout_set_timer(item=item, settings=self._timeout)
+            settings = self._timeout._replace(timeout=self._timeout.timeout + outage_seconds_of(trial))
+            item.ihook.pytest_timeout_set_timer(item=item, settings=settings)
         began = monotonic()  # not the durations of the reports, which freezegun can falsify
         try:
             reports = run_once(item)
@@ -125,16 +127,17 @@ def _kind_of(error: BaseException) -> FailureKind:
     return "crash" if isinstance(error, ProgramError) else "assertion"
 
 
-def _describe(reports: list[pytest.TestReport], exploration: Exploration, *, is_verbose: bool) -> list[str]:
+def _describe(reports: list[pytest.TestReport], exploration: Exploration, config: pytest.Config) -> list[str]:
     report = next((report for report in reports if not report.passed), reports[-2])
     report.duration = exploration.seconds
     if exploration.baseline.is_skipped:
         return []
     lines = summary_lines(exploration)
     if exploration.findings:
-        lines[1:1] = findings_lines(exploration)
         _add_findings(report, exploration)
-    if is_verbose:
+        if not (report.failed and prints_whole_reports(config)):  # or they would be printed twice
+            lines[1:1] = findings_lines(exploration)
+    if config.getoption("verbose") > 1:
         lines += [run_line(trial, run) for trial, run in exploration.runs]
     return lines
 

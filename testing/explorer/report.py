@@ -8,18 +8,22 @@ from typing import Final
 
 from ...client.operations.wording import count_of
 from .search import Exploration, Finding
-from .trial import Cause, Run, Trial, family_of, kind_of
+from .trial import Cause, Run, Trial, family_of, kind_of, outage_seconds_of
 
 Spelling = Callable[[Cause], str]
 """Writes a fault for the user."""
 _HINTS: Final = {
     "bad_record": "If your program may keep such a record, check the results with klamm.assert_exactly_once, which can "
-    "tell an extra result from a loss. If it can never get one, skip the kind bad_record.",
+    "tell an extra result from a loss. If it can never get one, {skip}.",
     "refusal": "If your program stops at a refusal and loses nothing, start it with klamm.run, which restarts it, and "
-    "check the results with klamm.assert_exactly_once or klamm.assert_at_least_once. "
-    'If it must stay down, pass skip="refusal" to the mark, or --skip refusal to klamm check.',
-    "second_copy": "If two copies of your program can never run at once, skip the kind second_copy.",
+    "check the results with klamm.assert_exactly_once or klamm.assert_at_least_once. If it must stay down, {skip}.",
+    "outage": "Silence is not the end of a topic, and a write that has timed out is not stored. Keep waiting, or end "
+    "with an error and let klamm.run restart the program. If it is the test's own client that has given up, begin its "
+    "client id with klamm-testing. If no outage can be that long, shorten it with "
+    "@pytest.mark.klamm_explore(outage_seconds=5) or klamm check --outage-seconds 5.",
+    "second_copy": "If two copies of your program can never run at once, {skip}.",
 }
+_SKIP: Final = 'use @pytest.mark.klamm_explore(skip="{family}") or klamm check --skip {family}'
 
 
 def as_code(cause: Cause) -> str:
@@ -43,7 +47,8 @@ def finding_lines(finding: Finding, spell: Spelling = as_code) -> list[str]:
     timing = "" if finding.failures == finding.attempts else " Timing plays a part, too."
     families = set(map(family_of, finding.cause))
     lines.append(f"With it, {finding.failures} of {count_of(finding.attempts, 'run')} failed.{timing}")
-    return [*lines, *(hint for family, hint in _HINTS.items() if family in families)]
+    hints = [hint.format(skip=_SKIP.format(family=family)) for family, hint in _HINTS.items() if family in families]
+    return [*lines, *hints]
 
 
 def findings_lines(exploration: Exploration, spell: Spelling = as_code) -> list[str]:
@@ -52,7 +57,10 @@ def findings_lines(exploration: Exploration, spell: Spelling = as_code) -> list[
     if exploration.was_shared and any(
         not finding.cause or finding.failures < finding.attempts for finding in exploration.findings
     ):
-        lines.append("Several workers ran the test at once. If it uses a fixed file or port, mark it with share=False.")
+        lines.append(
+            "Several workers ran the test at once. "
+            "If it uses a fixed file or port, mark it with @pytest.mark.klamm_explore(share=False)."
+        )
     return lines
 
 
@@ -74,7 +82,7 @@ def summary_lines(exploration: Exploration, spell: Spelling = as_code) -> list[s
         lines.append(f"Tried: {_by_family(tried)}.")
     elif not finding_count and not exploration.plan:
         lines.append(
-            "No fault was tried."
+            "No fault was tried, because the budget is 0."
             if len(exploration.runs) == 1
             else "No client made a request that the chosen faults can hit."
         )
@@ -101,9 +109,13 @@ def _coverage_lines(exploration: Exploration) -> list[str]:
     line = f"Covered: {len(tried)} of {count_of(len(plan), 'run')} in the plan ({100 * len(tried) // len(plan)}%)"
     if exploration.earlier:
         line += f"; with earlier searches, {len(covered)} ({100 * len(covered) // len(plan)}%)"
+    lines = [f"{line}.", f"The plan has only these faults: {_by_family(plan)}."]
     left_out = [trial for trial in plan if trial not in covered]
-    reason = "after the failure" if exploration.findings else "because the budget was spent"
-    return [f"{line}.", *([f"Left out, {reason}: {_by_family(left_out)}."] if left_out else [])]
+    if over_budget := [trial for trial in left_out if trial in exploration.over_budget]:
+        lines.append(f"Left out, because the budget was spent: {_by_family(over_budget)}.")
+    if after_failure := [trial for trial in left_out if trial not in exploration.over_budget]:
+        lines.append(f"Left out, after the failure: {_by_family(after_failure)}.")
+    return lines
 
 
 def run_line(trial: Trial, run: Run, spell: Spelling = as_code) -> str:
@@ -123,5 +135,11 @@ def _spelled(trial: Trial, spell: Spelling) -> str:
 
 
 def _by_family(trials: Iterable[Trial]) -> str:
-    counts = Counter(map(kind_of, trials))
+    counts = Counter(map(_label, trials))
     return ", ".join(f"{count} {family}" for family, count in counts.items())
+
+
+def _label(trial: Trial) -> str:
+    """Returns the trial's kind. An outage has its length too, because it says nothing about longer ones."""
+    seconds = outage_seconds_of(trial)
+    return f"outage of {seconds:g} s" if seconds else kind_of(trial)

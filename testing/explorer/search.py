@@ -18,7 +18,7 @@ from .board import Board, Work
 from .options import Options
 from .plan import make_plan
 from .progress import Progress
-from .trial import Cause, Run, Trial
+from .trial import Cause, Run, Trial, outage_seconds_of
 from .verdict import Norm, judged
 
 _BASELINES: Final = 2
@@ -32,7 +32,10 @@ class Runner(Protocol):
     """Runs the test once, from a clean state."""
 
     def __call__(self, trial: Trial, patience_s: float | None) -> Run:
-        """Runs the test once with the trial's faults. With `patience_s`, no wait of the test takes longer than that."""
+        """Runs the test once with the trial's faults. With `patience_s`, no wait of the test takes longer than that.
+
+        If the trial has an outage, each wait gets that much more time.
+        """
 
 
 @dataclass(slots=True)
@@ -61,6 +64,8 @@ class Exploration:
     plan: tuple[Trial, ...] = ()
     tried: dict[Trial, bool] = field(default_factory=dict)
     """The trials of the plan that have run, each with True if it has failed."""
+    over_budget: set[Trial] = field(default_factory=set)
+    """The trials of the plan for which the budget had no time or no runs left."""
     earlier: frozenset[Trial] = frozenset()
     """The trials that have passed in earlier searches."""
     progress: Progress | None = None
@@ -145,13 +150,18 @@ class _Search:
         result.earlier = progress.passed_of(plan.trials)
         first, rest = progress.order(plan.trials)
         self._norm = Norm.of(result.baseline)
+        ordered = [*first, *rest]
+        runs_max = int(min(options.runs, len(ordered)))
+        result.over_budget.update(ordered[runs_max:])
         with self._edit() as work:
             work.norm = self._norm
-            work.waiting = [*first, *rest][: int(min(options.runs, len(plan.trials)))]
+            work.waiting = ordered[:runs_max]
         spent_s = result.seconds  # the time for shrinking and repeating is not part of the budget
         while trial := self._take(only=first if spent_s >= options.seconds else None):
             run = self._run(trial)
-            spent_s += run.seconds
+            # Nor are the outages that every search has, or they would crowd out dozens of quicker faults.
+            if trial not in first or not outage_seconds_of(trial):
+                spent_s += run.seconds
             self._note(trial, run)
         self._end_helpers()
         self._collect()
@@ -165,11 +175,9 @@ class _Search:
         """Returns the next trial, or an empty one at the end. Those that are no longer wanted leave the board."""
         self._collect()
         with self._edit() as work:
-            work.waiting = [
-                candidate
-                for candidate in work.waiting
-                if (only is None or candidate in only) and not self._is_known(candidate)
-            ]
+            wanted = [candidate for candidate in work.waiting if not self._is_known(candidate)]
+            work.waiting = [candidate for candidate in wanted if only is None or candidate in only]
+            self._result.over_budget.update(set(wanted).difference(work.waiting))
             return work.waiting.pop(0) if work.waiting else ()
 
     def _collect(self) -> None:
@@ -240,11 +248,13 @@ class _Search:
 
     def _patience(self, finding: Finding) -> float | None:
         """Returns a shorter timeout for later runs. Once the test's full timeout has expired, it is enough to wait much
-        longer than a good run takes.
+        longer than a good run takes. The runner adds the time of an outage.
         """
         if not _is_timeout(finding.run):
             return None
-        longest = max(run.seconds for _, run in self._result.runs if not run.failure)
+        longest = max(
+            run.seconds for trial, run in self._result.runs if not run.failure and not outage_seconds_of(trial)
+        )
         return math.ceil(_PATIENCE_SECONDS_MIN + 1.5 * longest)  # whole seconds, for the message
 
 

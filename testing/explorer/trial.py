@@ -71,7 +71,7 @@ def family_of(cause: Cause) -> str:
     """Returns the name by which a user chooses or skips this fault."""
     if isinstance(cause, BadRecord):
         return "bad_record" if cause.kind in VALUES else f"{cause.kind}_record"
-    if cause.selector.partition is not None:
+    if cause.selector.partition is not None and cause.action.kind != "outage":
         return "slow_partition"
     if cause.action.kind == "lose_broker":
         return "kill_broker"
@@ -82,3 +82,9 @@ def kind_of(trial: Trial) -> str:
     """Returns the family of a trial as a whole."""
     families = tuple(map(family_of, trial))
     return families[0] if len(trial) == 1 else "refusal_kill" if families == ("refusal", "kill") else MIXED
+
+
+def outage_seconds_of(trial: Trial) -> float:
+    """Returns how long the trial's outage lasts, or 0 if it has none."""
+    actions = (cause.action for cause in trial if isinstance(cause, FaultRule))
+    return sum(action.seconds or 0 for action in actions if action.kind == "outage")

@@ -1,7 +1,8 @@
 """Decides whether a failed run counts against the program. Pure.
 
-A correct program may fail a test in two ways: it may keep a bad record, or write its records again after a refusal.
-Either is excused only if the test has run to its end, and the kit's checks have found nothing but extra results.
+A correct program may fail a test in two ways: it may keep a bad record, or write its records again after a refusal
+or an outage has ended it. Either is excused only if the test has run to its end, and the kit's checks have found
+nothing but extra results.
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ from typing import Final
 from .trial import Failure, Run, family_of
 
 _BEGAN_AGAIN: Final = "the program began again after the refused write, and has no offsets to resume from"
+_TIMED_OUT: Final = "the program ended with an error in the outage, and repeated some work after its restart"
 _KEPT: Final = "the program stored the bad record or passed it on, which the test does not expect"
 
 
@@ -47,4 +49,6 @@ def _excuse(failure: Failure, run: Run, norm: Norm) -> str | None:
         return _KEPT if run.crash is None else None
     if "refusal" in families and run.crash == "restarted" and not norm.reads:
         return _BEGAN_AGAIN
+    if "outage" in families and run.crash == "restarted":
+        return _TIMED_OUT
     return None

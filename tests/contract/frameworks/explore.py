@@ -3,7 +3,7 @@
     pytest tests/contract/frameworks/explore.py -k faust
 
 The services follow the table's advice, and otherwise only shorten timers. A fault that a row names as harmful is
-skipped. The three that run on a JVM need a JDK and Maven, and get only four faults because each start is slow.
+skipped. The three that run on a JVM need a JDK and Maven, and get only five kinds of faults because each start is slow.
 """
 
 from __future__ import annotations
@@ -22,7 +22,8 @@ pytestmark = [pytest.mark.timeout(1800), pytest.mark.klamm_allow_warnings]
 
 SERVICES: Final = Path(__file__).parent / "services"
 ORDERS: Final = ["1", "2", "3", "4"]
-JVM_FAULTS: Final = ["lose_response", "refusal", "kill", "kill_broker"]
+JVM_FAULTS: Final = ["lose_response", "refusal", "kill", "kill_broker", "outage"]
+JVM_RUNS: Final = len(JVM_FAULTS) + 1  # the reader and the writer each get an outage
 
 
 def explored(**options: Any) -> pytest.MarkDecorator:
@@ -55,14 +56,14 @@ def runs_tasks(klamm: Kit, folder: Path, sender: Sequence[str], worker: Sequence
     assert set(billed.read_text().split()) == set(ORDERS)
 
 
-@pytest.mark.klamm_explore(only=JVM_FAULTS, runs=len(JVM_FAULTS))
+@pytest.mark.klamm_explore(only=JVM_FAULTS, runs=JVM_RUNS)
 def test_flink(klamm: Kit, tmp_path: Path, frameworks: Frameworks) -> None:
     class_path = compiled(SERVICES / "WithFlink.java", frameworks.class_path("flink"))
     copies(klamm, tmp_path, ["java", "-cp", class_path, "WithFlink"], within_s=120)
     klamm.assert_exactly_once("orders", "invoices", source=lambda each: each.value, result=lambda each: each.value)
 
 
-@pytest.mark.klamm_explore(only=JVM_FAULTS, runs=len(JVM_FAULTS))
+@pytest.mark.klamm_explore(only=JVM_FAULTS, runs=JVM_RUNS)
 def test_mirror_maker(klamm: Kit, tmp_path: Path, frameworks: Frameworks) -> None:
     servers = "".join(f"{name}.bootstrap.servers = {klamm.bootstrap_servers}\n" for name in ("shop", "copy"))
     (tmp_path / "mirror.properties").write_text((SERVICES / "mirror.properties").read_text() + servers)
@@ -70,7 +71,7 @@ def test_mirror_maker(klamm: Kit, tmp_path: Path, frameworks: Frameworks) -> Non
     copies(klamm, tmp_path, [*java, "mirror.properties", "--clusters", "copy"], within_s=120, to="shop.orders")
 
 
-@pytest.mark.klamm_explore(only=JVM_FAULTS, runs=len(JVM_FAULTS))
+@pytest.mark.klamm_explore(only=JVM_FAULTS, runs=JVM_RUNS)
 def test_spark(klamm: Kit, tmp_path: Path, frameworks: Frameworks) -> None:
     python = frameworks.python("spark")
     command = ["env", f"PYSPARK_PYTHON={python}", python, f"{SERVICES}/with_spark.py", frameworks.class_path("spark")]

@@ -142,6 +142,54 @@ def test_a_filter_commits_and_stays_down(klamm):
                 producer.send("copies", value).get()
     klamm.assert_exactly_once([1, 2], copies)
 """
+OUTAGES = """
+import pytest
+
+pytestmark = pytest.mark.klamm_explore(only="outage", outage_seconds=6)
+
+READER = '''
+import sys
+from klamm.client import Consumer
+values = []
+with Consumer("orders", auto_offset_reset="earliest", consumer_timeout_ms=3000) as consumer:
+    for record in consumer:
+        values.append(record.value.decode())
+        if len(values) == 3:
+            break
+open("export", "w").write(" ".join(values))
+sys.exit(sys.argv[1] == "raises" and len(values) < 3)
+'''
+WRITER = '''
+import os, sys, confluent_kafka as kafka
+producer = kafka.Producer({"bootstrap.servers": os.environ["KAFKA_BOOTSTRAP_SERVERS"]})
+producer.list_topics("orders", timeout=30)
+for value in "123":
+    print(value, file=open("sent", "a"))
+    producer.produce("orders", value)
+unsent = producer.flush(3)
+os._exit(sys.argv[1] == "raises" and unsent)
+'''
+
+@pytest.mark.parametrize("at_timeout", ["ends", "raises"])
+def test_reader(klamm, tmp_path, at_timeout):
+    klamm.topic("orders", partitions=3).seed([1, 2, 3])
+    assert klamm.run(["python", "-c", READER, at_timeout], cwd=tmp_path).wait() == 0
+    klamm.assert_exactly_once(["1", "2", "3"], (tmp_path / "export").read_text().split())
+
+@pytest.mark.parametrize("at_timeout", ["ends", "raises"])
+def test_writer(klamm, tmp_path, at_timeout):
+    klamm.topic("orders")
+    assert klamm.run(["python", "-c", WRITER, at_timeout], cwd=tmp_path).wait() == 0
+    klamm.assert_exactly_once(["1", "2", "3"], (tmp_path / "sent").read_text().split())
+    klamm.assert_at_least_once([1, 2, 3], "orders")
+
+def test_short_timeouts(klamm):
+    from klamm.client import Producer
+    klamm.topic("orders")
+    with Producer() as producer:
+        producer.send("orders", b"1")
+        klamm.topic("orders").wait_for(count=1, timeout_s=4)
+"""
 SHARED = """
 import os, pathlib, pytest
 from klamm.client import Consumer
@@ -236,7 +284,21 @@ def test_a_surplus_is_excused_but_no_loss(tmp_path: Path) -> None:
         "passes_the_bad_record_on": "0",
         "a_writer[begins_again]": "1",
     }, output
-    assert output.count("Smallest cause:\n      ") == 8 and "order 3 has no mail" in output, output
+    assert output.count("Smallest cause:\n") == 8 and "order 3 has no mail" in output, output
+
+
+def test_an_outage_finds_who_gives_up_silently_but_not_who_fails_or_waits(tmp_path: Path) -> None:
+    (tmp_path / "test_outages.py").write_text(OUTAGES)
+    output = run_pytest("-rN", "--klamm-brokers", "3", cwd=tmp_path)
+    assert dict(re.findall(r"::test_(\S+): nothing found .* (\d) excused\n  Tried: 1 outage of 6 s", output)) == {
+        "reader[raises]": "0",
+        "writer[raises]": "1",
+        "short_timeouts": "0",
+    }, output
+    assert re.findall(r"Smallest cause:\n +(.*)", output) == [
+        'klamm.on("Fetch", topic="orders", partition=2).outage(6.0)',
+        'klamm.on("Produce", topic="orders").outage(6.0)',
+    ], output
 
 
 def test_check_prints_the_cause_as_a_command(tmp_path: Path) -> None:

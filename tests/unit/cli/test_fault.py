@@ -12,6 +12,7 @@ from klamm.testing.fault_command import as_command
 VALUES: dict[str, dict[str, Any]] = {
     "error": {"error": "CORRUPT_MESSAGE", "after_work": True, "whole_response": True},
     "delay": {"seconds": 0},
+    "outage": {"seconds": 12},
     "late": {"seconds": 2},
     "throttle": {"seconds": 0.25},
     "kill": {"seconds": 0.5, "after_work": True},

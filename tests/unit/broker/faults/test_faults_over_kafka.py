@@ -254,6 +254,35 @@ def test_a_request_that_waits_is_done_after_its_client_has_gone_on(run: Callable
     run(test)
 
 
+@pytest.mark.parametrize("acks", [0, 1])
+def test_an_outage_holds_a_retry_too_and_loses_what_was_given_up(run: Callable[[Test], None], acks: int) -> None:
+    async def test(listener: FaultyListener, client: KafkaClient) -> None:
+        async with listener.client() as second:
+            async with await listener.add("Produce", Action(kind="outage", seconds=FOREVER)) as fault:
+                produce(client, acks=acks)
+                await fault.wait()
+                await client.close()
+                await soon(lambda: not listener.agent.exchanges)
+                produce(second)
+                await fault.wait(2)
+                assert await end_offset(listener) == 0
+            assert await produced(second) == [0]
+        assert [each.outcome for each in await listener.requests()] == ["request_lost", "answered"]
+
+    run(test)
+
+
+def test_an_outage_ends_by_itself_and_does_not_come_again(run: Callable[[Test], None]) -> None:
+    async def test(listener: FaultyListener, client: KafkaClient) -> None:
+        await listener.add("Produce", Action(kind="outage", seconds=0.01))
+        for offset in range(2):
+            produce(client)
+            assert await produced(client) == [offset]
+        assert [each.fault for each in await listener.requests()] == ["outage(0.01)", None]
+
+    run(test)
+
+
 def test_a_delay_ends_by_itself_and_adds_to_another_fault(run: Callable[[Test], None]) -> None:
     async def test(listener: FaultyListener, client: KafkaClient) -> None:
         await listener.add(None, Action(kind="delay", seconds=0.01), times=None)

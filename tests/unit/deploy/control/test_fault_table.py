@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -49,6 +50,14 @@ def test_a_seed_fixes_the_share_that_is_hit() -> None:
     assert hit_numbers(400, times=3, rate=0.25, seed=1) == first[:3]
 
 
+def test_an_outage_hits_all_requests_from_the_nth_until_its_time_is_over() -> None:
+    table = FaultTable()
+    fault = table.add(FaultRule(Selector(nth=2), Action(kind="outage", seconds=12)))
+    requests = [replace(seen("Produce"), began=began) for began in (1, 5, 5.1, 16.9, 17, 30)]
+    hit = [request.began for request in requests if table.decide([fault.id], request, after_work=False)]
+    assert (hit, fault.outage_end) == ([5, 5.1, 16.9], 17)
+
+
 def test_two_faults_for_one_request_take_turns_but_a_delay_hits_each() -> None:
     table = FaultTable()
     slow = FaultRule(Selector(times=None), Action(kind="delay", seconds=1))
@@ -88,6 +97,7 @@ def test_selectors(selector: dict[str, Any], matches: bool) -> None:
         'klamm.on("EndTxn", transactional_id=\'a "b"\').error("REQUEST_TIMED_OUT", after_work=True)',
         'klamm.on("Fetch", client="it\'s", times=None, rate=0.5, seed=3).delay(0.8)',
         "klamm.on(broker=2).late(0.5)",
+        'klamm.on("Fetch", topic="orders").outage(12.0)',
         'klamm.on("OffsetCommit").hold(after_work=True)',
     ],
 )
@@ -113,6 +123,8 @@ def test_a_rule_is_written_as_the_code_that_makes_it(code: str) -> None:
         ("on(times=1.5)", "times must be a whole number"),
         ("on(rate=50)", "above 0 and at most 1"),
         ("on(topic=['a'])", "topic must be a name"),
+        ("on(times=2).outage(12)", "takes neither times nor rate"),
+        ("on().outage(None)", "outage needs a time in seconds"),
         ("on().delay(-1)", "delay needs a time in seconds"),
         ("on().throttle('1s')", "throttle needs a time in seconds"),
     ],

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import threading
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -19,7 +20,7 @@ from klamm.testing.explorer.plan import make_plan
 from klamm.testing.explorer.progress import Progress
 from klamm.testing.explorer.report import finding_lines, summary_lines
 from klamm.testing.explorer.search import explore, help_explore
-from klamm.testing.explorer.trial import Failure, FailureKind, Run, Trial, family_of, kind_of
+from klamm.testing.explorer.trial import Failure, FailureKind, Run, Trial, family_of, kind_of, outage_seconds_of
 
 
 def request(api: str, topic: str | None = None, *, at: float = 0.0, **fields: Any) -> SeenRequest:
@@ -138,6 +139,7 @@ def test_a_seed_fixes_the_mixtures() -> None:
     [
         ({"second": 1}, "did you mean 'seconds'"),
         ({"seconds": "1"}, "must be a number"),
+        ({"outage_seconds": 0}, "more than 0 seconds"),
         ({"runs": -1}, "whole number"),
         ({"skip": "kil"}, "did you mean 'kill'"),
         ({"only": "kill", "skip": "kill"}, "no fault is left"),
@@ -207,13 +209,70 @@ def test_the_summary_says_what_share_of_the_plan_was_tried() -> None:
     lines, size = summary_lines(exploration), len(exploration.plan)
     assert lines[:2] == ["nothing found in 5 runs (5 s), 0 excused", "Tried: 1 lose_response, 1 kill, 1 evict."]
     assert lines[2] == f"Covered: 3 of {size} runs in the plan ({300 // size}%)."
-    assert lines[3].startswith("Left out, because the budget was spent: ")
+    assert lines[3].startswith("The plan has only these faults: ") and "2 outage of 12 s" in lines[3]
+    assert sum(int(count) for count in re.findall(r"[:,] (\d+) ", lines[3])) == size
+    assert lines[4].startswith("Left out, because the budget was spent: ")
+
+
+@pytest.mark.parametrize(
+    ("options", "reasons"),
+    [
+        ({"runs": 500}, ["after the failure"]),
+        ({"runs": 1}, ["because the budget was spent"]),
+        ({"seconds": 0.1, "keep_going": True}, ["because the budget was spent", "after the failure"]),
+        ({"runs": 500, "keep_going": True}, ["after the failure"]),
+    ],
+)
+def test_the_budget_is_blamed_for_what_it_has_left_out(options: dict[str, Any], reasons: list[str]) -> None:
+    exploration = explore(failing(has("lose_response")), read_options(**options))
+    assert re.findall(r"Left out, (.*):", "\n".join(summary_lines(exploration))) == reasons
+
+
+def test_a_reader_and_a_writer_get_an_outage_at_their_first_request() -> None:
+    assert lines_of(SHOP, only="outage") == [
+        'klamm.on("Fetch", topic="orders").outage(12.0)',
+        'klamm.on("Produce", topic="invoices").outage(12.0)',
+    ]
+    assert all(line.endswith(".outage(40.0)") for line in lines_of(SHOP, only="outage", outage_seconds=40))
+    assert sum("outage" in line for line in lines_of(SHOP, seeds=500)) == 2  # it is in no mixture
+    assert not any("outage" in line for line in lines_of(SHOP, skip="outage"))
+
+
+@pytest.mark.parametrize(("brokers", "partition"), [(3, ", partition=1"), (1, "")])
+def test_a_reader_of_several_brokers_has_an_outage_of_one_partition_with_records(brokers: int, partition: str) -> None:
+    parts = tuple(SeenPartition(topic="orders", partition=n, records=count) for n, count in enumerate((2, 2, 0)))
+    run = replace(SHOP, requests=(request("Fetch", partitions=parts),), brokers=brokers)
+    assert lines_of(run, only="outage") == [f'klamm.on("Fetch", topic="orders"{partition}).outage(12.0)']
+
+
+def test_the_outage_of_a_topic_without_records_can_wait() -> None:
+    busy = request("Fetch", partitions=(SeenPartition(topic="orders", partition=0, records=1),))
+    run = replace(SHOP, requests=(request("Fetch", "idle"), busy))
+    assert lines_of(run, only="outage")[0] == 'klamm.on("Fetch", topic="orders").outage(12.0)'
+
+
+@pytest.mark.parametrize("seconds", [0.1, 60])
+def test_both_outages_are_tried_and_take_no_time_from_other_faults(seconds: float) -> None:
+    def run(trial: Trial, patience_s: float | None) -> Run:
+        return replace(SHOP, fired=trial, seconds=1 + outage_seconds_of(trial))
+
+    with_outages = explore(run, read_options(seconds=seconds)).tried.keys()
+    without = explore(run, read_options(seconds=seconds, skip="outage")).tried.keys()
+    assert with_outages >= without
+    assert list(map(kind_of, with_outages - without)) == ["outage", "outage"]
+
+
+@pytest.mark.parametrize("family", ["bad_record", "refusal", "second_copy", "outage"])
+def test_a_hint_shows_the_mark_that_it_recommends(family: str) -> None:
+    [finding] = explore(failing(has(family)), read_options(only=family)).findings
+    assert "@pytest.mark.klamm_explore(" in finding_lines(finding)[-1]
 
 
 def test_one_fault_of_each_kind_is_tried_whatever_the_clock_says() -> None:
     exploration = explore(failing(lambda trial: False), read_options(seconds=0.1))
     kinds, tried = set(map(kind_of, exploration.plan)) - {"mixed"}, list(map(kind_of, exploration.tried))
-    assert set(tried[: len(kinds)]) == kinds and len(tried) < len(exploration.plan)
+    assert set(tried[: len(kinds) + 1]) == kinds  # there are two outages
+    assert len(tried) < len(exploration.plan)
     assert tried.count("kill") >= 3  # before a commit, after it, and before a write
 
 

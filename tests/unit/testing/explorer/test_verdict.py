@@ -12,6 +12,7 @@ from klamm.testing.explorer.trial import REFUSAL, Failure, FailureKind, Run
 from klamm.testing.explorer.verdict import Norm, judged
 
 REFUSED = FaultRule(Selector(api="Produce"), Action(kind="error", error=REFUSAL))
+OUTAGE = FaultRule(Selector(api="Produce"), Action(kind="outage", seconds=12))
 BAD = BadRecord("orders")
 
 
@@ -50,6 +51,12 @@ def test_extra_results_are_excused_only_if_the_kits_checks_found_nothing_else(ki
     assert counts(BAD, kind, work("w1w2w3w4")) == (kind != "surplus")
     assert counts(REFUSED, kind, work("wxwww", inputs=0), "restarted", only_writes) == (kind != "surplus")
     assert counts(REFUSED, kind, work("w1xw2w3"), "restarted")  # a consumer can resume
+
+
+@pytest.mark.parametrize("kind", get_args(FailureKind))
+@pytest.mark.parametrize("crash", ["restarted", "down", None])
+def test_an_outage_excuses_only_extra_results_after_a_restart(kind: FailureKind, crash: str | None) -> None:
+    assert counts(OUTAGE, kind, work("ww1w2w3"), crash) == ((kind, crash) != ("surplus", "restarted"))
 
 
 def test_a_surplus_hides_no_later_failure() -> None:
