@@ -27,6 +27,7 @@ from .waiting import wait_for
 if TYPE_CHECKING:
     from ..client.admin import Admin
     from ..client.structs import TopicInfo
+    from .options import TopicOptions
 
 _REMOVALS_MAX: Final = 3
 """How many times the members of a group are removed before they count as still running."""
@@ -49,6 +50,23 @@ class Baseline:
     """Only the last snapshot applies. The first one describes the new cluster."""
     empty_topics: dict[str, NewTopic] = field(default_factory=dict)
     """The topics that exist, without records, at the start of each test."""
+
+
+def create_first_topics(client: KitClient, topics: Collection[TopicOptions]) -> dict[str, NewTopic]:
+    """Creates the topics of `klamm_topics` in a new cluster. Returns them, for `Baseline.empty_topics`.
+
+    :raises KafkaError: a name or a setting is not valid
+    :raises ValueError: a number is less than 1
+    """
+    for topic in topics:
+        replicas = topic.replicas and min(topic.replicas, len(client.cluster.layout.brokers))
+        ensure_topic(client, topic.name, topic.partitions, replicas, topic.settings)
+    return present_topics(client) if topics else {}
+
+
+def present_topics(client: KitClient) -> dict[str, NewTopic]:
+    """Returns the descriptions from which the topics that exist now can be created again."""
+    return wait_for(lambda: shapes(client.admin, user_topics(client)), "the list of topics")
 
 
 def snapshot(client: KitClient, baseline: Baseline) -> Kept:

@@ -2,6 +2,7 @@
 
 The classes of testcontainers stay as they are. Only the two objects of Docker behind such a container are replaced, so
 subclasses, wait strategies and a plain `DockerContainer` with a Kafka image work too. Other images still need Docker.
+The clusters and their ports are in a host process (`host_process.py`), so a test cannot block them.
 
 This is the only module that uses private names of testcontainers. tests/unit/testing/test_library_names.py lists them,
 and fails if one is gone.
@@ -12,20 +13,21 @@ from __future__ import annotations
 import contextlib
 import functools
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Final
 
 import pytest
 
 from ..deploy.image.environment import named_settings
 from ..deploy.image.other_images import with_apaches_names
-from ..deploy.local import LocalCluster
 from ..deploy.machine.errors import DeployError
 from ..deploy.machine.registry_extra import check_registry_extra
 from ..proto.install_advice import install_advice
-from .kit import TEST_SETTINGS
-from .kit_registry import KitRegistry
-from .relay import Relay
+from .host_process import HostProcess
+from .hosted_cluster import HostedCluster
+from .lazy_cluster import LazyCluster
+from .options import TEST_SETTINGS
+from .relay import HOST
 
 try:
     from docker.errors import DockerException  # type: ignore[import-untyped]
@@ -43,9 +45,11 @@ _BROKER_IMAGE: Final = re.compile(r"(.*/)?(kafka|kafka-native|cp-kafka|cp-server
 _REGISTRY_IMAGE: Final = re.compile(r"(.*/)?cp-schema-registry([:@][^/]*)?")
 _REDPANDA_REGISTRY_PORTS: Final = (8081, 18081)
 _OF_DEPLOYMENT: Final = re.compile(
-    r"(advertised|listener|controller|zookeeper|process|inter\.broker|metadata\.log)\..*|listeners|log\.dirs?"
+    r"(advertised|listener|controller|zookeeper|process|inter\.broker|metadata\.log|ssl|sasl|security)\..*"
+    r"|listeners|log\.dirs?"
 )
-"""Settings for the addresses, roles and folders of a container, which a local cluster chooses itself."""
+"""Settings for the listeners, roles and folders of a container, which a local cluster chooses itself."""
+_ADVICE: Final = "run this test with Docker, or with Kit in the container's place (docs/testing/existing-suites.md)"
 _READY_LINES: Final = """Klamm stands in for this container. These are the lines that tests wait for:
 [KafkaServer id={id}] started (kafka.server.KafkaServer)
 [KafkaRaftServer nodeId={id}] Kafka Server started
@@ -59,19 +63,29 @@ Server started, listening for requests...
 @contextlib.contextmanager
 def replace_containers(settings: Mapping[str, str]) -> Iterator[None]:
     """Patches testcontainers during the block. `settings` take precedence over the variables of a container."""
+    declare_for_docker = containers.DockerContainer.__init__
     start_in_docker = containers.DockerContainer.start
     create = networks.Network.create
     remove = networks.Network.remove
     started: list[_StandIn] = []
+    stack = contextlib.ExitStack()
+
+    @functools.cache
+    def host() -> HostProcess:
+        return stack.enter_context(contextlib.closing(HostProcess()))
+
+    def declare(container: Any, *arguments: Any, **options: Any) -> None:
+        declare_for_docker(container, *arguments, **options)
+        if _is_replaced(container):
+            container._docker = _LocalClient()  # the constructor of a subclass may ask for the host
 
     def start(container: Any) -> Any:
-        is_broker = any(kind.__name__ in _BROKER_CLASSES for kind in type(container).__mro__)
-        if not (is_broker or _BROKER_IMAGE.fullmatch(container.image) or _REGISTRY_IMAGE.fullmatch(container.image)):
+        if not _is_replaced(container):
             return start_in_docker(container)
         container._configure()
         started.append(stand_in := _StandIn(container))
         container._container = container._docker = stand_in
-        stand_in.launch(settings, started)
+        stand_in.launch(host, settings, started)
         return container
 
     def create_network(network: Any) -> Any:
@@ -80,9 +94,10 @@ def replace_containers(settings: Mapping[str, str]) -> Iterator[None]:
             create(network)
         return network
 
-    with pytest.MonkeyPatch.context() as patch:
+    with stack, pytest.MonkeyPatch.context() as patch:
         patch.setattr(containers, "DockerClient", _LateDockerClient)
         patch.setattr(networks, "DockerClient", _LateDockerClient)
+        patch.setattr(containers.DockerContainer, "__init__", declare)
         patch.setattr(containers.DockerContainer, "start", start)
         patch.setattr(networks.Network, "create", create_network)
         patch.setattr(networks.Network, "remove", lambda network: network._network and remove(network))
@@ -91,6 +106,11 @@ def replace_containers(settings: Mapping[str, str]) -> Iterator[None]:
         finally:
             for stand_in in started:
                 stand_in.remove()
+
+
+def _is_replaced(container: Any) -> bool:
+    is_broker = any(kind.__name__ in _BROKER_CLASSES for kind in type(container).__mro__)
+    return is_broker or any(image.fullmatch(container.image) for image in (_BROKER_IMAGE, _REGISTRY_IMAGE))
 
 
 class _LateDockerClient:
@@ -103,63 +123,94 @@ class _LateDockerClient:
         return getattr(self._connect(), name)
 
 
-class _StandIn:
-    """Has the methods of Docker's container and of testcontainers' client that a test can use without a shell."""
+class _LocalClient:
+    """Has the methods of testcontainers' client that a test can use before its container has started."""
 
-    def __init__(self, container: Any) -> None:
-        self.client = self
-        self.id = self.short_id = self.name = container._name or f"klamm-{id(self):x}"
-        self.status = "created"
-        self._container = container
-        self._relays: dict[int, Relay] = {}
-        self._stack = contextlib.ExitStack()
-        self._is_registry = bool(_REGISTRY_IMAGE.fullmatch(container.image))
-
-    def launch(self, settings: Mapping[str, str], others: list[_StandIn]) -> None:
-        """Starts a cluster, or a schema registry for one of the `others`, and serves the container's ports."""
-        variables = {name: str(value) for name, value in self._container.env.items()}
-        if self._is_registry:
-            check_registry_extra()
-            broker = _broker_at(variables.get("SCHEMA_REGISTRY_KAFKASTORE_BOOTSTRAP_SERVERS", ""), others)
-            self._cluster: LocalCluster = broker._cluster
-            self._registry: KitRegistry = broker._registry
-            self._registry.start()
-        else:
-            self._cluster = self._stack.enter_context(_cluster_for(variables, settings))
-            self._registry = KitRegistry(self._cluster)
-        self._broker = self._cluster.layout.brokers[0]
-        for inside, outside in self._container.ports.items():
-            port = _number(inside)
-            is_registry = self._is_registry or port in _REDPANDA_REGISTRY_PORTS
-            ports = self._registry.ports if is_registry else lambda: [self._broker.kafka_port or 0]
-            self._relays[port] = self._stack.enter_context(contextlib.closing(Relay(ports, _number(outside or 0))))
-        self.start()  # an earlier container may have left the registry stopped
+    @property
+    def client(self) -> _LocalClient:
+        return self
 
     def __getattr__(self, name: str) -> Any:
-        raise AttributeError(f"Klamm stands in for this container, and has no {name!r}; run this test with Docker")
+        raise AttributeError(f"Klamm stands in for this container, and has no {name!r}; {_ADVICE}")
 
     def get_connection_mode(self) -> ConnectionMode:
         return ConnectionMode.docker_host
 
     def host(self) -> str:
-        return "127.0.0.1"
+        return HOST
+
+    def close(self) -> None:
+        pass
+
+
+class _StandIn(_LocalClient):
+    """Has the methods of Docker's container and of testcontainers' client that a test can use without a shell."""
+
+    def __init__(self, container: Any) -> None:
+        self.id = self.short_id = self.name = container._name or f"klamm-{id(self):x}"
+        self.status = "created"
+        self._container = container
+        self._variables = {name: str(value) for name, value in container.env.items()}
+        self._is_registry = bool(_REGISTRY_IMAGE.fullmatch(container.image))
+        self._outside_ports: dict[int, int] = {}  # by the port inside the container
+        self._protected_ports: dict[int, str] = {}  # each with its protocol
+        self._log = b""
+        self._stack = contextlib.ExitStack()
+
+    def launch(self, host: Callable[[], HostProcess], settings: Mapping[str, str], others: list[_StandIn]) -> None:
+        """Starts a cluster, or a schema registry for one of the `others`, and serves the container's plain ports.
+
+        :raises ConnectionError: the container has no plain listener
+        :raises DeployError: it is one of several nodes, or its cluster did not start
+        """
+        if self._is_registry:
+            check_registry_extra()
+            broker = _broker_at(self._variables.get("SCHEMA_REGISTRY_KAFKASTORE_BOOTSTRAP_SERVERS", ""), others)
+            self._lazy: LazyCluster = broker._lazy
+            self._cluster: HostedCluster = broker._cluster
+            self._cluster.add_registry()
+        else:
+            named = named_settings(with_apaches_names(self._variables), [])
+            self._protected_ports = _protected_ports(named)
+            arguments = _cluster_arguments(named, settings)
+            self._lazy = self._stack.enter_context(contextlib.closing(host().create(LazyCluster, arguments)))
+            self._cluster = HostedCluster(self._lazy)
+        layout = self._cluster.layout
+        self._broker_id = layout.brokers[0].node_id
+        self._node = (layout.registries if self._is_registry else layout.brokers)[0].name
+        for inside, outside in self._container.ports.items():
+            if _number(inside) not in self._protected_ports:
+                self._serve(_number(inside), _number(outside or 0))
+        self.start()  # an earlier container may have left the registry stopped
+
+    def _serve(self, inside: int, outside: int) -> None:
+        is_registry = self._is_registry or inside in _REDPANDA_REGISTRY_PORTS
+        port = self._outside_ports[inside] = self._lazy.serve("registry" if is_registry else "kafka", outside)
+        self._stack.callback(self._lazy.stop_serving, port)
 
     def port(self, container_id: str, port: int | str) -> int:
-        if _number(port) not in self._relays:
+        inside = _number(port)
+        if inside in self._protected_ports:
+            raise _refusal(inside, self._protected_ports[inside])
+        if inside not in self._outside_ports:
             raise ConnectionError(f"the container does not expose port {port}")
-        return self._relays[_number(port)].port
+        return self._outside_ports[inside]
 
-    def logs(self, *, stdout: bool = True, **options: Any) -> bytes:
-        return _READY_LINES.format(id=self._broker.node_id).encode() if stdout else b""
+    def logs(self, *, stdout: bool = True, stream: bool = False, **options: Any) -> bytes | Iterator[bytes]:
+        log = self._log if stdout else b""
+        return iter(log.splitlines(keepends=True)) if stream else log
 
     def _do_nothing(self, *arguments: Any, **options: Any) -> bool:
         return True
 
-    close = reload = put_archive = _do_nothing  # the archive is a script that would start Kafka
+    reload = put_archive = _do_nothing  # the archive is a script that would start Kafka
 
     def start(self, **options: Any) -> None:
+        if self.status == "running":
+            return
         if not self._cluster.is_running(self._node):
             self._cluster.start_node(self._node)
+        self._log += _READY_LINES.format(id=self._broker_id).encode()  # Docker keeps the lines of earlier starts
         self.status = "running"
 
     def stop(self, **options: Any) -> None:
@@ -171,8 +222,8 @@ class _StandIn:
         self.status = "exited"
 
     def restart(self, **options: Any) -> None:
-        self._cluster.restart(self._node)
-        self.status = "running"
+        self.stop()
+        self.start()
 
     def pause(self) -> None:
         self._cluster.pause(self._node)
@@ -186,27 +237,45 @@ class _StandIn:
         self._stack.close()
         self.status = "removing"
 
-    @property
-    def _node(self) -> str:
-        return (self._cluster.layout.registries[0] if self._is_registry else self._broker).name
 
+def _protected_ports(named: Mapping[str, str]) -> dict[int, str]:
+    """Returns the protocol of each port that needs TLS or a login, given the settings in a container's variables.
 
-def _cluster_for(variables: Mapping[str, str], settings: Mapping[str, str]) -> LocalCluster:
-    """Returns a cluster with the settings in a container's variables.
-
-    :raises DeployError: the variables ask for something that one plain broker cannot imitate
+    :raises ConnectionError: all listeners for clients do
     """
-    named = named_settings(with_apaches_names(variables), [])
-    protocols = dict(re.findall(r"([\w-]+):(\w+)", named.get("listener.security.protocol.map", "")))
-    names = re.findall(r"([\w-]+)://", named.get("listeners") or named.get("advertised.listeners", ""))
-    is_protected = any(re.match("SSL|SASL", protocols.get(name, name)) for name in names)
-    if is_protected or "," in named.get("controller.quorum.voters", ""):
-        raise DeployError("Klamm cannot stand in for a container with TLS, logins or other nodes; run it with Docker")
-    node_id = max(0, int(named.pop("node.id", named.pop("broker.id", "1"))))
+    protocol_map = dict(re.findall(r"([\w-]+):(\w+)", named.get("listener.security.protocol.map", "").upper()))
+    of_controllers = re.findall(r"[\w-]+", named.get("controller.listener.names", "").upper())
+    listeners = (named.get("listeners") or named.get("advertised.listeners", "")).upper()
+    protocols = {
+        int(port): protocol_map.get(name, name)
+        for name, port in re.findall(r"([\w-]+)://[^,]*:(\d+)", listeners)
+        if name not in of_controllers
+    }
+    protected = {port: protocol for port, protocol in protocols.items() if protocol.startswith(("SSL", "SASL"))}
+    if protected and protected == protocols:
+        raise _refusal(*protected.popitem())
+    return protected
+
+
+def _refusal(port: int, protocol: str) -> ConnectionError:
+    return ConnectionError(
+        f"Klamm stands in for this container without TLS and logins, so it does not serve port {port}, "
+        f"which uses {protocol}; {_ADVICE}"
+    )
+
+
+def _cluster_arguments(named: Mapping[str, str], settings: Mapping[str, str]) -> dict[str, object]:
+    """Returns the arguments of a `LocalCluster` that has the settings in a container's variables.
+
+    :raises DeployError: the container is one of several nodes
+    """
+    if "," in named.get("controller.quorum.voters", ""):
+        raise DeployError(f"Klamm cannot stand in for a container that is one of several nodes; {_ADVICE}")
     own = {name: value for name, value in named.items() if not _OF_DEPLOYMENT.fullmatch(name)}
+    node_id = max(0, int(own.pop("node.id", own.pop("broker.id", "1"))))
     # As in Kafka, a name that the broker does not know is only a warning.
     chosen = {**TEST_SETTINGS, "config.strict.enable": "false", **own, **settings}
-    return LocalCluster(1, 1, settings=chosen, first_broker_id=node_id, testing=True, spare=False)
+    return {"brokers": 1, "controllers": 1, "settings": chosen, "first_broker_id": node_id}
 
 
 def _broker_at(servers: str, started: list[_StandIn]) -> _StandIn:

@@ -10,7 +10,7 @@ import os
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Final, Self, TypeVar, Unpack
+from typing import Any, Self, TypeVar, Unpack
 
 from ..client.queue_settings import ATTEMPTS, BACKOFF, LOCK
 from ..deploy.control.fault import Fault
@@ -35,18 +35,13 @@ from .healing import await_health
 from .job_queue import AsyncQueue, Queue, ensure_queue
 from .kit_core import KitCore
 from .moved_time import AsyncMovedTime, MovedTime
+from .options import TEST_SETTINGS
 from .program import AsyncProgram, Command, Program
 from .topic import AsyncTopic, Topic, ensure_topic
 from .unnoticed import expect_await, must_await
 from .waiting import WAIT_SECONDS_MAX, Twin, awaitable, in_thread
 
 T = TypeVar("T")
-
-TEST_SETTINGS: Final[Mapping[str, object]] = {
-    "transaction.state.log.num.partitions": 3,
-    "group.share.min.record.lock.duration.ms": 1_000,
-}
-"""These settings make tests faster, and change nothing that a client relies on."""
 
 
 class Kit(Assertions):

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 from ..client.environment import choose_for_tests
 from ..deploy.local import LocalCluster
 from ..faults.messages import FINISH_CREATIONS
-from .cleaning import Baseline, Kept, clean, shapes, snapshot, user_topics
+from .cleaning import Baseline, Kept, clean, present_topics, snapshot
 from .cluster_rules import first_rules
 from .delivery_checks import DeliveryError
 from .environment import Addresses, login_variables, variables_for
@@ -131,8 +131,7 @@ class KitCore:
 
     def declare_topics(self) -> None:
         """Makes `reset` empty the topics that exist now, instead of deleting them."""
-        admin = self.client.admin
-        self.baseline.empty_topics = wait_for(lambda: shapes(admin, user_topics(self.client)), "the list of topics")
+        self.baseline.empty_topics = present_topics(self.client)
 
     def keep(self) -> Callable[[], None]:
         """Protects what the cluster has now from `reset`, until the returned function is called."""

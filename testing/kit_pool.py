@@ -1,33 +1,35 @@
 """The kits of one pytest session: starts them when they are needed, resets them after a test, replaces broken ones.
 
-It imports nothing heavy until a cluster is needed.
+If the default cluster must have its addresses in advance, it lives in a host process (`lazy_cluster.py`). The pool
+imports nothing heavy until a kit is needed.
 """
 
 from __future__ import annotations
 
 import contextlib
-import sys
-import threading
 import warnings
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from itertools import count
 from typing import TYPE_CHECKING, Final
 
+from ..deploy.machine.errors import DeployError
 from ..deploy.machine.registry_extra import check_registry_extra, has_registry_extra
+from ..proto.operating_system import can_run_servers
 from .environment import LOGIN_VARIABLE, REGISTRY_PLACEHOLDER, Addresses, variables_for
-from .options import ClusterOptions, TopicOptions
+from .options import TEST_SETTINGS, ClusterOptions, TopicOptions
 
 if TYPE_CHECKING:
+    from .host_process import HostProcess
     from .kit import Kit
-    from .relay import Relay
+    from .lazy_cluster import LazyCluster
 
 _OTHERS_MAX: Final = 2
 """How many clusters with the options of a mark keep running, beside the default one."""
-_OUTLIVING: Final[list[KitPool]] = []
+_OUTLIVING: Final[list[Callable[[], None]]] = []
+"""The functions that remove the promised clusters of sessions that have ended."""
 
 
 class KitPool:
-    """The kits of a session. Tests call it from one thread, and relays from other threads."""
+    """The kits of a session. Only the thread of the tests may call it."""
 
     def __init__(self, options: ClusterOptions, topics: Sequence[TopicOptions], variables: Mapping[str, str]) -> None:
         self.options = options
@@ -37,13 +39,10 @@ class KitPool:
         """True if the default cluster belongs to another process, which serves it at fixed ports."""
         self._topics = topics
         self._kits: list[tuple[ClusterOptions, Kit]] = []  # ordered by last use
-        self._relays: list[Relay] = []
+        self._host: HostProcess | None = None
+        self._promised: LazyCluster | None = None
         self._addresses: Addresses | None = None
         self._is_dirty = False  # True if something may have used the default cluster since its last reset
-        self._start_error: Exception | None = None
-        self._is_closed = False
-        self._connections = count()
-        self._lock = threading.RLock()
 
     def promise_addresses(self, kafka_port: int = 0, registry_port: int = 0) -> dict[str, str]:
         """Gives the default cluster its addresses without starting it. Returns the variables that have them.
@@ -52,42 +51,53 @@ class KitPool:
 
         :raises DeployError: a port is in use, or the schema registry is asked for and is not installed
         """
-        from .relay import Relay
+        from .host_process import HostProcess
+        from .lazy_cluster import LazyCluster
+        from .relay import HOST
 
         if registry_port or any(REGISTRY_PLACEHOLDER in template for template in self.variables.values()):
             check_registry_extra()
-        self._relays = [Relay(lambda: self._ports(of_kafka=True), kafka_port)]
-        self._relays.append(Relay(lambda: self._ports(of_kafka=False)))
-        self._addresses = Addresses(*(relay.address for relay in self._relays))
-        if has_registry_extra():
-            self._relays.append(Relay(self._registry_ports, registry_port))
-            self._addresses = self._addresses._replace(registry=f"http://{self._relays[-1].address}")
+        arguments = {
+            "brokers": self.options.brokers,
+            "controllers": self.options.controllers,
+            "settings": {**TEST_SETTINGS, **self.options.settings},
+            "bucket": self.options.bucket,
+        }
+        if can_run_servers():
+            self._host = HostProcess()
+            self._promised = self._host.create(LazyCluster, arguments, self._topics)
+        else:  # tests that do not connect still run, and the others are told why there is no cluster
+            self._promised = LazyCluster(arguments, self._topics)
+        self._addresses = Addresses(
+            kafka=f"{HOST}:{self._promised.serve('kafka', kafka_port)}",
+            grpc=f"{HOST}:{self._promised.serve('grpc')}",
+            registry=f"http://{HOST}:{self._promised.serve('registry', registry_port)}" if has_registry_extra() else "",
+        )
         return {**variables_for(self._addresses, self.variables), LOGIN_VARIABLE: ""}
+
+    def start_promised(self, *, with_registry: bool) -> None:
+        """Starts the cluster behind the promised addresses. This needs no kit, and so works under gevent too."""
+        assert self._promised is not None
+        self._promised.start()
+        if with_registry:
+            self._promised.change("add_registry")
 
     def close(self) -> None:
         """Removes the clusters.
 
-        A cluster whose address was promised is left to its reaper, and ends with this process. Clients that were
-        created at import live that long, and would otherwise fill the terminal with errors.
+        A running cluster whose address was promised ends with this process instead. Clients that were created at import
+        live that long, and would otherwise fill the terminal with errors.
         """
-        while _OUTLIVING:  # of an earlier session in this process
-            _OUTLIVING.pop().close_all_but(None)
-        # The threads of its relays keep it from the garbage collector while Python ends.
-        outliving = self._running(self.options) if self._relays else None
-        if outliving is not None:
-            _OUTLIVING.append(self)
-        self.close_all_but(outliving)
-
-    def close_all_but(self, spared: Kit | None) -> None:
-        """Removes the clusters except that of `spared`. The relays stay open if one is spared."""
-        with self._lock, contextlib.ExitStack() as stack:
-            self._is_closed = True
+        while _OUTLIVING:
+            close_earlier = _OUTLIVING.pop()
+            close_earlier()
+        with contextlib.ExitStack() as stack:
             for _, kit in self._kits:
-                if kit is not spared:
-                    stack.callback(self._remove, kit)
-            if spared is None:
-                for relay in self._relays:
-                    stack.callback(relay.close)
+                stack.callback(kit.core.close)
+            if self._is_promised_running():
+                _OUTLIVING.append(self._close_promised)
+            else:
+                self._close_promised()
 
     @contextlib.contextmanager
     def acquire(self, options: ClusterOptions) -> Iterator[Kit]:
@@ -117,7 +127,8 @@ class KitPool:
 
     def adopt_topics(self) -> None:
         """Makes the topics that a program has created at import exist, empty, in every test. Keeps its schemas too."""
-        if (kit := self._running(self.options)) is not None:
+        if self._is_running(self.options):
+            kit = self._shared(self.options)
             kit.core.declare_topics()
             kit.core.schemas().keep()
 
@@ -134,53 +145,44 @@ class KitPool:
     def _clean(self, options: ClusterOptions) -> Kit:
         if options == self.options:
             is_dirty, self._is_dirty = self._is_dirty, False
-            if is_dirty and (kit := self._running(options)) is not None:
-                self._reset(kit)
+            if is_dirty and self._is_running(options):
+                self._reset(self._shared(options))
         return self._shared(options)
 
-    def _running(self, options: ClusterOptions) -> Kit | None:
-        with self._lock:
-            return next((kit for kit_options, kit in self._kits if kit_options == options), None)
+    def _kit_for(self, options: ClusterOptions) -> Kit | None:
+        return next((kit for kit_options, kit in self._kits if kit_options == options), None)
+
+    def _is_running(self, options: ClusterOptions) -> bool:
+        return self._kit_for(options) is not None or (options == self.options and self._is_promised_running())
+
+    def _is_promised_running(self) -> bool:
+        try:
+            return self._promised is not None and self._promised.is_started()
+        except DeployError:  # something has killed the host
+            return False
 
     def _shared(self, options: ClusterOptions) -> Kit:
-        with self._lock:
-            kit = self._running(options) or self._start(options)
-            self._kits = [*(entry for entry in self._kits if entry[1] is not kit), (options, kit)]
-            for _, unused in [entry for entry in self._kits if entry[0] != self.options][:-_OTHERS_MAX]:
-                self._remove(unused)
-            return kit
+        kit = self._kit_for(options) or self._start(options)
+        self._kits = [*(entry for entry in self._kits if entry[1] is not kit), (options, kit)]
+        for _, unused in [entry for entry in self._kits if entry[0] != self.options][:-_OTHERS_MAX]:
+            self._remove(unused)
+        return kit
 
     def _start(self, options: ClusterOptions) -> Kit:
-        from .kit import Kit
-
         if self.is_elsewhere and options == self.options:
             raise ValueError(
                 "with a fixed port, all workers of pytest-xdist share one cluster, which this fixture would empty; "
                 "run these tests without -n, or without the fixed port"
             )
-        kit = Kit(
-            brokers=options.brokers,
-            controllers=options.controllers,
-            settings=options.settings,
-            secure=options.secure,
-            bucket=options.bucket,
-            spare=options.isolated,
-        )
+        if self._promised is not None and options == self.options:
+            kit = _kit_of(self._promised)
+            kit.core.addresses = self._addresses
+        else:
+            kit = _new_kit(options, self._topics)
         kit.core.variables = self.variables
-        kit.core.addresses = self._addresses if options == self.options else None
-        with contextlib.ExitStack() as on_error:
-            on_error.callback(kit.core.close)
-            kit.cluster.start()
-            for topic in self._topics:
-                replicas = topic.replicas and min(topic.replicas, options.brokers)
-                kit.topic(topic.name, topic.partitions, replicas=replicas, settings=topic.settings)
-            if self._topics:
-                kit.core.declare_topics()
-            on_error.pop_all()
         return kit
 
     def _reset(self, kit: Kit) -> None:
-        from ..deploy.machine.errors import DeployError
         from ..proto.errors import KafkaError
 
         try:
@@ -190,32 +192,45 @@ class KitPool:
             warnings.warn(f"the cluster could not be healed, so the next test gets a new one: {error}", stacklevel=1)
 
     def _remove(self, kit: Kit) -> None:
-        with self._lock:
-            self._kits = [entry for entry in self._kits if entry[1] is not kit]
-        kit.core.close()
+        is_default = kit is self._kit_for(self.options)
+        self._kits = [entry for entry in self._kits if entry[1] is not kit]
+        with contextlib.ExitStack() as stack:
+            if is_default and self._promised is not None:
+                stack.callback(self._promised.discard)
+            kit.core.close()
 
-    def _for_relay(self) -> Kit | None:
-        """Returns the kit of the default cluster, unless it cannot be started."""
-        with self._lock:
-            if (self._is_closed or self._start_error is not None) and self._running(self.options) is None:
-                return None
-            try:
-                return self._shared(self.options)
-            except Exception as error:  # noqa: BLE001  # a client would only say that no broker answers
-                self._start_error = error
-                print(f"klamm: the cluster for tests did not start: {error}", file=sys.stderr)
-                return None
+    def _close_promised(self) -> None:
+        if self._promised is not None:
+            with contextlib.suppress(DeployError):  # the host has ended, and left the cluster to its reaper
+                self._promised.close()
+        if self._host is not None:
+            self._host.close()
 
-    def _registry_ports(self) -> list[int]:
-        kit = self._for_relay()
-        return [] if kit is None else kit.core.client.registry.ports()
 
-    def _ports(self, *, of_kafka: bool) -> list[int]:
-        """Returns the ports of the default cluster's running brokers, starting with a different one each time."""
-        if (kit := self._for_relay()) is None:
-            return []
-        cluster = kit.cluster
-        running = filter(cluster.is_running, cluster.layout.brokers)
-        ports = [port for spec in running if (port := spec.kafka_port if of_kafka else spec.port)]
-        first = next(self._connections) % max(1, len(ports))
-        return ports[first:] + ports[:first]
+def _kit_of(promised: LazyCluster) -> Kit:
+    from .hosted_cluster import HostedCluster
+    from .kit import Kit
+
+    kit = Kit(HostedCluster(promised))
+    kit.core.baseline.empty_topics = promised.first_topics()
+    return kit
+
+
+def _new_kit(options: ClusterOptions, topics: Sequence[TopicOptions]) -> Kit:
+    from .cleaning import create_first_topics
+    from .kit import Kit
+
+    kit = Kit(
+        brokers=options.brokers,
+        controllers=options.controllers,
+        settings=options.settings,
+        secure=options.secure,
+        bucket=options.bucket,
+        spare=options.isolated,
+    )
+    with contextlib.ExitStack() as on_error:
+        on_error.callback(kit.core.close)
+        kit.cluster.start()
+        kit.core.baseline.empty_topics = create_first_topics(kit.core.client, topics)
+        on_error.pop_all()
+    return kit

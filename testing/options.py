@@ -10,6 +10,11 @@ from typing import Any, Final
 from ..deploy.machine.settings import as_texts
 from .environment import KAFKA_PLACEHOLDER, USUAL_VARIABLES
 
+TEST_SETTINGS: Final[Mapping[str, object]] = {
+    "transaction.state.log.num.partitions": 3,
+    "group.share.min.record.lock.duration.ms": 1_000,
+}
+"""These settings make tests faster, and change nothing that a client relies on."""
 _NAME: Final = re.compile(r"[A-Za-z0-9_.-]+")
 _MARK_ARGUMENTS: Final = ("brokers", "controllers", "settings", "secure", "bucket", "isolated")
 

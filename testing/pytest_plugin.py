@@ -48,6 +48,7 @@ KIT = pytest.StashKey["Kit"]()
 _POOL = pytest.StashKey[KitPool]()
 _EARLY_OPTIONS = pytest.StashKey[dict[str, Any]]()
 _LOG_SIZES = pytest.StashKey[dict[Path, int]]()
+_KIT_FIXTURES = frozenset({"_klamm_kit", "klamm_session"})
 _PORTS_VARIABLE = "KLAMM_FIXED_PORTS"  # tells the workers of xdist that their parent serves these ports
 _NO_REQUESTS = (
     "None: no program has reached the cluster. Its address is in KAFKA_BOOTSTRAP_SERVERS.\n"
@@ -124,16 +125,21 @@ def pytest_sessionstart(session: pytest.Session) -> None:
     if (option.klamm_port or option.klamm_registry_port) and not option.collectonly and not pool.is_elsewhere:
         try:
             with _clear_errors():
-                kit = pool.default()
-                if option.klamm_registry_port:
-                    kit.core.client.registry.start()
+                pool.start_promised(with_registry=bool(option.klamm_registry_port))
         except pytest.fail.Exception as error:
             raise pytest.UsageError(error.msg) from None
 
 
 def pytest_collection_finish(session: pytest.Session) -> None:
-    """Adopts the topics that the programs under test have created, now that they are all imported."""
-    _pool(session.config).adopt_topics()
+    """Adopts the topics that the programs under test have created, now that they are all imported.
+
+    A suite without Klamm's fixtures is never cleaned. It gets no kit, whose threads and imports might disturb it.
+    """
+    if any(_KIT_FIXTURES.intersection(getattr(item, "fixturenames", ())) for item in session.items):
+        from ..proto.errors import IllegalStateError
+
+        with contextlib.suppress(IllegalStateError):  # under gevent or eventlet, which the fixtures will report
+            _pool(session.config).adopt_topics()
 
 
 def _pool(config: pytest.Config) -> KitPool:

@@ -1,7 +1,7 @@
-"""An address that exists before its cluster does, for programs that read their configuration when they are imported.
+"""A TCP relay: a port that stays the same, in front of brokers or a registry whose ports may not exist yet.
 
-The first connection starts the cluster, so a session in which nobody connects starts none. Clients use the address only
-to find the brokers, and then connect to them directly. It also stays the same when a broken cluster is replaced.
+Clients use it only to find the brokers, and then connect to them directly. It needs real threads and the GIL, so the
+relays for a suite run outside its process: in `klamm run`, or in the host process of pytest (`lazy_cluster.py`).
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from typing import Final
 
 from ..deploy.machine.ports import PortReservation
 
-_HOST: Final = "127.0.0.1"
+HOST: Final = "127.0.0.1"
 _IPV6_HOST: Final = "::1"
 _CHUNK_BYTES: Final = 64 * 1024
 
@@ -35,10 +35,10 @@ class Relay:
         self._is_closed = False
         listeners = [
             socket.create_server((host, port), family=socket.AF_INET6 if host == _IPV6_HOST else socket.AF_INET)
-            for host in (_free_hosts(port) if port else [_HOST])
+            for host in (_free_hosts(port) if port else [HOST])
         ]
         self.port: int = listeners[0].getsockname()[1]
-        self.address = f"{_HOST}:{self.port}"
+        self.address = f"{HOST}:{self.port}"
         self._accepting = {listener: _start(self._accept, listener) for listener in listeners}
 
     def close(self) -> None:
@@ -67,7 +67,7 @@ class Relay:
         with client:
             for port in self._ports():
                 try:
-                    broker = socket.create_connection((_HOST, port))
+                    broker = socket.create_connection((HOST, port))
                 except OSError:
                     continue
                 with broker:
@@ -84,12 +84,12 @@ def _free_hosts(port: int) -> list[str]:
 
     :raises DeployError: the port is not free at one of them
     """
-    PortReservation(_HOST, port).close()
+    PortReservation(HOST, port).close()
     try:
         PortReservation(_IPV6_HOST, port).close()
     except OSError:  # this machine has no IPv6
-        return [_HOST]
-    return [_HOST, _IPV6_HOST]
+        return [HOST]
+    return [HOST, _IPV6_HOST]
 
 
 def _copy(source: socket.socket, target: socket.socket) -> None:

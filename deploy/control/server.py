@@ -1,7 +1,7 @@
 """The control server of a test cluster: one place for the faults, their counts and the requests seen.
 
-It runs in threads of the test's process. Brokers that were started with `--testing` connect to it, also after a
-restart, so counts hold for the whole cluster and outlive a broker. Its methods can be called from any thread.
+It runs in threads of the process that owns the cluster. Brokers that were started with `--testing` connect to it, also
+after a restart, so counts hold for the whole cluster and outlive a broker. Its methods can be called from any thread.
 """
 
 from __future__ import annotations

@@ -5,6 +5,7 @@ from __future__ import annotations
 import signal
 import subprocess
 import sys
+import venv
 from pathlib import Path
 
 import psutil
@@ -60,8 +61,93 @@ def test_plain_containers_in_a_network():
 
 
 def test_logins_are_refused():
-    with pytest.raises(Exception, match="TLS, logins"), KafkaContainer(security_protocol="SASL_PLAINTEXT"):
+    with pytest.raises(ConnectionError, match="SASL_PLAINTEXT"), KafkaContainer(security_protocol="SASL_PLAINTEXT"):
         pass
+    with pytest.raises(ConnectionError, match="SSL"):
+        DockerContainer("apache/kafka").with_env("KAFKA_LISTENERS", "SSL://:9093").start()
+"""
+OWN_CONTAINER = """# test_own.py
+import pytest
+from confluent_kafka.admin import AdminClient
+from testcontainers.core.container import DockerContainer
+
+
+class OwnKafka(DockerContainer):
+    def __init__(self):
+        super().__init__("confluentinc/cp-kafka:7.6.0")
+        self.host = self.get_docker_client().host()
+        self.with_exposed_ports(9093, 9094, 9095).with_envs(
+            KAFKA_LISTENERS="SSL://:9094,outside://0.0.0.0:9093,users://[::]:9095",
+            KAFKA_LISTENER_SECURITY_PROTOCOL_MAP="SSL:SSL,outside:PLAINTEXT,USERS:SASL_SSL",
+            KAFKA_SSL_KEYSTORE_LOCATION="/etc/kafka/secrets/server.jks",
+            KAFKA_SSL_CLIENT_AUTH="required",
+            KAFKA_SASL_ENABLED_MECHANISMS="GSSAPI",
+            KAFKA_SECURITY_INTER_BROKER_PROTOCOL="SSL",
+        )
+
+
+@pytest.fixture(scope="module")
+def kafka():
+    with OwnKafka() as kafka:
+        yield kafka
+
+
+def test_only_the_plain_listener_is_served(kafka):
+    assert AdminClient({"bootstrap.servers": f"{kafka.host}:{kafka.get_exposed_port(9093)}"}).list_topics(timeout=30)
+    for port, protocol in ((9094, "SSL"), (9095, "SASL_SSL")):
+        with pytest.raises(ConnectionError, match=f"{port}, which uses {protocol}"):
+            kafka.get_exposed_port(port)
+
+
+def test_each_start_is_logged(kafka):
+    wrapped = kafka.get_wrapped_container()
+    counts = []
+    for action in ("start", "stop", "start", "restart", "pause", "unpause"):
+        getattr(wrapped, action)()
+        counts.append(kafka.get_logs()[0].count(b"Kafka Server started"))
+    assert counts == [1, 1, 2, 3, 3, 3]
+    assert b"".join(wrapped.logs(stream=True)) == wrapped.logs()
+
+
+def test_a_container_that_never_started_can_be_stopped():
+    OwnKafka().stop()
+"""
+WITH_OWN_FIXTURE = """# test_own_fixture.py
+import pytest
+from kafka import KafkaProducer
+
+
+@pytest.mark.parametrize("time", [1, 2])
+def test_each_test_begins_empty(bootstrap_servers, time):
+    producer = KafkaProducer(bootstrap_servers=bootstrap_servers)
+    assert producer.send("orders", b"first", partition=2).get(timeout=30).offset == 0
+    producer.close()
+"""
+WITH_LOGIN = """# test_login.py
+from confluent_kafka import Producer
+
+
+def is_let_in(password):
+    answers = []
+    login = {"sasl.mechanism": "PLAIN", "sasl.username": "shop", "sasl.password": password}
+    address = {"bootstrap.servers": "localhost:PORT", "security.protocol": "SASL_PLAINTEXT"}
+    producer = Producer({**address, **login, "error_cb": lambda error: answers.append(error.name())})
+    producer.produce("orders", b"first", on_delivery=lambda error, _: answers.append(error))
+    while not {None, "_AUTHENTICATION"} & set(answers):
+        producer.poll(1)
+    return None in answers
+
+
+def test_only_the_right_password_is_accepted():
+    assert is_let_in("shop-secret")
+    assert not is_let_in("a guess")
+"""
+WITHOUT_KLAMM = """
+import importlib.util, socket, struct
+assert importlib.util.find_spec("klamm") is None
+with socket.create_connection(("localhost", PORT)) as broker:
+    broker.sendall(struct.pack(">ihhih", 10, 18, 0, 1, -1))
+    assert broker.recv(1)
 """
 BESIDE_A_CLUSTER = """
 set -e
@@ -114,13 +200,37 @@ def test_workers_share_the_fixed_port_and_are_refused_the_fixture(tmp_path: Path
     assert "without -n" in run_pytest(tmp_path, "1 passed, 1 error", "-p", "xdist.plugin", "-n2", "-Wignore", *options)
 
 
-@pytest.mark.parametrize("file", ["test_containers.py", "test_others.py"])
-def test_containers_start_without_docker(tmp_path: Path, port: int, file: str, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize(("file", "count"), [("test_containers.py", 1), ("test_others.py", 3), ("test_own.py", 3)])
+def test_containers_start_without_docker(
+    tmp_path: Path, port: int, file: str, count: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
     pytest.importorskip("testcontainers")
     monkeypatch.setenv("DOCKER_HOST", f"unix://{tmp_path}/none")
-    write_files(tmp_path, sample("suite-containers-test"), OTHER_CONTAINERS.replace("PORT", str(port)))
-    outcome = "1 passed" if file == "test_containers.py" else "3 passed"
-    run_pytest(tmp_path, outcome, file, "-Wignore", *options_of(sample("suite-containers-command")))
+    write_files(tmp_path, sample("suite-containers-test"), OTHER_CONTAINERS.replace("PORT", str(port)), OWN_CONTAINER)
+    run_pytest(tmp_path, f"{count} passed", file, "-Wignore", *options_of(sample("suite-containers-command")))
+
+
+def test_a_kit_takes_the_place_of_a_fixture(tmp_path: Path) -> None:
+    write_files(tmp_path, sample("suite-kit-fixture"), WITH_OWN_FIXTURE)
+    run_pytest(tmp_path, "2 passed", "-Wignore")
+
+
+def test_a_suite_logs_in(tmp_path: Path, port: int) -> None:
+    write_files(tmp_path, sample("suite-login-settings"), WITH_LOGIN.replace("PORT", str(port)))
+    run_pytest(tmp_path, "1 passed", "test_login.py", "-Wignore", f"--klamm-port={port}", "--klamm-brokers=1")
+
+
+def test_a_suite_logs_in_by_scram(tmp_path: Path, port: int) -> None:
+    with_scram = WITH_LOGIN.replace("PORT", str(port)).replace('"PLAIN"', '"SCRAM-SHA-512"')
+    write_files(tmp_path, with_scram)
+    run_shell(sample("suite-login-scram", {"9092": port, "pytest": "pytest test_login.py -Wignore"}), tmp_path)
+
+
+def test_run_serves_a_project_in_another_environment(tmp_path: Path, port: int) -> None:
+    venv.create(tmp_path / ".venv")
+    (tmp_path / "suite.py").write_text(WITHOUT_KLAMM.replace("PORT", str(port)))
+    command = sample("suite-older-python", {"9092": port, "-m pytest": "suite.py"}).splitlines()[-1]
+    run_shell(command, tmp_path)
 
 
 def test_run_returns_the_exit_code_and_leaves_nothing(
