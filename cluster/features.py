@@ -17,7 +17,12 @@ KAFKA_METADATA_VERSION: Final = 33
 """The level of the Apache Kafka whose protocol Klamm speaks: 4.4-IV2."""
 FIRST_METADATA_VERSION: Final = 35
 """The level of Klamm's first release. Metadata with a lower level are refused."""
-METADATA_VERSION: Final = FIRST_METADATA_VERSION
+MERGED_OBJECTS_VERSION: Final = 36
+"""From this level on, uploads merge small objects (rule B15).
+
+Earlier versions can read a merged object, but after `klamm recover` they may go back to the objects that it replaced.
+"""
+METADATA_VERSION: Final = MERGED_OBJECTS_VERSION
 """The newest level that this release supports."""
 
 UNKNOWN_FORMAT: Final = (

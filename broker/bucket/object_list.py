@@ -1,4 +1,4 @@
-"""The list of a partition's objects. The metadata name the last two, and each footer names up to 256 earlier ones."""
+"""The list of a partition's objects. The metadata name the last two, and each footer names 16 to 256 earlier ones."""
 
 from __future__ import annotations
 

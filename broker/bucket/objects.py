@@ -14,13 +14,14 @@ from __future__ import annotations
 import re
 import struct
 from collections.abc import Iterable, Iterator
+from itertools import groupby
 from typing import Final, NamedTuple
 
 from crc32c import crc32c
 
 from ...proto.bucket_pb2 import BlockAborts, ObjectFooter, RemoteObject
 from ...proto.identifiers import TopicId, TopicIdPartition
-from ...proto.records.batch import Buffer
+from ...proto.records.batch import Buffer, batches
 from ..log.producers.open_transactions import AbortMarker
 from .store import DamagedObjectError
 
@@ -29,8 +30,11 @@ BLOCK_BYTES: Final = 4 << 20
 OBJECT_BYTES: Final = 32 << 20
 BLOCKS_MAX: Final = 16
 """In one object. The controllers keep the entries of two objects, which must stay small."""
+EARLIER_MIN: Final = 16
 EARLIER_MAX: Final = 256
-"""How many earlier objects a footer names."""
+"""How many earlier objects a footer names. More make a long list quicker to load, but would dwarf a small object."""
+_BYTES_PER_EARLIER: Final = 1 << 10
+"""Between these limits, a footer names one earlier object for this many bytes of its own blocks."""
 TRAILER: Final = struct.Struct(">II")
 _KEY: Final = re.compile(
     rf"[^/]+/{LOGS}(?P<topic_id>[0-9a-f]{{32}})/(?P<partition>\d+)/"
@@ -138,6 +142,19 @@ def decode_footer(key: str, data: Buffer) -> ObjectFooter:
     raise DamagedObjectError(f"the footer of {key} is damaged")
 
 
+class _Abort(NamedTuple):
+    """An entry of `BlockAborts`. Entries sort in the order in which a block stores them."""
+
+    first_offset: int
+    producer_id: int
+    marker_offset: int
+
+
+def _aborts_of(block: Block, data: Buffer) -> Iterator[_Abort]:
+    aborts = BlockAborts.FromString(bytes(data[block.records_bytes :]))
+    return map(_Abort, aborts.first_offsets, aborts.producer_ids, aborts.marker_offsets)
+
+
 class ObjectWriter:
     """Builds one object. Add batches to `data`, and end each block."""
 
@@ -157,12 +174,41 @@ class ObjectWriter:
         return self._position >= OBJECT_BYTES or len(self.entry.blocks) >= BLOCKS_MAX
 
     def end_block(self, end_offset: int, max_timestamp: int, leader_epoch: int, aborted: Iterable[AbortMarker]) -> None:
+        transactions = [_Abort(marker.first_offset, marker.producer_id, marker.offset) for marker in aborted]
+        self._end_block(end_offset, max_timestamp, leader_epoch, transactions)
+
+    def add_blocks(self, blocks: Iterable[tuple[Block, Buffer]]) -> None:
+        """Adds consecutive blocks of other objects, with their checked bytes. Those of one epoch become one block."""
+        for leader_epoch, of_epoch in groupby(blocks, key=lambda pair: pair[0].leader_epoch):
+            transactions: set[_Abort] = set()  # several blocks can name the same one
+            max_timestamp = -1
+            for block, data in of_epoch:
+                self.data += data[: block.records_bytes]
+                transactions.update(_aborts_of(block, data))
+                max_timestamp = max(max_timestamp, block.max_timestamp)
+            self._end_block(block.end_offset, max_timestamp, leader_epoch, sorted(transactions))
+
+    def add_front(self, block: Block, data: Buffer, below: int) -> None:
+        """Adds the batches of another object's block that begin below an offset. `data` are its checked bytes."""
+        end_offset = min(below, block.end_offset)
+        max_timestamp = -1
+        for position, header in batches(data[: block.records_bytes]):
+            if header.base_offset >= below:
+                break
+            self.data += data[position : position + header.size_bytes]
+            end_offset = max(end_offset, header.next_offset)
+            max_timestamp = max(max_timestamp, header.newest_timestamp)
+        if self.open_bytes:
+            begun = [abort for abort in _aborts_of(block, data) if abort.first_offset < end_offset]
+            self._end_block(end_offset, max_timestamp, block.leader_epoch, begun)
+
+    def _end_block(self, end_offset: int, max_timestamp: int, leader_epoch: int, aborted: Iterable[_Abort]) -> None:
         records_bytes = self.open_bytes
         aborts = BlockAborts()
-        for marker in aborted:
-            aborts.producer_ids.append(marker.producer_id)
-            aborts.first_offsets.append(marker.first_offset)
-            aborts.marker_offsets.append(marker.offset)
+        for transaction in aborted:
+            aborts.producer_ids.append(transaction.producer_id)
+            aborts.first_offsets.append(transaction.first_offset)
+            aborts.marker_offsets.append(transaction.marker_offset)
         self.data += aborts.SerializeToString()
         with memoryview(self.data) as view:
             crc = crc32c(view[self._position :])
@@ -181,7 +227,8 @@ class ObjectWriter:
         """Adds the footer, which names this object and those before it. `data` and `entry` are then complete."""
         self.entry.key = key
         footer.entry.CopyFrom(self.entry)
-        footer.earlier.extend(earlier[-EARLIER_MAX:])
+        earlier_count = min(max(EARLIER_MIN, len(self.data) // _BYTES_PER_EARLIER), EARLIER_MAX)
+        footer.earlier.extend(earlier[-earlier_count:])
         body = footer.SerializeToString()
         self.data += body + TRAILER.pack(len(body), crc32c(body))
         self.entry.size_bytes = len(self.data)

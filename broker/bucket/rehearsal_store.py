@@ -9,7 +9,7 @@ from .store import Listed, MissingObjectError, Store
 
 
 class RehearsalStore:
-    """A `Store` that shows the objects of two stores, and writes only to its own. No key is in both."""
+    """A `Store` that shows the objects of two stores, and writes only to its own."""
 
     def __init__(self, original: Store, own: Store) -> None:
         self._original = original
@@ -25,8 +25,12 @@ class RehearsalStore:
             return await self._original.get(key, start, end)
 
     async def list(self, prefix: str) -> AsyncIterator[Listed]:
-        for store in (self._own, self._original):
-            async for listed in store.list(prefix):
+        own_keys = set()
+        async for listed in self._own.list(prefix):
+            own_keys.add(listed.key)
+            yield listed
+        async for listed in self._original.list(prefix):
+            if listed.key not in own_keys:  # the restore has copied some objects
                 yield listed
 
     async def delete(self, key: str) -> None:

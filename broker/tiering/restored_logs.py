@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
-from contextlib import aclosing, contextmanager
+from contextlib import aclosing, contextmanager, suppress
 from functools import partial
 from typing import Any, Final, TypeVar
 
@@ -22,6 +22,7 @@ from ...transport.background import start_awaited
 from ...transport.cancellation import end_tasks
 from ..bucket.object_list import ObjectList, read_footer
 from ..bucket.objects import Block
+from ..bucket.rehearsal_store import RehearsalStore
 from ..bucket.round_objects import decode_tail
 from ..bucket.store import DamagedObjectError, Store, UnreadableObjectError
 from ..coordination.batches import decode_batch, encode_batch
@@ -34,6 +35,7 @@ from ..transactions.metadata import PRODUCER_EPOCH_MAX, TransactionMetadata
 from ..transactions.records import transaction_record
 from ..transactions.replay import TransactionReplay
 from .restored_groups import RestoredGroups
+from .rules import still_mergeable
 
 T = TypeVar("T")
 
@@ -182,6 +184,26 @@ async def write_logs(
 
     for partition in partitions.values():
         partition.finish(image, plan.restored_ms)
+
+
+async def copy_mergeable_objects(store: RehearsalStore, image: MetadataImage) -> None:
+    """Gives a rehearsal its own copies of the small objects that the original may merge and then delete (rule B15).
+
+    A rehearsal cannot pin them, because it never writes to the original's bucket.
+
+    :raises BucketError: one of the two stores has failed.
+    """
+
+    async def copy(record: RemoteLogRecord) -> None:
+        with suppress(UnreadableObjectError):  # the brokers report damaged history, as after any restore
+            listed = await ObjectList.load(store, record)
+            for entry in still_mergeable(listed.objects):
+                with suppress(UnreadableObjectError):
+                    await store.put(entry.key, await store.get(entry.key))
+
+    records = [record for record in image.remote_logs.values() if record.is_tiered and still_mergeable(record.newest)]
+    async for _ in _in_order(partial(copy, record) for record in records):
+        pass
 
 
 async def _in_order(calls: Iterable[Callable[[], Coroutine[Any, Any, T]]]) -> AsyncGenerator[T, None]:

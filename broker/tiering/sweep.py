@@ -8,6 +8,9 @@ The objects of partitions go by a *horizon*: the metadata of the oldest restore 
 horizon does not list, and whose generation is not above the horizon's, is in no later list either
 (`controller/decisions/remote_logs.py`). So several brokers may sweep at the same time. None is deleted for its age.
 
+That does not hold across `klamm recover`, after which a leader can adopt an upload that was never committed. So the
+objects of partitions are left alone until the horizon is from after the last recovery.
+
 A cluster that was taken over is left alone for remote.log.backup.retention.ms, so that the restore can be repeated with
 another `--at`. Objects that other restored clusters read stay for as long as those need them (`pins.py`).
 """
@@ -55,9 +58,12 @@ _SWEEP_MS_MAX: Final = 3_600_000
 class Sweeper:
     """Sweeps a bucket. It lists the objects only if there is a new restore point, or some time has passed."""
 
-    def __init__(self, bucket: Bucket, retention_ms: Callable[[], int], clock: Clock) -> None:
+    def __init__(
+        self, bucket: Bucket, retention_ms: Callable[[], int], recovery_offset: Callable[[], int], clock: Clock
+    ) -> None:
         self._bucket = bucket
         self._retention_ms = retention_ms
+        self._recovery_offset = recovery_offset
         self._clock = clock
         self._last: RestorePointName | None = None  # what the last sweep went by
         self._horizon: RestorePointName | None = None
@@ -92,7 +98,7 @@ class Sweeper:
             image = await oldest_image(bucket, kept) or last.image
             pins = await Pins.read(bucket)
             self.pinned_by = pins.cluster_ids
-            count += await sweep(bucket, image, pins)
+            count += await sweep(bucket, image, pins, self._recovery_offset)
             self._horizon = horizon
             self._swept_ms = now_ms
         self._last = last.name
@@ -165,12 +171,18 @@ async def _leftovers(bucket: Bucket, prefix: str) -> AsyncIterator[str]:
             yield key
 
 
-async def sweep(bucket: Bucket, horizon: MetadataImage, pins: Pins) -> int:
+async def sweep(bucket: Bucket, horizon: MetadataImage, pins: Pins, recovery_offset: Callable[[], int]) -> int:
     """Deletes objects of partitions and the pins that have ended, and returns how many.
+
+    `recovery_offset` returns that of the last recovery. Brokers run on during a recovery, so it can change at any time.
 
     :raises BucketError: try again.
     """
-    count = await _delete_all(bucket, (key async for key in _unneeded(bucket, horizon) if not pins.keep(key)))
+
+    def may_delete(key: str) -> bool:
+        return horizon.recovery.offset == recovery_offset() and not pins.keep(key)
+
+    count = await _delete_all(bucket, (key async for key in _unneeded(bucket, horizon) if may_delete(key)))
     return count + await _delete_all(bucket, _as_async(pins.ended_keys))
 
 

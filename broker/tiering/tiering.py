@@ -109,7 +109,7 @@ class Tiering:
         self._tasks: dict[Hashable, asyncio.Task[None]] = {}
         self._review_ms = 0
         self._scrub_ms = clock.monotonic_ms() + _SCRUB_MS
-        self._sweeper = Sweeper(bucket, lambda: self.backup_retention_ms, clock)
+        self._sweeper = Sweeper(bucket, lambda: self.backup_retention_ms, lambda: self.recovery.offset, clock)
         self._inventory = Inventory(bucket, self._partitions, self.uploaders, config.backup_interval_ms)
         self._was_damaged = False  # whether there was damage at the last `_announce_damage`
         self.restore_points: Final = RestorePoints(
@@ -137,6 +137,10 @@ class Tiering:
     @property
     def recovery(self) -> Recovery:
         return self._partitions.image.recovery
+
+    @property
+    def metadata_version(self) -> int:
+        return self._partitions.image.metadata_version
 
     def replica_created(self, partition: Partition) -> None:
         """Lets a new replica read from the bucket."""
@@ -335,7 +339,8 @@ class Tiering:
         elif history.damaged:
             block = min(history.damaged, key=lambda block: block.base_offset)
             first_offset = block.base_offset
-            lost_ends = [lost.end_offset for lost in history.damaged if lost.base_offset < end_offset]
+            # The disk may still have the later records of a merged block. Those need not be given up.
+            lost_ends = [min(lost.end_offset, end_offset) for lost in history.damaged if lost.base_offset < end_offset]
             end_offset = max(lost_ends, default=block.end_offset)
             reason = f"The object {history.damaged[block]}"
         elif (

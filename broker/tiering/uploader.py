@@ -12,7 +12,7 @@ response is lost, the next step sees the outcome in the metadata.
     old objects hold records that compaction has removed         the same, once per remote.log.backup.retention.ms
     remote.storage.enable was set                                the tiered flag, with the log's start offset
     retention or DeleteRecords has deleted records               a later start offset
-    records are due for an upload (`rules.py`)                   one more object
+    records are due for an upload (`rules.py`)                   one more object, which may replace small ones
 """
 
 from __future__ import annotations
@@ -25,16 +25,18 @@ from typing import Final, NamedTuple, Protocol
 
 from ...cluster.clock import Clock
 from ...cluster.confirmed_clock import confirmed_wall_ms
+from ...cluster.features import MERGED_OBJECTS_VERSION
 from ...cluster.recovery import Recovery
 from ...cluster.remote_log import following
 from ...proto.bucket_pb2 import ObjectFooter, RemoteLogRecord, RemoteObject
 from ...proto.errors import ErrorCode, KafkaError, KafkaStorageError
 from ...proto.identifiers import Offset
+from ...proto.records.batch import Buffer
 from ..bucket.bucket import Bucket
 from ..bucket.downloading import Downloading
 from ..bucket.history import History
 from ..bucket.object_list import read_unlisted_footer
-from ..bucket.objects import BLOCK_BYTES, Name, ObjectWriter, end_of, folder_of, records_bytes_of
+from ..bucket.objects import BLOCK_BYTES, Block, Name, ObjectWriter, blocks_of, end_of, folder_of, records_bytes_of
 from ..bucket.store import BucketError, DamagedObjectError, Listed, UnreadableObjectError
 from ..log.copy_source import LogChangedError, bytes_from, position_of, producers_at
 from ..log.producers.producer_state import ProducerStates
@@ -42,7 +44,7 @@ from ..log.retention import SegmentAge
 from ..replication.leader_replica import LeaderReplica
 from ..replication.partition import Partition
 from .copying import encode_producers, fill_object
-from .rules import Backlog, is_upload_due, retained_from
+from .rules import Backlog, is_upload_due, objects_to_merge, retained_from
 
 logger = logging.getLogger(__name__)
 
@@ -63,6 +65,9 @@ class UploadHost(Protocol):
 
     @property
     def recovery(self) -> Recovery: ...
+
+    @property
+    def metadata_version(self) -> int: ...
 
     async def commit(
         self, partition: Partition, leader: LeaderReplica, old: RemoteLogRecord, new: RemoteLogRecord
@@ -371,15 +376,15 @@ class Uploader:
             await fill_object(writer, log, stable_offset, producers, check)
             if not writer.entry.blocks:
                 raise LogChangedError(f"{partition} has no stable batch at offset {offset}")
-            name = Name(partition.topic_id_partition, offset, writer.end_offset, old.generation + 1)
+            kept = objects
+            if up_to is None and host.metadata_version >= MERGED_OBJECTS_VERSION:
+                kept, writer = await self._merge(objects, writer, start)
+            name = Name(partition.topic_id_partition, writer.entry.base_offset, writer.end_offset, old.generation + 1)
             snapshot = encode_producers(producers, log)
             footer = ObjectFooter(producers=snapshot, start_offset=start, is_tiered=old.is_tiered)
-            writer.finish(name.key(host.bucket.prefix, os.urandom(8)), objects, footer)
-            await host.bucket.put(writer.entry.key, writer.data)
-            # Read the object back, because some servers store data that was damaged in transit.
-            if writer.data != await host.bucket.get(writer.entry.key):
-                raise BucketError(f"{writer.entry.key} was not stored as it was sent")
-            objects.append(writer.entry)
+            writer.finish(name.key(host.bucket.prefix, os.urandom(8)), kept, footer)
+            await self._put(writer)
+            objects[len(kept) :] = [writer.entry]
             offset = writer.end_offset
             self.leader.keep_producers(writer.end_offset, snapshot)
             # Compaction has removed records in favor of newer ones below `cleaned_by`. The same commit must include
@@ -391,6 +396,40 @@ class Uploader:
         self._unfinished_basis = None
         self._unfinished_objects = []
         return self._record(old, objects, start)
+
+    async def _merge(
+        self, objects: list[RemoteObject], writer: ObjectWriter, start: int
+    ) -> tuple[list[RemoteObject], ObjectWriter]:
+        """Merges the small objects at the end of `objects` with the new one in `writer` (rule B15).
+
+        Returns the objects that stay, and the writer of the one that follows them. The small objects are downloaded,
+        because the disk of a quiet tiered partition seldom still has their records. If one cannot be read, nothing is
+        merged, so that the new records need not wait.
+        """
+        # A new object would prolong the stay of records that were deleted, or that compaction may have removed.
+        from_offset = max(start, self._log.compaction.cleaned_to, *(block.end_offset for block in self.history.damaged))
+        replaced = objects_to_merge(self.partition.config, objects, writer.entry, from_offset=from_offset)
+        if not replaced:
+            return objects, writer
+
+        blocks: list[tuple[Block, Buffer]] = []
+        for entry in replaced:
+            for block in blocks_of(entry):
+                try:
+                    data = await self._host.bucket.get(block.key, block.position, block.position + block.size_bytes)
+                    block.check(data)  # or the checksum of the merged block would hide the damage
+                except BucketError as error:
+                    self.history.note(block, error)
+                    return objects, writer
+                blocks.append((block, data))
+        blocks.extend(
+            (block, writer.data[block.position : block.position + block.size_bytes])
+            for block in blocks_of(writer.entry)
+        )
+
+        merged = ObjectWriter(replaced[0].base_offset, writer.entry.created_ms)
+        merged.add_blocks(blocks)
+        return objects[: -len(replaced)], merged
 
     async def _producers_at(self, offset: int) -> ProducerStates:
         if self.leader.uploaded_producers is not None:
@@ -415,29 +454,92 @@ class Uploader:
         Recovered metadata may be older than the bucket. The list is then rebuilt from the footer of the newest object
         that matches the log.
         """
+        partition = self.partition
+        # Below this offset, only the bucket is sure to have a tiered partition's records.
+        history_end = max(old.end_offset if old.is_tiered else 0, self._log.log_start_offset)
+        unlisted = await self._find_unlisted(old, history_end)
+        if unlisted is None:
+            return following(old)
+
+        generation, footer = unlisted
+        if footer.is_tiered and not (partition.config.tiered or partition.config.remote_log_delete_on_disable):
+            raise BucketError(
+                f"{partition.topic} was tiered before the recovery; set remote.storage.enable=true to get its "
+                "history back, or remote.log.delete.on.disable=true to give it up"
+            )
+        objects = list(footer.earlier)
+        if self._matches_log(footer.entry):
+            objects.append(footer.entry)
+        elif _has_history_below(history_end, footer, old):
+            generation = max(generation, self._host.recovery.offset)
+            objects.append(await self._copy_front(footer, history_end, generation))
+        elif not (footer.is_tiered and objects and self._matches_log(objects[-1])):
+            return self._record(old, [], self._log.log_start_offset)  # everything is uploaded again from the disk
+        new = self._record(old, objects, max(old.start_offset, footer.start_offset))
+        new.generation = generation
+        new.is_tiered = partition.config.tiered and (old.is_tiered or footer.is_tiered)
+        logger.warning("objects_adopted partition=%s from=%d to=%d", partition, old.end_offset, new.end_offset)
+        return new
+
+    def _matches_log(self, entry: RemoteObject) -> bool:
+        return self.partition.bucket.log_continues(end_of(entry), entry.blocks[-1].leader_epoch)
+
+    async def _find_unlisted(self, old: RemoteLogRecord, history_end: int) -> tuple[int, ObjectFooter] | None:
+        """Returns the generation and the footer of the object to adopt, or None if there is none.
+
+        An object that a later one has replaced is never chosen, because a sweep deletes it. The later one is returned,
+        although it does not match the log, if it has records that the disk lacks, or has replaced objects of `old`.
+        """
         bucket = self._host.bucket
         partition = self.partition
         listing = bucket.list(folder_of(bucket.prefix, partition.topic_id_partition))
         candidates = [(name, listed) async for listed in listing if (name := Name.of(listed.key))]
+        passed_over: list[Name] = []  # objects that do not match the log, and that the disk can do without
+        replacing: list[tuple[int, ObjectFooter]] = []  # the others that do not match it
         for name, listed in sorted(candidates, key=_upload_order, reverse=True):
             if name.generation <= old.generation or (old.is_tiered and name.end_offset < old.end_offset):
                 continue
+            if any(later.generation > name.generation and later.base_offset < name.end_offset for later in passed_over):
+                continue
+            if any(generation > name.generation for generation, _ in replacing):
+                break
             try:
                 footer = await read_unlisted_footer(bucket, listed)
             except UnreadableObjectError:
                 continue
-            if partition.bucket.log_continues(name.end_offset, footer.entry.blocks[-1].leader_epoch):
-                if footer.is_tiered and not (partition.config.tiered or partition.config.remote_log_delete_on_disable):
-                    raise BucketError(
-                        f"{partition.topic} was tiered before the recovery; set remote.storage.enable=true to get its "
-                        "history back, or remote.log.delete.on.disable=true to give it up"
-                    )
-                new = self._record(old, [*footer.earlier, footer.entry], max(old.start_offset, footer.start_offset))
-                new.generation = name.generation
-                new.is_tiered = partition.config.tiered and (old.is_tiered or footer.is_tiered)
-                logger.warning("objects_adopted partition=%s from=%d to=%d", partition, old.end_offset, new.end_offset)
-                return new
-        return following(old)
+            if self._matches_log(footer.entry):
+                return name.generation, footer
+            replaces_backup = not old.is_tiered and name.base_offset < old.end_offset
+            if replaces_backup or _has_history_below(history_end, footer, old):
+                replacing.append((name.generation, footer))
+            elif name.base_offset >= history_end or not (footer.is_tiered or old.is_tiered):
+                passed_over.append(name)
+        # Of several attempts at one generation, only that of the last leader can have been committed.
+        return max(replacing, key=_last_leader_epoch, default=None)
+
+    async def _copy_front(self, footer: ObjectFooter, end_offset: int, generation: int) -> RemoteObject:
+        """Uploads the batches of an object that begin below `end_offset` as a new object, and returns its entry."""
+        bucket = self._host.bucket
+        writer = ObjectWriter(footer.entry.base_offset, footer.entry.created_ms)
+        for block in blocks_of(footer.entry):
+            if block.base_offset < end_offset:
+                data = await bucket.get(block.key, block.position, block.position + block.size_bytes)
+                block.check(data)
+                writer.add_front(block, data, end_offset)
+        self._check()
+        snapshot = encode_producers(await self._producers_at(writer.end_offset), self._log)
+        name = Name(self.partition.topic_id_partition, writer.entry.base_offset, writer.end_offset, generation)
+        new_footer = ObjectFooter(producers=snapshot, start_offset=footer.start_offset, is_tiered=True)
+        writer.finish(name.key(bucket.prefix, os.urandom(8)), list(footer.earlier), new_footer)
+        await self._put(writer)
+        return writer.entry
+
+    async def _put(self, writer: ObjectWriter) -> None:
+        bucket = self._host.bucket
+        await bucket.put(writer.entry.key, writer.data)
+        # Read the object back, because some servers store data that was damaged in transit.
+        if writer.data != await bucket.get(writer.entry.key):
+            raise BucketError(f"{writer.entry.key} was not stored as it was sent")
 
     def _record(self, old: RemoteLogRecord, objects: Sequence[RemoteObject], start: int) -> RemoteLogRecord:
         """Returns the metadata record that follows `old`. It lists these objects from the offset `start` on."""
@@ -449,6 +551,17 @@ class Uploader:
         del new.newest[:]
         new.newest.extend(kept[-2:])
         return new
+
+
+def _has_history_below(offset: int, footer: ObjectFooter, old: RemoteLogRecord) -> bool:
+    """Returns True if a tiered object reaches across an offset, and has records below it that are not deleted."""
+    start = max(footer.entry.base_offset, footer.start_offset, old.start_offset)
+    return footer.is_tiered and start < offset < end_of(footer.entry)
+
+
+def _last_leader_epoch(candidate: tuple[int, ObjectFooter]) -> int:
+    _, footer = candidate
+    return footer.entry.blocks[-1].leader_epoch
 
 
 def _upload_order(candidate: tuple[Name, Listed]) -> tuple[int, int]:

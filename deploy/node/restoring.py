@@ -9,6 +9,7 @@ It can be interrupted at any point, and run again:
     5. the files of step 1 are removed
 
 Below the old cluster's prefix, it only adds a pin for the history of tiered topics (`broker/tiering/pins.py`).
+A rehearsal cannot do that, so it first copies the few objects that the original may still merge.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ from contextlib import AsyncExitStack
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from ...broker.bucket.rehearsal_store import RehearsalStore
 from ...broker.bucket.round_objects import (
     RESTORE_POINTS,
     RestorePointName,
@@ -36,7 +38,7 @@ from ...broker.log.folder.config import LogManagerConfig
 from ...broker.log.folder.meta_properties import MetaProperties, write_meta_properties
 from ...broker.log.folder.names import is_partition_folder
 from ...broker.log.log_config import LogConfig
-from ...broker.tiering.restored_logs import RestoredPartition, write_logs
+from ...broker.tiering.restored_logs import RestoredPartition, copy_mergeable_objects, write_logs
 from ...cluster.image import MetadataImage
 from ...cluster.process.file_system import FileSystem, write_file_atomically
 from ...cluster.process.folder_owner import LOCK
@@ -213,6 +215,8 @@ class Machine:
         self.check_metadata(old)
         secret = secrets.token_bytes(SECRET_BYTES)
         recovery = plan_restore(old, plan, self.users, secret)
+        if is_first and isinstance(self.store, RehearsalStore):
+            await copy_mergeable_objects(self.store, old)
         async with AsyncExitStack() as stack:
             disks: dict[int, LogDirs] = {}
             for config, files in self._with_workers(plan.workers):

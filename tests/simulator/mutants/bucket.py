@@ -6,11 +6,13 @@ from typing import Final
 
 from klamm.broker.bucket.downloads import Downloads
 from klamm.broker.bucket.history import History
+from klamm.broker.bucket.objects import ObjectWriter
 from klamm.broker.log import log_retention
 from klamm.broker.replication.partition import Partition
-from klamm.broker.tiering import sweep
+from klamm.broker.tiering import sweep, uploader
 from klamm.broker.tiering.tiering import Tiering
 from klamm.broker.tiering.uploader import Uploader
+from klamm.deploy.node.restoring import Machine
 from simulator.mutants.mutant import Change, Mutant, rewrite
 from simulator.oracles.breach import Rule
 
@@ -32,7 +34,7 @@ MUTANTS: Final = (
         "A leader lists an object as soon as its put has succeeded.",
         "Some S3 servers store what was damaged on its way.",
         "B1",
-        rewrite(Uploader, "_copy", ("writer.data != await host.bucket.get(writer.entry.key)", "False")),
+        rewrite(Uploader, "_put", ("writer.data != await bucket.get(writer.entry.key)", "False")),
     ),
     _mutant(
         "upload_begins_at_its_segment",
@@ -158,6 +160,55 @@ MUTANTS: Final = (
         "KAFKA-20033: the metadata grow with the history.",
         "B12",
         rewrite(Uploader, "_record", ("kept[-2:]", "kept")),
+    ),
+    _mutant(
+        "merge_forgets_earlier_aborts",
+        "A merged block names only the aborted transactions of its last part.",
+        "Consumers with read_committed get aborted records.",
+        "B7",
+        rewrite(ObjectWriter, "add_blocks", ("transactions.update(", "transactions = set(")),
+    ),
+    _mutant(
+        "merge_trusts_its_download",
+        "A leader merges small objects without checking their bytes.",
+        "Damaged records get a valid checksum, and replace the object that could have been put back.",
+        "B2",
+        rewrite(Uploader, "_merge", ("block.check(data)", "pass")),
+    ),
+    _mutant(
+        "merge_ignores_sizes",
+        "Each upload replaces the small objects before it, however much larger they are.",
+        "The same bytes are uploaded again every hour, and all copies stay for the restore points.",
+        "B15",
+        rewrite(uploader, "objects_to_merge", ("2 * max(sizes) <= merged_bytes", "merged_bytes")),
+    ),
+    _mutant(
+        "merge_before_the_upgrade",
+        "A leader merges small objects at any level of metadata.version.",
+        "After a rollback and a recovery, the older version lists replaced objects, which a sweep deletes.",
+        "B15",
+        rewrite(Uploader, "_copy", ("host.metadata_version >= MERGED_OBJECTS_VERSION", "True")),
+    ),
+    _mutant(
+        "recovery_forgets_a_merged_front",
+        "After a recovery, a leader passes over a merged object within which its log ends.",
+        "The records that have left the disk are only in that object, because a sweep deletes those that it replaced.",
+        "B15",
+        rewrite(uploader, "_has_history_below", ("footer.is_tiered and", "False and")),
+    ),
+    _mutant(
+        "rehearsal_copies_nothing",
+        "A rehearsal reads the small objects of the original.",
+        "It has no pin, so it loses their records a day after the original has merged them.",
+        "B15",
+        rewrite(Machine, "_carry_out", ("isinstance(self.store, RehearsalStore)", "False")),
+    ),
+    _mutant(
+        "sweep_ignores_recoveries",
+        "A sweep goes by a restore point from before the last recovery.",
+        "It deletes an abandoned upload that a leader has adopted since.",
+        "B6",
+        rewrite(sweep, "sweep", ("horizon.recovery.offset == recovery_offset()", "True")),
     ),
     _mutant(
         "new_replica_lacks_the_producers",

@@ -1,4 +1,4 @@
-"""Checks rules B1 to B12 at each commit of the controllers, each call to the bucket, and each read.
+"""Checks rules B1 to B12 and B15 at each commit of the controllers, each call to the bucket, and each read.
 
 The truth is what leaders have appended. An unclean election forks it, so each leader epoch has its own *lineage*: the
 batches of the epoch that its log continues, and then its own.
@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from klamm.broker.bucket import downloads
-from klamm.broker.bucket.objects import Name, ObjectWriter, blocks_of, end_of
+from klamm.broker.bucket.objects import Block, Name, ObjectWriter, blocks_of, end_of, records_bytes_of
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.replication import offset_lookup
 from klamm.broker.replication.fetch import Reader
@@ -76,6 +76,7 @@ class BucketOracle(Findings):
         hooks.after(PartitionLog, "advance_log_start_to", self._start_advanced)
         hooks.after(PartitionLog, "take_producers", lambda *_: self.seen.update(["skips"]))
         hooks.after(ObjectWriter, "finish", self._finished)
+        hooks.after(ObjectWriter, "add_blocks", self._merged)
         hooks.after(MetadataStateMachine, "apply", lambda _, machine, *__: self._committed(machine.image))
         hooks.after(Reader, "_read_one", self._read)
         hooks.after(offset_lookup, "_list_offset", self._looked_up)
@@ -156,6 +157,13 @@ class BucketOracle(Findings):
 
     def _finished(self, _: None, writer: ObjectWriter, key: str, earlier: list[RemoteObject], __: Any) -> None:
         self._written[key] = writer.entry, earlier[-1].key if earlier else "", bytes(writer.data)
+
+    def _merged(self, _: None, writer: ObjectWriter, blocks: list[tuple[Block, Any]]) -> None:
+        self.seen["merges"] += 1
+        for key in sorted({block.key for block, _ in blocks} & self._written.keys()):
+            entry, _, _ = self._written[key]
+            if 2 * records_bytes_of(entry) > records_bytes_of(writer.entry):
+                self.report("B15", f"{key} is uploaded again in an object of less than twice its size")
 
     def _called(self, kind: str, key: str) -> None:
         if kind == "put":

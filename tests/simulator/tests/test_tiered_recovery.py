@@ -2,10 +2,17 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import pytest
+from klamm.broker.bucket.objects import Name
+from klamm.broker.bucket.store import BucketError, Listed
 from klamm.proto.errors import KafkaTimeoutError
 from klamm.proto.problems_pb2 import ProblemKind
+from klamm.proto.records.batch import Buffer
 from simulator.damage.lost_quorum import metadata_copies, recover_from_copies
+from simulator.machine.bucket import SimulatedBucket
+from simulator.worlds.bucket_backup import Cluster, numbered, run
 from simulator.worlds.tiered_topic import KEPT, TIERED, T, Tiered, with_topic
 
 NOT_TIERED = {"segment.bytes": "1000"}
@@ -79,3 +86,43 @@ def test_no_records_are_deleted_while_it_is_unknown_whether_their_topic_is_tiere
         assert await it.read() == [29]
 
     with_topic(scenario, NOT_TIERED, brokers=1)
+
+
+@pytest.mark.rules("B5", "B6")
+@pytest.mark.mutant("sweep_ignores_recoveries")
+def test_a_sweep_spares_an_abandoned_upload_that_a_recovery_has_adopted(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Two attempts have the same records and generation. The restore points from before the recovery list the other."""
+    monkeypatch.setattr("klamm.broker.tiering.restore_points.FULL_EVERY_MS", 1)
+    monkeypatch.setattr("klamm.broker.tiering.sweep._SWEEP_MS_MAX", 1_000)
+    abandoned: list[str] = []
+
+    def abandoned_last(candidate: tuple[Name, Listed]) -> bool:
+        _, listed = candidate
+        return listed.key in abandoned
+
+    monkeypatch.setattr("klamm.broker.tiering.uploader._upload_order", abandoned_last)  # chance decides otherwise
+
+    async def scenario(it: Cluster) -> None:
+        async def lose_first_response(key: str, data: Buffer) -> None:
+            await SimulatedBucket.put(it.bucket, key, data)
+            if Name.of(key) and not abandoned:
+                abandoned.append(key)
+                raise BucketError("no answer in time")
+
+        await it.create({"remote.storage.enable": "true", "local.retention.ms": "1", "retention.ms": "-1"})
+        await asyncio.sleep(5)
+        old_copies = metadata_copies(it.world)
+        monkeypatch.setattr(it.bucket, "put", lose_first_response)
+        await it.write(range(1))
+        await asyncio.sleep(5)
+        await it.back_up()
+        await asyncio.sleep(10)
+
+        recover_from_copies(it.world, old_copies)
+        await asyncio.sleep(20)
+        await it.back_up()
+        await asyncio.sleep(120)
+        assert [key for key in it.bucket.objects if Name.of(key)] == abandoned
+        assert await it.values() == numbered(range(1))
+
+    run(scenario, retention_ms=40_000)

@@ -1,4 +1,4 @@
-"""A whole cluster with a bucket, whose objects, blocks and limits are tiny (rules B1 to B12).
+"""A whole cluster with a bucket, whose objects, blocks and limits are tiny (rules B1 to B12, and B15).
 
 Producers write to a tiered topic, a plain one and a compacted one. Readers walk through the history on all replicas,
 while nodes and the bucket fail and an operator changes what can be changed. The nodes are repaired first, often while
@@ -24,14 +24,14 @@ from klamm.cluster.image import PartitionImage
 from klamm.proto.errors import KafkaError
 from klamm.proto.identifiers import Offset, TopicPartition
 from klamm.proto.problems_pb2 import ProblemKind
-from simulator.damage.lost_quorum import recover_from_brokers
+from simulator.damage.lost_quorum import metadata_copies, recover_from_brokers, recover_from_copies
 from simulator.oracles.breach import Breach, Rule
 from simulator.oracles.bucket_oracle import BucketOracle
 from simulator.oracles.hooks import Hooks
 from simulator.schedule import BUCKET_SETTINGS
 from simulator.topic_creation import create_topics
 from simulator.worlds.cluster import WALL_BEGIN_MS, BrokerNode, ClusterWorld, Node, simulate
-from simulator.worlds.restore import empty_cluster, machine_of, read, restore_points_of, start
+from simulator.worlds.restore import empty_cluster, frequent_uploads, machine_of, read, restore_points_of, start
 
 T = TypeVar("T")
 
@@ -56,6 +56,7 @@ _LIMITS: Final = {
     "bucket.history.RETRY_MS": 200,
     "tiering.copying.BLOCK_BYTES": 200,
     "tiering.copying._READ_BYTES": 250,
+    "tiering.rules.BLOCKS_MAX": 3,
     "tiering.rules.WAIT_MS_MAX": 1_000,
     "tiering.uploader._RETRY_MS": 100,
     "tiering.uploader._RETRY_MS_MAX": 400,
@@ -89,7 +90,13 @@ class BucketWorld:
         self.oracle = BucketOracle(world, hooks, may_fork=self.is_lossy)
         self.local = random.choice(({"local.retention.bytes": "300"},) * 2 + ({"local.retention.ms": "500"}, _WHOLE))
         self.flips_bits = random.random() < 0.2  # then tiering stays on: the bucket may have the last intact copy
-        self.recovers = not self.is_lossy and random.random() < 0.2  # it needs the objects of older metadata
+        self.recovers = not self.is_lossy and random.random() < 0.2
+        # Otherwise sweeps delete what older metadata list, before a recovery and after it.
+        self.keeps_objects = self.recovers and world.seed % 4 == 0
+        self.may_lose_leader = self.is_lossy and len(world.brokers) > 1 and world.seed % 4 == 3
+        if self.may_lose_leader:
+            self.recovers = True
+            self.replicas = len(world.brokers)  # so that each partition survives
         self.fault_count = 0
         self.is_ending = False
         self.acked: list[bytes] = []
@@ -111,7 +118,7 @@ class BucketWorld:
         """Starts the nodes, and waits until the brokers serve."""
         world = self.world
         world.broker_properties |= _BROKER_SETTINGS
-        world.broker_properties["remote.log.backup.retention.ms"] = "100000" if self.recovers else "500"
+        world.broker_properties["remote.log.backup.retention.ms"] = "100000" if self.keeps_objects else "500"
         world.damage.on_recovered = lambda image: setattr(self.oracle, "image", image)
         world.controller_settings |= _CONTROLLER_SETTINGS
         world.network.is_digested = False
@@ -133,7 +140,8 @@ class BucketWorld:
         faults = random.sample(FAULTS, random.choice((3, 6, len(FAULTS))))
         faults += [BucketWorld.forsake] if self.is_lossy else []
         if self.recovers:
-            faults = [BucketWorld.recover, *(each for each in faults if each is not BucketWorld.recreate)]
+            recovery = BucketWorld.recover_without_leader if self.may_lose_leader else BucketWorld.recover
+            faults = [recovery, *(each for each in faults if each is not BucketWorld.recreate)]
         for _ in range(random.randint(4, 12)):
             await asyncio.sleep(random.choice((0.02, 0.3, 0.6, 1.0)))
             self.check()
@@ -398,7 +406,34 @@ class BucketWorld:
 
     async def recover(self) -> None:
         """The brokers' copies of the metadata may lack the last commits."""
+        if self.random.random() < 0.5:
+            recover_from_brokers(self.world, self.random)
+            return
+        copies = metadata_copies(self.world)
+        image = self.oracle.image
+        await self.a_while()
+        # Only uploads are forgotten here. Scripted tests check recoveries that forget much more.
+        now = self.oracle.image
+        if (now.topics, now.configs, now.recovery) == (image.topics, image.configs, image.recovery):
+            self.oracle.seen["stale recoveries"] += 1
+            recover_from_copies(self.world, copies)
+
+    async def recover_without_leader(self) -> None:
+        """The leader goes on alone, and is then lost together with the controllers. This happens at most once."""
+        if not self.may_lose_leader:
+            return
+        self.may_lose_leader = False
+        leader = self.leader(self.random.choice(TOPICS[1:]))
+        others = [each for each in self.world.brokers.values() if each is not leader]
+        for node in others:
+            node.kill()
+        await asyncio.sleep(self.random.choice((2.5, 5)))
+        leader.kill()
+        leader.replace_disk()
         recover_from_brokers(self.world, self.random)
+        for node in (*others, leader):
+            if not node.running:
+                node.start()
 
     async def recreate(self) -> None:
         topic = self.random.choice(TOPICS[2:])
@@ -472,7 +507,7 @@ class BucketWorld:
         self.tasks.append(self.as_client(self.read_all(self.random.choice(("tiered", "tiered", "plain")))))
         await self.until(lambda: not self.tasks[-1].done(), "B8", "a reader does not reach the end", 100)
         bucket.heal()
-        if not self.recovers:
+        if not self.keeps_objects:
             await self.until(lambda: bucket.on_their_way or oracle.orphans(), "B6", "objects are left over", 15)
         await self.until(self.problems, "B11", "the status has a problem that is over", 15)
         oracle.check_end()
@@ -566,7 +601,7 @@ def play(seed: int) -> BucketWorld:
         return played
 
     try:
-        with small_objects(), patch("klamm.client.share.runtime._open", set()):
+        with small_objects(), frequent_uploads(seed), patch("klamm.client.share.runtime._open", set()):
             return simulate(seed, main, controllers=1, brokers=1 if seed % 5 == 4 else 3)
     finally:
         hooks.close()

@@ -231,6 +231,11 @@ class BrokerNode(Node):
         self.server = None
         self.serving = False
 
+    def replace_disk(self) -> None:
+        """Gives the stopped broker an empty disk."""
+        self.disk = _BrokerDisk()
+        self.is_log_dir_lost = True
+
     @property
     def epoch(self) -> int:
         """The epoch of the running process; -1 before it is registered."""

@@ -11,7 +11,7 @@ import copy
 import itertools
 import time
 from collections.abc import Coroutine
-from contextlib import ExitStack, suppress
+from contextlib import AbstractContextManager, ExitStack, nullcontext, suppress
 from random import Random
 from typing import Any, Final, TypeVar
 from unittest.mock import patch
@@ -59,6 +59,11 @@ _TOPICS: Final = {
     "jobs": {},
 }
 _PRODUCERS: Final = ("a", "b")
+
+
+def frequent_uploads(seed: int) -> AbstractContextManager[object]:
+    """Lets every third seed upload its records at once, so that it has many small objects to merge (rule B15)."""
+    return patch("klamm.broker.tiering.rules.WAIT_MS_MAX", 0) if seed % 3 == 2 else nullcontext()
 
 
 def as_client(world: ClusterWorld, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
@@ -403,4 +408,5 @@ def play(seed: int) -> RestoreWorld:
     with ExitStack() as patches:
         for name, value in _LIMITS.items():
             patches.enter_context(patch(f"klamm.broker.tiering.{name}", value))
+        patches.enter_context(frequent_uploads(seed))
         return simulate(seed, main, controllers=1, brokers=3)

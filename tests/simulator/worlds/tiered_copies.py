@@ -21,7 +21,7 @@ from simulator.topic_creation import create_topics
 from simulator.worlds.bucket import small_objects
 from simulator.worlds.cluster import ClusterWorld, simulate
 from simulator.worlds.copies import Source
-from simulator.worlds.restore import read
+from simulator.worlds.restore import frequent_uploads, read
 
 COPY: Final = TopicPartition("copy", 0)
 _EARLIEST_LOCAL: Final = -4
@@ -133,5 +133,5 @@ def play(seed: int) -> TieredCopyWorld:
             raise
         return played
 
-    with small_objects():
+    with small_objects(), frequent_uploads(seed):
         return simulate(seed, main, controllers=1, brokers=3)

@@ -82,6 +82,16 @@ async def test_a_list_needs_one_footer_for_many_objects_and_outlasts_a_damaged_o
         await ObjectList.load(stored.store, stored.record)
 
 
+@pytest.mark.parametrize(("size_bytes", "earlier_count"), [(100, 16), (100 << 10, 100), (1 << 20, 256)])
+def test_a_smaller_object_names_fewer_earlier_ones(size_bytes: int, earlier_count: int) -> None:
+    earlier = [RemoteObject(base_offset=offset) for offset in range(300)]
+    writer = ObjectWriter(300, 0)
+    writer.data += bytes(size_bytes)
+    writer.end_block(301, 0, 0, ())
+    writer.finish("at-300", earlier, ObjectFooter())
+    assert list(objects.decode_footer("at-300", writer.data).earlier) == earlier[-earlier_count:]
+
+
 @in_event_loop
 async def test_every_flipped_bit_of_a_block_is_noticed() -> None:
     stored = Stored(1)

@@ -1,11 +1,23 @@
-"""When records are uploaded, and what retention keeps of a tiered partition."""
+"""When records are uploaded, which objects are merged, and what retention keeps of a tiered partition."""
 
 from __future__ import annotations
 
+from collections import Counter
+from random import Random
+
 import pytest
-from klamm.broker.bucket.objects import OBJECT_BYTES
+from klamm.broker.bucket.objects import BLOCKS_MAX, OBJECT_BYTES, end_of, records_bytes_of
 from klamm.broker.log.retention import SegmentAge
-from klamm.broker.tiering.rules import WAIT_MS_MAX, Backlog, is_upload_due, retained_from
+from klamm.broker.tiering.rules import (
+    MERGE_PERIOD_MS_MAX,
+    MERGED_BYTES_MAX,
+    WAIT_MS_MAX,
+    Backlog,
+    is_upload_due,
+    objects_to_merge,
+    retained_from,
+    still_mergeable,
+)
 from klamm.cluster.topic_config import TopicConfig
 from klamm.proto.bucket_pb2 import RemoteBlock, RemoteObject
 from klamm.proto.identifiers import Offset
@@ -55,3 +67,78 @@ def test_retention_covers_the_objects_and_then_the_disk(settings: str, now_ms: i
     blocks = [RemoteBlock(end_offset=end, records_bytes=100, max_timestamp=end) for end in (10, 20)]
     objects, on_disk = [RemoteObject(blocks=[each]) for each in blocks], [SegmentAge(Offset(30), 100, 30, 0)]
     assert retained_from(tiered(settings), objects, on_disk, now_ms=now_ms, high_watermark=Offset(30)) == start
+
+
+def one_record(offset: int, size_bytes: int, created_ms: int = 0, leader_epoch: int = 0) -> RemoteObject:
+    block = RemoteBlock(end_offset=offset + 1, records_bytes=size_bytes, leader_epoch=leader_epoch)
+    return RemoteObject(base_offset=offset, blocks=[block], created_ms=created_ms)
+
+
+def upload(settings: str, sizes: list[int], interval_ms: int) -> tuple[list[RemoteObject], Counter[int]]:
+    """Uploads one record of each size. Returns the listed objects, and how often each offset was uploaded again."""
+    config = tiered(settings)
+    objects: list[RemoteObject] = []
+    repeats: Counter[int] = Counter()
+    for offset, size_bytes in enumerate(sizes):
+        new = one_record(offset, size_bytes, offset * interval_ms)
+        for replaced in reversed(objects_to_merge(config, objects, new, from_offset=0)):
+            assert objects.pop() is replaced
+            repeats.update(range(replaced.base_offset, end_of(replaced)))
+            new.base_offset = replaced.base_offset
+            new.blocks[0].records_bytes += records_bytes_of(replaced)
+        objects.append(new)
+    return objects, repeats
+
+
+@pytest.mark.rules("B15")
+@pytest.mark.parametrize(
+    "sizes",
+    [[61] * 2_200, list(range(600, 100, -1)), Random(0).choices((70, 200, 3_000), k=500)],
+    ids=["smallest batches", "shrinking", "mixed"],
+)
+def test_small_uploads_leave_few_objects_and_are_seldom_repeated(sizes: list[int]) -> None:
+    objects, repeats = upload("retention.ms=-1", sizes, interval_ms=0)
+    assert len(objects) <= len(sizes) / 20
+    assert max(repeats.values()) <= 11
+    assert max(map(records_bytes_of, objects)) <= MERGED_BYTES_MAX
+
+
+@pytest.mark.rules("B15")
+def test_large_uploads_are_never_repeated() -> None:
+    _, repeats = upload("retention.ms=-1", [MERGED_BYTES_MAX // 2 + 1, OBJECT_BYTES] * 5 + [70_000] * 5, interval_ms=0)
+    assert not repeats
+
+
+@pytest.mark.rules("B15")
+@pytest.mark.parametrize(
+    ("settings", "interval_ms", "most_records"),
+    [
+        ("retention.ms=-1", MERGE_PERIOD_MS_MAX // 16, 16),
+        ("retention.ms=80", 1, 8),
+        ("retention.ms=0", 1, 1),
+        ("retention.ms=80 cleanup.policy=", 1, 64),
+        ("retention.bytes=4000", 0, 4),
+        ("segment.bytes=1600", 0, 16),
+    ],
+)
+def test_a_merged_object_holds_little_of_what_is_retained(settings: str, interval_ms: int, most_records: int) -> None:
+    objects, _ = upload(settings, [100] * 64, interval_ms)
+    assert {end_of(entry) - entry.base_offset for entry in objects} == {most_records}
+
+
+@pytest.mark.rules("B12", "B15")
+def test_a_merged_object_has_no_more_blocks_than_any_other() -> None:
+    *objects, new = (one_record(offset, 100, leader_epoch=offset) for offset in range(40))
+    assert objects_to_merge(tiered(""), objects, new, from_offset=0) == objects[-(BLOCKS_MAX - 1) :]
+
+
+@pytest.mark.rules("B15")
+@pytest.mark.parametrize("interval_ms", [0, 3_600_000, 86_400_000])
+def test_no_later_upload_replaces_more_than_what_was_still_mergeable(interval_ms: int) -> None:
+    sizes = Random(0).choices((70, 200, 3_000, 70_000), weights=(20, 20, 5, 1), k=150)
+    last_objects, _ = upload("retention.ms=-1", sizes, interval_ms)
+    for count in range(1, len(sizes), 7):
+        objects, _ = upload("retention.ms=-1", sizes[:count], interval_ms)
+        mergeable = still_mergeable(objects)
+        assert all(entry in mergeable or entry in last_objects for entry in objects)
+        assert sum(map(records_bytes_of, mergeable)) <= MERGED_BYTES_MAX
