@@ -21,6 +21,7 @@ from typer.core import TyperCommand, TyperGroup
 from ..deploy.machine.errors import DeployError
 from .examples import add_examples
 from .hints import as_question, suggest_commands, suggest_options
+from .invalid_values import reword_invalid_value
 from .terminal.output import PROFILE
 from .terminal.suggestions import naming_cluster, with_cluster
 
@@ -105,6 +106,7 @@ class Commands(TyperGroup):
         except CommandLineError as error:
             if hasattr(error, "option_name") and error.ctx is not None:
                 _fail_with_hint(error.ctx, error.option_name)
+            reword_invalid_value(error)
             raise
 
     def resolve_command(self, ctx: Any, args: list[str]) -> Any:

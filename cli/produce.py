@@ -18,7 +18,7 @@ from ..client.operations.archive.schema_log import is_bound_to_offset
 from ..client.operations.record_json import NewRecord, parse_json_line
 from ..client.operations.record_range import parse_time_ms
 from ..client.operations.units import parse_duration_ms
-from ..client.operations.wording import count_of, did_you_mean
+from ..client.operations.wording import count_of
 from ..client.structs import SCHEMAS_TOPIC, NewTopic
 from ..proto.client_warnings.typos import meant_topic
 from ..proto.errors import (
@@ -28,6 +28,7 @@ from ..proto.errors import (
     TopicAlreadyExistsError,
     UnknownTopicOrPartitionError,
 )
+from ..proto.spelling import did_you_mean
 from ..schemas.sandbox import BlockingSandbox
 from ..schemas.wire_format import Part
 from .arguments import Topic

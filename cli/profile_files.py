@@ -13,9 +13,9 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from ..client.environment import value_in
-from ..client.operations.wording import did_you_mean
 from ..deploy.machine.errors import DeployError
 from ..deploy.machine.security_files import write_private
+from ..proto.spelling import did_you_mean
 
 FOLDER_VARIABLE: Final = "KLAMM_PROFILE_FOLDER"
 PROFILE_VARIABLE: Final = "KLAMM_PROFILE"

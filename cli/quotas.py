@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from ..client.operations.quotas import Entity, entity_text, matching_quotas, parse_limit, quota_rows
-from ..client.operations.wording import did_you_mean
+from ..proto.spelling import did_you_mean
 from .commands import command_group
 from .terminal.output import (
     BootstrapServers,

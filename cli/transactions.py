@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 import typer
 
 from ..client.operations.transactions import hanging_transaction, is_ending, records_waiting, state_of
-from ..client.operations.wording import did_you_mean
 from ..client.structs import OpenTransaction, TransactionDescription
 from ..proto.errors import TransactionalIdNotFoundError
 from ..proto.identifiers import TopicPartition
+from ..proto.spelling import did_you_mean
 from .arguments import parse_state
 from .commands import command_group
 from .completion import complete_topic, complete_transactional_id

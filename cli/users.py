@@ -10,8 +10,8 @@ from typing import Annotated, Final
 
 import typer
 
-from ..client.operations.wording import did_you_mean
 from ..client.security import FILE_VARIABLE, settings_in_file
+from ..proto.spelling import did_you_mean
 from .commands import command_group
 from .terminal.output import (
     BootstrapServers,

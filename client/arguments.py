@@ -15,6 +15,7 @@ from typing_extensions import TypeForm
 
 from ..proto.errors import KafkaConfigurationError
 from ..proto.identifiers import GRPC_MESSAGE_BYTES_MAX, RECORD_BATCH_BYTES_MAX
+from ..proto.spelling import did_you_mean
 from .consumer_record import K, V
 from .security import SECURITY_DEFAULTS, SecurityArguments
 from .serialization.registry import SchemaRegistry, SchemaSource
@@ -256,9 +257,8 @@ def checked_values(client: str, declaration: type, given: Mapping[str, Any]) -> 
     declared = _declared(declaration)
     for name in given:
         if name not in declared:
-            raise KafkaConfigurationError(
-                f"{name}: {client} does not have this argument; the valid ones are {', '.join(sorted(declared))}"
-            )
+            hint = did_you_mean(name, declared) or "; see docs/reference/sdk.md"
+            raise KafkaConfigurationError(f"{client} has no argument {name!r}{hint}")
     return {name: argument.check(name, given.get(name, argument.default)) for name, argument in declared.items()}
 
 

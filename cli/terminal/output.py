@@ -17,7 +17,6 @@ import typer
 
 from ... import client
 from ...client.consume.collector import without_collector
-from ...client.operations.wording import did_you_mean
 from ...proto.errors import (
     ErrorCode,
     GroupIdNotFoundError,
@@ -26,6 +25,7 @@ from ...proto.errors import (
     NodeNotReadyError,
     UnknownTopicOrPartitionError,
 )
+from ...proto.spelling import did_you_mean
 from .suggestions import with_cluster
 from .table import lay_out_table
 
@@ -80,8 +80,6 @@ Json = Annotated[bool, typer.Option("--json", help="Print JSON instead of text. 
 Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask on a terminal.")]
 
 _REQUEST_TIMEOUT_MS = 10_000
-_GRPC_PORT = 9192
-_WHICH_PORT = f"Name the gRPC port of a broker, which is {_GRPC_PORT} unless it was changed."
 _COMMAND = re.compile(r"`[^`]*`|(?<=: )klamm [a-z].*$", re.MULTILINE)
 _OUT_OF_RANGE = "Value out of range: "  # what protobuf says
 _KEPT_SPACE = "\N{NO-BREAK SPACE}"
@@ -249,15 +247,11 @@ def _connect(bootstrap_servers: str | None) -> tuple[Admin, str | None]:
 
 def _with_advice(message: str, bootstrap_servers: str | None) -> str:
     """Turns the SDK's message that no broker responds into one for users of the command."""
-    from ...client.config import parse_bootstrap_servers
     from ...client.network.cluster_client import SET_TLS
 
     servers = bootstrap_servers or "HOST:PORT"
     create = f"klamm profile create NAME --bootstrap-servers {servers} --ca-file FILE --user USER"
-    message = message.replace(SET_TLS, f"create a profile with `{create}`, and use --profile NAME")
-    if bootstrap_servers is None or all(address.port == _GRPC_PORT for address in parse_bootstrap_servers(servers)):
-        return message
-    return f"{message.rstrip('.!')}. {_WHICH_PORT}"
+    return message.replace(SET_TLS, f"create a profile with `{create}`, and use --profile NAME")
 
 
 @contextmanager

@@ -33,6 +33,7 @@ from ..network.loop_thread import loop_thread
 from ..network.metadata_cache import broker_info, bucket_info, partition_info
 from ..network.problems import hidden_topics, problem_list
 from ..network.quorum import quorum_info
+from ..network.refusals import reworded
 from ..structs import (
     ClusterInfo,
     ConfigEntry,
@@ -790,7 +791,7 @@ def _references(partitions: Iterable[Partition]) -> list[cmd.TopicPartitionRefer
 def _outcomes(partitions: Iterable[cmd.PartitionOutcome]) -> dict[TopicPartition, KafkaError | None]:
     return {
         TopicPartition(entry.topic, entry.partition): (
-            error_for(entry.error_code, entry.error_message) if entry.error_code else None
+            error_for(entry.error_code, reworded(entry.error_message)) if entry.error_code else None
         )
         for entry in partitions
     }
@@ -800,7 +801,7 @@ def _raise_first(outcomes: Iterable[tuple[str, Any]]) -> None:
     for name, outcome in outcomes:
         if outcome.error_code:
             code = ErrorCode.of(outcome.error_code)
-            message = outcome.error_message or code.message
+            message = reworded(outcome.error_message) or code.message
             raise error_for(code, f"{name}: {message}" if name and repr(name) not in message else message)
 
 

@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
+import re
 from collections.abc import Callable, Collection
 from random import Random
 from typing import Any, Final, TypeVar
@@ -29,12 +30,12 @@ from ...transport.channels import window_for
 from ...transport.node_network import SETUP_TIMEOUT_MS
 from ...transport.shielding import shielded
 from ...transport.timeouts import GrowingTimeouts
-from ..config import DEFAULT_BOOTSTRAP_SERVERS, LOOPBACK_HOSTS, CommonConfig, parse_bootstrap_servers
+from ..config import LOOPBACK_HOSTS, CommonConfig, parse_bootstrap_servers
 from ..structs import BrokerAddress
 from .backoff import client_backoff
 from .metadata_cache import MetadataCache
 from .system_clock import SystemClock
-from .transport import Channels, NotGrpcError, call
+from .transport import NOT_GRPC, Channels, NotGrpcError, call
 from .wait_log import CLUSTER, PATIENCE_MS, WaitLog
 
 logger = logging.getLogger(__name__)
@@ -68,12 +69,18 @@ NEVER_CONNECTED: Final = (WrongPortError, *_NOT_LET_IN)
 SET_TLS: Final = "set security_protocol"
 """The advice for a client without TLS. The `klamm` command has no such option, and replaces it."""
 _NOT_KLAMM: Final = "if they are Apache Kafka's, use a Kafka client, because this one works only with Klamm"
+_GRPC_PORT: Final = 9192
+_DEFAULT_ADDRESS: Final = re.compile(r"(127\.0\.0\.1|localhost):(9092|9192)\b")
+"""The Kafka or gRPC address of the first broker of `klamm up`."""
 
 
 def _advice(message: str, *, has_tls: bool) -> str:
-    """Returns what to do if no cluster runs, or if it expects TLS or another protocol. gRPC has only the symptom."""
-    if DEFAULT_BOOTSTRAP_SERVERS.partition(",")[0] in message and "Connection refused" in message:
+    """Returns what to do if no cluster runs, or if the port or the protocol is wrong. gRPC has only the symptom."""
+    is_refused = "Connection refused" in message
+    if is_refused and _DEFAULT_ADDRESS.search(message):
         return "; to start a cluster on this machine, run `klamm up`"
+    if (is_refused or NOT_GRPC in message) and f":{_GRPC_PORT}" not in message:
+        return f"; a broker's gRPC port is {_GRPC_PORT} unless it was changed"
     if not has_tls:
         is_closed = "Socket closed" in message or "reset by peer" in message
         return f"; if the brokers use TLS, {SET_TLS}; {_NOT_KLAMM}" if is_closed else ""

@@ -26,6 +26,7 @@ from ...proto.errors import ErrorCode, TopicAuthorizationFailedError
 from ...proto.identifiers import NONE_ID, TopicPartition
 from ...proto.restores import restores_of
 from ..structs import DISK_STATES, BrokerAddress, BrokerInfo, BucketInfo, PartitionInfo, TopicInfo
+from .refusals import reworded
 
 
 class Leader(NamedTuple):
@@ -133,7 +134,7 @@ class MetadataCache:
 
     def error_message(self, topic: str) -> str:
         """Returns the text for a topic in `topic_errors`."""
-        return self._error_messages.get(topic) or self.topic_errors[topic].message
+        return reworded(self._error_messages.get(topic, "")) or self.topic_errors[topic].message
 
     def check_allowed(self, topic: str) -> None:
         """Checks that the topic is not hidden from this user, which would otherwise look as if it did not exist.

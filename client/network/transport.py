@@ -84,6 +84,7 @@ _ENDED_WHILE_WRITING: Final = ("RST_STREAM", "Internal error from Core")
 """What gRPC may say of a stream that the broker ends while this side writes, in place of the broker's own status
 (https://github.com/grpc/grpc/issues/36066).
 """
+NOT_GRPC: Final = "this is not a port for Klamm's clients, but perhaps the one for Kafka clients"
 
 
 class NotGrpcError(NetworkError):
@@ -280,10 +281,7 @@ def translate(error: grpc.RpcError) -> KafkaError:
         return RequestTimedOutError("no response in time")
     if status is grpc.StatusCode.UNAVAILABLE and _HTTP_1_SERVER in details:
         kind = NotGrpcError if _BAD_REQUEST in details else NetworkError
-        return kind(
-            "this is not a port for Klamm's clients, but perhaps the one for Kafka clients; by default Klamm's clients "
-            "connect to 9192"
-        )
+        return kind(NOT_GRPC)
     if status in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.CANCELLED, grpc.StatusCode.ABORTED):
         return NetworkError(details)
     if status is grpc.StatusCode.RESOURCE_EXHAUSTED:

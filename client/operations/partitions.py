@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 
 from ...proto.errors import UnknownTopicOrPartitionError
 from ...proto.identifiers import TopicPartition
+from ...proto.spelling import did_you_mean
 from ..structs import PartitionInfo
-from .wording import did_you_mean
 
 if TYPE_CHECKING:
     from ..admin import Admin

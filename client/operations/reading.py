@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 from ...proto.errors import KafkaError, UnknownTopicOrPartitionError
 from ...proto.identifiers import TopicPartition
+from ...proto.spelling import did_you_mean
 from ..structs import EARLIEST, LATEST, ConsumerRecord, OffsetAndMetadata, OffsetAndTimestamp, Partition
 from .record_range import Position, RecordRange
-from .wording import did_you_mean
 
 if TYPE_CHECKING:
     from ..admin import Admin

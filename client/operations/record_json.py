@@ -13,8 +13,8 @@ import json
 from collections.abc import Callable, Collection, Mapping
 from typing import Any, Final, NamedTuple
 
+from ...proto.spelling import did_you_mean
 from ..structs import ConsumerRecord
-from .wording import did_you_mean
 
 _FIELDS: Final = frozenset(
     {"key", "key_base64", "value", "value_base64", "headers", "timestamp", "partition"}

@@ -3,16 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from difflib import get_close_matches
 from typing import Final
 
 _NAMES_MAX: Final = 3
-
-
-def did_you_mean(word: str, known: Iterable[str]) -> str:
-    """Returns a hint for an error message about an unknown name, or an empty text if no known name is similar."""
-    near = get_close_matches(word, known, n=1)
-    return f" (did you mean {near[0]!r}?)" if near else ""
 
 
 def count_of(number: int, what: str) -> str:

@@ -12,6 +12,7 @@ from enum import StrEnum
 from typing import Final, NamedTuple
 
 from ..errors import ErrorCode
+from ..spelling import did_you_mean
 from .libraries import recognize, settings_of
 
 
@@ -247,10 +248,11 @@ def warning_about(
 def kinds_named(names: Iterable[str]) -> frozenset[WarningKind]:
     """Returns the kinds with these names.
 
-    :raises ValueError: one is unknown; the message lists all
+    :raises ValueError: one is unknown
     """
     wanted = list(names)
     for name in wanted:
         if name not in _WORDINGS:
-            raise ValueError(f"{name!r} is no kind of warning. The kinds are: {', '.join(sorted(WarningKind))}")
+            hint = did_you_mean(name, map(str, WarningKind)) or "; see docs/testing/client-warnings.md#all-warnings"
+            raise ValueError(f"{name!r} is no kind of warning{hint}")
     return frozenset(map(WarningKind, wanted))

@@ -48,7 +48,7 @@ def test_a_warning_fails_its_test_unless_it_is_allowed(pytester: pytest.Pytester
         [
             'If that is intended, mark the test with @pytest.mark.klamm_allow_warnings("weak_acks")',
             "*- Warnings about clients -*",
-            "klamm: @pytest.mark.klamm_allow_warnings: 'acks' is no kind of warning. The kinds are: *",
+            "klamm: @pytest.mark.klamm_allow_warnings: 'acks' is no kind of warning *",
         ]
     )
     result.stdout.no_fnmatch_line("*= Klamm's warnings about clients =*")

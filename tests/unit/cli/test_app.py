@@ -5,9 +5,12 @@ from __future__ import annotations
 import json
 import os
 import socket
+import socketserver
 import subprocess
 import sys
+import threading
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from unittest.mock import Mock
@@ -522,6 +525,45 @@ def test_a_password_that_is_not_utf_8_is_refused_without_showing_it(klamm: Klamm
     (tmp_path / "password").write_text("hidden", encoding="utf-16")
     done = klamm("users", "set", "ann", "--password-file", "password", "--bootstrap-servers", "127.0.0.1:1")
     assert done.code == 2 and "is not UTF-8" in done.errors and "0xff" not in done.errors
+
+
+@pytest.mark.parametrize(
+    ("command", "value"),
+    [
+        ("topics create orders --partitions", "'abc'"),
+        ("consume orders --max-messages", "'1.5'"),
+        ("status --timeout", "'soon'"),
+        ("status --timeout", "-1"),
+        ("up --brokers", "500"),
+        ("registry --log-level", "'loud'"),
+    ],
+)
+def test_an_invalid_value_is_shown_without_the_words_of_pydantic(klamm: Klamm, command: str, value: str) -> None:
+    done = klamm(*command.split(), value.strip("'"))
+    assert done.code == 2 and value in done.errors and command.split()[-1] in done.errors
+    assert "Input should" not in done.errors and "Value error" not in done.errors
+
+
+def test_a_port_that_does_not_speak_grpc_is_explained_once(klamm: Klamm) -> None:
+    class Refusal(socketserver.BaseRequestHandler):
+        def handle(self) -> None:
+            self.request.recv(4096)
+            self.request.sendall(b"HTTP/1.1 400 Bad Request\r\n\r\n")
+            self.request.shutdown(socket.SHUT_WR)
+            with suppress(ConnectionError):  # closing with unread bytes would reset the connection
+                while self.request.recv(4096):
+                    pass
+
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Refusal) as server:
+        server.daemon_threads = True
+        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
+        address = f"127.0.0.1:{server.server_address[1]}"
+        try:
+            done = klamm("topics", "list", "--bootstrap-servers", address)
+        finally:
+            server.shutdown()
+    assert done.code == 1 and "not a port for Klamm's clients" in done.errors
+    assert done.errors.replace(address, "").count("9192") == 1
 
 
 def test_a_number_too_large_for_a_request_is_a_usage_error(capsys: pytest.CaptureFixture[str]) -> None:

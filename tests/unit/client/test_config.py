@@ -131,3 +131,14 @@ def test_transactions_need_what_keeps_records_from_being_written_twice() -> None
     for name, value in (("transactional_id", ""), ("transactional_id", 7), ("transaction_timeout_ms", 0)):
         with pytest.raises(KafkaConfigurationError, match=rf"^{name}"):
             producer_config({"transactional_id": "t", name: value})
+
+
+@pytest.mark.parametrize(
+    ("name", "hint"),
+    [("groupid", "'group_id'"), ("bootstrap.servers", "'bootstrap_servers'"), ("zzz", "sdk.md")],
+)
+def test_an_unknown_argument_gets_a_short_error_with_a_hint(name: str, hint: str) -> None:
+    with pytest.raises(KafkaConfigurationError) as refused:
+        consumer_config({name: "x"})
+    assert name in str(refused.value) and hint in str(refused.value)
+    assert len(str(refused.value)) <= 120

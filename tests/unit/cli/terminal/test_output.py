@@ -46,8 +46,3 @@ def test_without_tls_the_advice_is_a_profile(servers: str | None) -> None:
     said = _with_advice("Socket closed" + _advice("Socket closed", has_tls=False), servers)
     assert f"`klamm profile create NAME --bootstrap-servers {servers or 'HOST:PORT'} --ca-file" in said
     assert "security_protocol" not in said
-
-
-def test_only_a_user_of_another_port_is_told_the_grpc_port() -> None:
-    assert _with_advice("Connection refused", "a:9192,b:9192") == "Connection refused"
-    assert _with_advice("Connection refused", "a:9092").endswith("which is 9192 unless it was changed.")

@@ -66,7 +66,9 @@ def test_a_login_takes_no_longer_than_the_call_may() -> None:
         ("SSL_ERROR_SSL: WRONG_VERSION_NUMBER: OK", True, "this port does not use TLS"),
         ("CERTIFICATE_VERIFY_FAILED: unable to get local issuer certificate: OK", True, "set ssl_cafile"),
         ("CERTIFICATE_VERIFY_FAILED: certificate has expired: OK", True, None),
-        ("Connection refused", False, None),
+        ("at there:9192: Connection refused", False, None),
+        ("at there:9999: Connection refused", False, "9192"),
+        ("at localhost:9092: Connection refused", False, "klamm up"),
         ("at 127.0.0.1:9192: Connection refused", False, "klamm up"),
     ],
 )

@@ -32,9 +32,9 @@ def test_braces_and_line_breaks_in_names_are_only_text() -> None:
     assert warning.message.isprintable() and "{topic}" in warning.message
 
 
-def test_an_unknown_kind_is_refused_with_the_known_ones() -> None:
+def test_an_unknown_kind_is_refused_with_a_similar_one() -> None:
     assert kinds_named(["weak_acks"]) == {WarningKind.WEAK_ACKS}
-    with pytest.raises(ValueError, match=r"'acks' is no kind of warning.*weak_acks"):
+    with pytest.raises(ValueError, match=r"'acks' is no kind of warning \(did you mean 'weak_acks'"):
         kinds_named(["acks"])
 
 
