@@ -74,7 +74,7 @@ def list_controllers(bootstrap_servers: BootstrapServers = None, as_json: Json =
                 {
                     "controller": node.controller_id,
                     "role": role,
-                    "address": f"{node.host}:{node.port}",
+                    "address": node.address,
                     "reachable": node.reachable,
                     "lag": node.lag,
                     "last_heard_ms": node.last_heard_ms,
@@ -91,7 +91,7 @@ def list_controllers(bootstrap_servers: BootstrapServers = None, as_json: Json =
             (
                 node.controller_id,
                 role if node.reachable else f"{role}, not reachable",
-                f"{node.host}:{node.port}",
+                node.address or "Unix socket",
                 "" if node.lag is None else node.lag,
                 "" if (seconds := quorum.seconds_since_caught_up(node)) is None else f"{seconds:.0f} s ago",
             )

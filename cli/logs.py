@@ -66,9 +66,9 @@ def _local_layout(chosen: Path | str) -> ClusterLayout:
     cluster = StandingCluster.load(chosen) if isinstance(chosen, Path) else own_cluster_at(chosen)
     if cluster is None:
         raise DeployError(
-            f"the logs of the cluster at {chosen} are not in this folder. If `klamm up` has started it, name its "
-            "folder with --folder. Otherwise read them on its machines, for example with `journalctl -u klamm-node`, "
-            "`docker logs` or `kubectl logs`"
+            f"this folder has no logs of a cluster at {chosen}. If `klamm up` has started one elsewhere, name its "
+            "folder with --folder. Other clusters have their logs on their own machines, for example in "
+            "`journalctl -u klamm-node`, `docker logs` or `kubectl logs`"
         )
     return cluster.layout
 

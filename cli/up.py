@@ -89,7 +89,12 @@ def up(
     ] = None,
     controller_port: Annotated[
         int | None,
-        typer.Option(min=1, max=65435, help="The port of the first controller; the others follow. Default: 9292."),
+        typer.Option(
+            min=1,
+            max=65435,
+            help="The number of the first controller's Unix socket; the others follow. Local controllers open no "
+            "gRPC port. Default: 9292.",
+        ),
     ] = None,
     kafka_port: Annotated[
         int | None,
@@ -277,7 +282,7 @@ def _print_addresses(layout: ClusterLayout, folder: Path) -> None:
     print("The cluster is running. Bootstrap servers:")
     print(f"  Kafka clients:  {layout.kafka_bootstrap_servers}")
     print(f"  Klamm clients:  {layout.bootstrap_servers}")
-    print(f"  Prometheus:     {', '.join(layout.metrics_urls)}")
+    print(f"Metrics:          {layout.metrics_urls[0]}{_other_metrics_ports(layout.http_ports[1:])}")
     if layout.registries:
         print(f"Schema registry:  {','.join(layout.registry_urls)}")
     if layout.bucket_url is not None:
@@ -287,6 +292,15 @@ def _print_addresses(layout: ClusterLayout, folder: Path) -> None:
     if layout.is_testing:
         print("It is a test cluster: see `klamm fault`, `klamm requests` and `klamm time`.")
     say(f"The data is in {shown_path(layout.folder)}. Read the logs with: klamm logs{option_for(folder)}")
+
+
+def _other_metrics_ports(ports: list[int]) -> str:
+    """Returns the end of the line about metrics. Each process has a port of its own for them."""
+    if not ports:
+        return ""
+    is_range = len(ports) > 1 and ports == list(range(ports[0], ports[-1] + 1))
+    shown = f"{ports[0]} to {ports[-1]}" if is_range else ", ".join(map(str, ports))
+    return f" (other nodes: {shown})"
 
 
 def _fail_if_nodes_are_unreachable(layout: ClusterLayout, states: Mapping[str, ProcessState], folder: Path) -> None:

@@ -349,6 +349,12 @@ class QuorumNodeInfo(NamedTuple):
     # In milliseconds since 1970, by the clock of the active controller. For that one itself, both are the present.
     last_heard_ms: int | None = None
     last_caught_up_ms: int | None = None  # it has all that the active controller had then
+    uses_unix_socket: bool = False  # as in a local cluster; nothing listens at `host` and `port` then
+
+    @property
+    def address(self) -> str | None:
+        """Where it listens, as "host:port", or None if it listens only on a Unix socket."""
+        return None if self.uses_unix_socket else str(BrokerAddress(self.host, self.port))
 
 
 class QuorumInfo(NamedTuple):

@@ -216,6 +216,7 @@ class ControllerServer:
             contacts=self._contacts,
             link_reports=self._link_watch.reports,
             update_problems=self._checks.state_changed,
+            uses_unix_sockets=config.network.socket_dir is not None,
         )
 
     @property

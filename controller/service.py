@@ -100,6 +100,7 @@ class ControllerService(ControllerServicer):
         contacts: Contacts | None = None,
         link_reports: Callable[[], list[LinkReport]] = list,
         update_problems: Callable[[], None] = lambda: None,
+        uses_unix_sockets: bool = False,
     ) -> None:
         self._node_id = node_id
         self._raft = raft
@@ -109,6 +110,7 @@ class ControllerService(ControllerServicer):
         self._contacts = contacts
         self._link_reports = link_reports
         self._update_problems = update_problems  # for those that depend on the voters, whose changes raise no event
+        self._uses_unix_sockets = uses_unix_sockets
         self._closed = False
 
     def close(self) -> None:
@@ -239,6 +241,7 @@ class ControllerService(ControllerServicer):
             directory_id=voter.directory_id,
             last_heard_ms=heard_ms,
             last_caught_up_ms=caught_up_ms,
+            uses_unix_socket=self._uses_unix_sockets,
         )
 
     def _node(self, voter: Voter, active_id: NodeId | None) -> QuorumNode:
@@ -267,4 +270,5 @@ class ControllerService(ControllerServicer):
             is_leader=node_id == active_id,
             last_heard_ms=heard_ms,
             last_caught_up_ms=caught_up_ms,
+            uses_unix_socket=self._uses_unix_sockets,
         )

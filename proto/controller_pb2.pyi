@@ -372,6 +372,7 @@ class QuorumNode(_message.Message):
     DIRECTORY_ID_FIELD_NUMBER: _builtins.int
     LAST_HEARD_MS_FIELD_NUMBER: _builtins.int
     LAST_CAUGHT_UP_MS_FIELD_NUMBER: _builtins.int
+    USES_UNIX_SOCKET_FIELD_NUMBER: _builtins.int
     controller_id: _builtins.int
     host: _builtins.str
     port: _builtins.int
@@ -388,6 +389,8 @@ class QuorumNode(_message.Message):
     """Milliseconds since 1970, by the clock of the leader, which alone knows them. For itself they are the present."""
     last_caught_up_ms: _builtins.int
     """it has all entries that the leader had then"""
+    uses_unix_socket: _builtins.bool
+    """as in a local cluster: nothing listens at host:port, which only names the socket"""
     def __init__(
         self,
         *,
@@ -401,10 +404,11 @@ class QuorumNode(_message.Message):
         directory_id: _builtins.bytes = ...,
         last_heard_ms: _builtins.int | None = ...,
         last_caught_up_ms: _builtins.int | None = ...,
+        uses_unix_socket: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_last_caught_up_ms", b"_last_caught_up_ms", "_last_heard_ms", b"_last_heard_ms", "last_caught_up_ms", b"last_caught_up_ms", "last_heard_ms", b"last_heard_ms"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_last_caught_up_ms", b"_last_caught_up_ms", "_last_heard_ms", b"_last_heard_ms", "controller_id", b"controller_id", "directory_id", b"directory_id", "host", b"host", "is_leader", b"is_leader", "lag", b"lag", "last_caught_up_ms", b"last_caught_up_ms", "last_heard_ms", b"last_heard_ms", "log_end_index", b"log_end_index", "port", b"port", "reachable", b"reachable"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_last_caught_up_ms", b"_last_caught_up_ms", "_last_heard_ms", b"_last_heard_ms", "controller_id", b"controller_id", "directory_id", b"directory_id", "host", b"host", "is_leader", b"is_leader", "lag", b"lag", "last_caught_up_ms", b"last_caught_up_ms", "last_heard_ms", b"last_heard_ms", "log_end_index", b"log_end_index", "port", b"port", "reachable", b"reachable", "uses_unix_socket", b"uses_unix_socket"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__last_caught_up_ms: _TypeAlias = _typing.Literal["last_caught_up_ms"]  # noqa: Y015
     _WhichOneofArgType__last_caught_up_ms: _TypeAlias = _typing.Literal["_last_caught_up_ms", b"_last_caught_up_ms"]  # noqa: Y015

@@ -56,8 +56,8 @@ def shown_path(path: str | Path) -> str:
 
 
 def _print(columns: Sequence[str], rows: Sequence[Sequence[object]], title: str) -> None:
-    """Prints a table without the pids if there are none, as for nodes on other machines."""
-    print_table(*without_empty_columns(columns, rows, optional=("pid",)), title=title)
+    """Prints a table without its empty columns. Only local nodes have pids, and their controllers have no address."""
+    print_table(*without_empty_columns(columns, rows, optional=("pid", "address")), title=title)
 
 
 def _print_registries(status: ClusterStatus) -> None:

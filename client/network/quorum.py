@@ -58,12 +58,13 @@ def quorum_info(response: DescribeQuorumResponse) -> QuorumInfo:
         cluster_id=response.cluster_id or None,
         ready=response.ready,
         voter=response.voter,
-        nodes=tuple(map(_node, response.nodes)),
-        observers=tuple(map(_node, response.observers)),
+        nodes=tuple(map(controller_info, response.nodes)),
+        observers=tuple(map(controller_info, response.observers)),
     )
 
 
-def _node(node: QuorumNode) -> QuorumNodeInfo:
+def controller_info(node: QuorumNode) -> QuorumNodeInfo:
+    """Converts one controller of a response to the public type."""
     return QuorumNodeInfo(
         controller_id=node.controller_id,
         host=node.host,
@@ -75,6 +76,7 @@ def _node(node: QuorumNode) -> QuorumNodeInfo:
         directory_id=UUID(bytes=node.directory_id) if node.directory_id else None,
         last_heard_ms=node.last_heard_ms or None,
         last_caught_up_ms=node.last_caught_up_ms or None,
+        uses_unix_socket=node.uses_unix_socket,
     )
 
 

@@ -232,6 +232,10 @@ class ClusterLayout:
         """The addresses of all controllers."""
         return tuple(node.address for node in self.controllers)
 
+    def tcp_address(self, node: NodeSpec) -> str | None:
+        """Returns the node's gRPC address, or None for a controller that listens only on a Unix socket."""
+        return None if node.role == CONTROLLER and self.network.socket_dir is not None else node.address
+
     def node(self, name: int | str) -> NodeSpec:
         """Returns the node with this name. A number or digits mean a broker id.
 

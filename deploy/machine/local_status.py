@@ -22,16 +22,16 @@ REGISTRY_TIMEOUT_S: Final = 5.0
 
 def node_statuses(layout: ClusterLayout, processes: ClusterProcesses) -> tuple[NodeStatus, ...]:
     """Returns what is known without asking the nodes."""
-    return tuple(_of_process(spec, processes) for spec in layout.nodes)
+    return tuple(_of_process(spec, processes, layout.tcp_address(spec)) for spec in layout.nodes)
 
 
-def _of_process(spec: NodeSpec, processes: ClusterProcesses) -> NodeStatus:
+def _of_process(spec: NodeSpec, processes: ClusterProcesses, address: str | None) -> NodeStatus:
     return NodeStatus(
         node=spec.name,
         role=spec.role,
         node_id=spec.node_id,
         pid=processes.pid(spec),
-        address=spec.address,
+        address=address,
         data_folder=str(spec.data_folder),
         log=str(spec.log_path),
         process=processes.state(spec).value,
@@ -69,7 +69,7 @@ def local_status(layout: ClusterLayout, processes: ClusterProcesses, observer: C
         bucket=bucket_info(brokers),
     )
     registries = tuple(
-        replace(_of_process(spec, processes), address=url, data_folder=None)
+        replace(_of_process(spec, processes, url), data_folder=None)
         for spec, url in zip(layout.registries, layout.registry_urls, strict=True)
     )
     return _with_registry_health(replace(status, registries=registries), layout)
@@ -77,7 +77,8 @@ def local_status(layout: ClusterLayout, processes: ClusterProcesses, observer: C
 
 def _with_registry_health(status: ClusterStatus, layout: ClusterLayout) -> ClusterStatus:
     """Asks the running instances whether they are ready. The others are reported by the state of their processes."""
-    if not (urls := ",".join(registry.address for registry in status.registries if registry.process == RUNNING)):
+    instances = zip(status.registries, layout.registry_urls, strict=True)
+    if not (urls := ",".join(url for registry, url in instances if registry.process == RUNNING)):
         return status
     from ...schemas.registry_client import RegistryClient, RegistrySettings  # most clusters need no HTTP client
 

@@ -50,7 +50,7 @@ class NodeStatus:
     role: str
     node_id: int
     pid: int | None
-    address: str
+    address: str | None  # None for a controller that listens only on a Unix socket, as in a local cluster
     data_folder: str | None
     log: str | None
     process: str  # running, paused, cut off, down; on other machines running, shutting down, unreachable

@@ -22,7 +22,7 @@ from ...network.cluster_client import ClusterClient
 from ...network.loop_thread import loop_thread
 from ...network.metadata_cache import bucket_info
 from ...network.problems import hidden_topics, link_map, problem_list
-from ...network.quorum import ask_controller
+from ...network.quorum import ask_controller, controller_info
 from ...network.transport import call
 from ...structs import BrokerAddress
 from .cluster_status import (
@@ -127,7 +127,7 @@ def _controller_addresses(
 ) -> set[str]:
     """Returns where the controllers are. If no broker reaches one, their failed probes still tell."""
     if (quorum := newest_quorum(quorums)) is not None:
-        return set(map(_address, quorum.nodes))
+        return {address for node in quorum.nodes if (address := controller_info(node).address)}
     failures = (failure for report in link_map(brokers).recent(0) for failure in report.failures)
     return {failure.address for failure in failures if failure.target.is_controller}
 
@@ -156,10 +156,6 @@ def _ends_of_broken_links(links: LinkMap) -> set[Node]:
     return {*broken, *(failure.target for failures in broken.values() for failure in failures)}
 
 
-def _address(node: QuorumNode) -> str:
-    return str(BrokerAddress(node.host, node.port))
-
-
 def _controller(
     node: QuorumNode, response: DescribeQuorumResponse | None, *, has_broken_link: bool = False
 ) -> NodeStatus:
@@ -171,7 +167,7 @@ def _controller(
         role=CONTROLLER,
         node_id=node.controller_id,
         pid=None,
-        address=_address(node),
+        address=controller_info(node).address,
         data_folder=None,
         log=None,
         process=RUNNING if is_running else UNREACHABLE,

@@ -64,7 +64,7 @@ NEXT: Final = (
 )
 CONSOLE: Final = Step("klamm console", r"The console is at (\S+)")
 OTHER_CLUSTERS: Final = (
-    Step("klamm status", "no cluster", exit_code=1),
+    Step("klamm status --folder .klamm", "no cluster", exit_code=1),
     Step("klamm up --combined", _RUNNING),
     Step("klamm down"),
     Step("klamm clean", typed="y\n"),

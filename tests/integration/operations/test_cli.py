@@ -42,7 +42,7 @@ class Shell:
         return status
 
     def kill_all(self) -> None:
-        status = self.run("status", "--json", code=None)
+        status = self.run("status", "--json", "--folder", ".klamm", code=None)
         for pid in re.findall(r'"pid": (\d+)', status):
             os.kill(int(pid), signal.SIGKILL)
 
@@ -57,7 +57,7 @@ def shell(tmp_path: Path) -> Iterator[Shell]:
     yield shell
     shell.kill_all()  # an orderly shutdown takes seconds, and is tested below
     shell.run("down", code=None)
-    status = json.loads(shell.run("status", "--json", code=None).partition("klamm: ")[0] or "{}")
+    status = json.loads(shell.run("status", "--json", "--folder", ".klamm", code=None).partition("klamm: ")[0] or "{}")
     assert all(node["pid"] is None for node in status.get("nodes", []))
 
 
@@ -76,6 +76,9 @@ def test_up_status_down_up_clean(shell: Shell) -> None:
     wait_for(lambda: "not healthy" not in shell.run("status", code=None))
     status = shell.status()
     assert status["healthy"], status
+    for command in ("status", "controller list"):  # the controllers listen only on Unix sockets
+        shown = shell.run(*command.split(), "--bootstrap-servers", shell.bootstrap_servers, code=None)
+        assert "controller" in shown and f":{shell.controller_port}" not in shown
     assert status["kafka_bootstrap_servers"] == ",".join(kafka)
     assert "kept" in shell.run("status")
     assert "still running: " in shell.run("clean", "--yes", code=1)
@@ -141,7 +144,7 @@ def test_what_was_started_differently_is_a_usage_error(shell: Shell) -> None:
     shell.up("--controllers", "2", code=2)
 
 
-@pytest.mark.parametrize("command", ["status", "broker kill 1", "controller start 1"])
+@pytest.mark.parametrize("command", ["status --folder .klamm", "broker kill 1", "controller start 1"])
 def test_without_a_cluster_it_says_how_to_start_one(tmp_path: Path, command: str) -> None:
     assert "klamm up" in Shell(tmp_path).run(*command.split(), code=1)
     assert list(tmp_path.iterdir()) == []

@@ -114,6 +114,17 @@ def test_a_first_start_on_a_taken_port_leaves_no_cluster_behind(
     assert f"127.0.0.1:{options[5]}" in again.output
 
 
+def test_up_prints_short_lines_and_no_address_of_a_controller(klamm: Klamm, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(StandingCluster, "start", lambda _, on_progress: None)
+    first = free_range(15)
+    ports = f"--kafka-port {first} --broker-port {first + 3} --controller-port {first + 6} --http-port {first + 9}"
+    shown = klamm("up", *ports.split()).output
+    assert f":{first + 3}" in shown and f":{first + 6}" not in shown
+    assert f":{first + 9}/metrics" in shown and str(first + 14) in shown
+    assert max(map(len, shown.splitlines())) <= 80
+    assert f":{first + 6}" not in klamm("status").output + klamm("status", "--json").output
+
+
 def test_every_option_whose_ports_are_taken_is_named(klamm: Klamm, taken_port: int) -> None:
     with socket.socket() as listener:
         listener.bind(("127.0.0.1", 0))
