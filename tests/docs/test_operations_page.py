@@ -12,6 +12,7 @@ from harness.samples import run_shell, sample
 from klamm.broker.config import BrokerConfig
 from klamm.cluster.settings.node_config import parse_properties
 from klamm.proto.identifiers import BrokerId
+from klamm.proto.problems_pb2 import ProblemKind
 
 PAGES = {
     name: (ROOT / "docs" / "operations" / f"{name}.md").read_text(encoding="utf-8")
@@ -26,6 +27,7 @@ SOURCES = "\n".join(
 WITH_EVENTS = PAGES["monitoring"].split("## Logs")[1] + "".join(
     text for name, text in PAGES.items() if name not in ("monitoring", "scaling")
 )
+PROBLEM_KINDS = {name.lower() for name in ProblemKind.keys()}  # noqa: SIM118 - it is no mapping
 EVENTS = sorted(set(re.findall(r"`([a-z]+(?:_[a-z]+)+)`", WITH_EVENTS)))
 
 
@@ -34,8 +36,8 @@ def test_there_are_events() -> None:
 
 
 @pytest.mark.parametrize("event", EVENTS)
-def test_an_event_that_a_page_names_is_logged(event: str) -> None:
-    assert re.search(rf'"{event}[ "]', SOURCES)
+def test_an_event_that_a_page_names_is_logged_or_is_a_kind_of_problem(event: str) -> None:
+    assert event in PROBLEM_KINDS or re.search(rf'"{event}[ "]', SOURCES)
 
 
 def test_the_workers_have_the_ids_ports_and_folders_of_the_table() -> None:
