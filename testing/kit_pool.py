@@ -57,6 +57,8 @@ class KitPool:
 
         if registry_port or any(REGISTRY_PLACEHOLDER in template for template in self.variables.values()):
             check_registry_extra()
+        if kafka_port or registry_port:
+            _close_earlier_sessions()  # they may have the same port
         arguments = {
             "brokers": self.options.brokers,
             "controllers": self.options.controllers,
@@ -88,9 +90,7 @@ class KitPool:
         A running cluster whose address was promised ends with this process instead. Clients that were created at import
         live that long, and would otherwise fill the terminal with errors.
         """
-        while _OUTLIVING:
-            close_earlier = _OUTLIVING.pop()
-            close_earlier()
+        _close_earlier_sessions()
         with contextlib.ExitStack() as stack:
             for _, kit in self._kits:
                 stack.callback(kit.core.close)
@@ -205,6 +205,12 @@ class KitPool:
                 self._promised.close()
         if self._host is not None:
             self._host.close()
+
+
+def _close_earlier_sessions() -> None:
+    while _OUTLIVING:
+        close = _OUTLIVING.pop()
+        close()
 
 
 def _kit_of(promised: LazyCluster) -> Kit:

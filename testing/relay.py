@@ -1,7 +1,8 @@
 """A TCP relay: a port that stays the same, in front of brokers or a registry whose ports may not exist yet.
 
 Clients use it only to find the brokers, and then connect to them directly. It needs real threads and the GIL, so the
-relays for a suite run outside its process: in `klamm run`, or in the host process of pytest (`lazy_cluster.py`).
+relays for a suite run outside its process: in `klamm run`, or in the host process of pytest (`lazy_cluster.py`). Only
+the registry of a cluster that the test's process owns has its relay there, because no other process can start it.
 """
 
 from __future__ import annotations

@@ -14,6 +14,7 @@ import psutil
 import pytest
 from harness.free_ports import free_range
 from harness.sample_project import run_pytest, write_files
+from harness.samples import run_python
 from harness.waiting import wait_for
 
 C_CLIENT = """# c_client.py
@@ -154,6 +155,7 @@ def test_a_connection_is_closed():
 def test_the_fixture_reports_the_error(klamm):
     pass
 """
+PLUGIN_ALONE = {"PYTEST_ADDOPTS": "", "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
 OPTIONS = ("-Wignore", "--klamm-brokers=1", "-oklamm_env=BROKERS")
 
 
@@ -195,6 +197,13 @@ def test_without_a_connection_there_is_no_cluster_and_no_thread(tmp_path: Path) 
     assert not psutil.pid_exists(int((tmp_path / "host").read_text()))
 
 
+def test_a_second_session_in_one_process_gets_the_same_fixed_port(tmp_path: Path) -> None:
+    write_files(tmp_path, "# test_nothing.py\ndef test_it(): pass")
+    arguments = [*OPTIONS, "-p", "klamm.testing.pytest_plugin", f"--klamm-port={free_range(1)}"]
+    program = f"import pytest; assert [pytest.main({arguments}) for _ in range(2)] == [0, 0]"
+    run_python(program, tmp_path, PLUGIN_ALONE)
+
+
 def test_a_cluster_that_cannot_start_says_why(tmp_path: Path) -> None:
     write_files(tmp_path, WITH_A_BAD_SETTING)
     output = run_pytest(tmp_path, "1 passed, 1 error", *OPTIONS, "-oklamm_settings=num.partitions=many", "-rA")
@@ -206,7 +215,7 @@ def test_nothing_stays_when_pytest_is_killed(tmp_path: Path) -> None:
     write_files(tmp_path, UNTIL_IT_IS_KILLED)
     port = free_range(1)
     command = [sys.executable, "-m", "pytest", "-qs", "-p", "klamm.testing.pytest_plugin", f"--klamm-port={port}"]
-    variables = {**os.environ, "PYTEST_ADDOPTS": "", "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    variables = os.environ | PLUGIN_ALONE
     with subprocess.Popen([*command, *OPTIONS], cwd=tmp_path, env=variables, stdout=subprocess.PIPE) as suite:
         assert suite.stdout is not None
         try:
