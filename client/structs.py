@@ -413,7 +413,7 @@ class ProblemList:
     events: tuple[Problem, ...] = ()  # the latest repairs and the like, oldest first
     faults_left_out: int = 0
     notices_left_out: int = 0
-    unheard_brokers: tuple[int, ...] = ()  # they serve, but their problems are not known
+    unheard_brokers: tuple[int, ...] = ()  # they serve, but the active controller does not know their problems
 
 
 @dataclass(frozen=True, slots=True)

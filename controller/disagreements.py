@@ -103,7 +103,7 @@ class Disagreements:
                 own = self._own_file.get(name, _NOT_SET)
                 active = active_file.get(name, _NOT_SET)
                 if own != active:
-                    phrase = f"{name.removeprefix(DATA)} is {own}, but {active} on the active controller"
+                    phrase = f"{name.removeprefix(DATA)} is {own}, but {active} on the last elected controller"
                     yield ProblemKind.RETENTION_DIFFERS, NONE_ID, phrase
         for name, text in self._own_access.items():
             of_brokers = {file[name] for file in files.values() if name in file}

@@ -49,13 +49,16 @@ def problem_list(
     problems = [problem for problem in joined("problems") if problem.kind != pb.ProblemKind.LINK_BROKEN]
     problems += _link_problems(link_map((*brokers, *controllers, *filter(None, [quorum]))))
     problems.sort(key=lambda problem: (problem.topic, problem.partition, problem.broker_id, problem.kind))
+    # Only the active controller has sessions. Without one, every broker would seem to be late.
+    has_active = quorum is not None and quorum.active_controller_id != NONE_ID
+    unheard = collected.unheard_brokers if has_active else ()
     return ProblemList(
         faults=tuple(_problem(problem) for problem in problems if traits_of(problem).is_fault),
         notices=tuple(_problem(problem) for problem in problems if not traits_of(problem).is_fault),
         events=tuple(map(_problem, sorted(joined("events"), key=lambda event: event.time_ms))),
         faults_left_out=max(collected.faults_left_out, sum(report.faults_left_out for report in direct.values())),
         notices_left_out=max(collected.notices_left_out, sum(report.notices_left_out for report in direct.values())),
-        unheard_brokers=tuple(broker for broker in collected.unheard_brokers if broker not in direct),
+        unheard_brokers=tuple(broker for broker in unheard if broker not in direct),
     )
 
 

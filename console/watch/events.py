@@ -42,11 +42,11 @@ _PROCESSES: Final = {
     CUT_OFF: (
         "bad",
         "was cut off from the other nodes",
-        "It runs, but no other node hears it, so others lead in its place, and records that clients still send to it "
-        "are not acknowledged: no follower copies them, and without a controller, the ISR cannot shrink.",
+        "It is running, but no other node can reach it, so others lead in its place. It cannot acknowledge the records "
+        "that clients still send to it: no follower copies them, and it needs a controller to shrink the ISR.",
         10,
     ),
-    "running": ("good", "runs", "It registers again and fetches what it has missed, before it may lead.", None),
+    "running": ("good", "is running again", "It must register and fetch what it has missed before it can lead.", None),
 }
 _IS_BACK: Final = (
     "good",
@@ -74,7 +74,9 @@ def _processes(old: ClusterView, new: ClusterView) -> Iterator[Event]:
         was = old.controllers.get(node_id)
         if node_id not in new.combined and _has_changed(was, now):
             kind, verb, *_ = _IS_BACK if (was, now) == (CUT_OFF, "running") else _PROCESSES[now or ""]
-            why = "A majority of the controllers must run and reach each other, or nothing in the metadata can change."
+            why = (
+                "The metadata can change only while a majority of the controllers are running and can reach each other."
+            )
             yield Event(kind, f"Controller {node_id} {verb}", why, "controllers")
 
 
@@ -88,17 +90,18 @@ def _controller(old: ClusterView, new: ClusterView) -> Iterator[Event]:
             yield Event(
                 "bad",
                 "There is no active controller",
-                "The controllers elect one, if a majority of them runs. Until then, no failed leader is replaced. "
-                "Where a replica in the ISR is down, too, writes with acks=all wait: only a controller can remove it.",
+                "The controllers can elect one if a majority of them are running. Until then, no failed leader is "
+                "replaced. If a replica in the ISR is also down, writes with acks=all wait, because only a controller "
+                "can remove it.",
                 "controllers",
                 10,
             )
     elif (old.controller_id, old.controller_epoch) != (new.controller_id, new.controller_epoch):
         yield Event(
             "info",
-            f"Controller {new.controller_id} is the active one",
-            f"A majority of the controllers voted for it in Raft term {new.controller_epoch}. Whoever was active "
-            "before can no longer change anything, because its term is over.",
+            f"Controller {new.controller_id} is now active",
+            f"A majority of the controllers voted for it in Raft term {new.controller_epoch}. The controller of an "
+            "earlier term can no longer change anything.",
             "controllers",
             11,
         )
@@ -117,7 +120,7 @@ def _brokers(old: ClusterView, new: ClusterView) -> Iterator[Event]:
         elif broker.in_controlled_shutdown and not was.in_controlled_shutdown:
             yield Event(
                 "info",
-                f"Broker {broker.broker_id} wants to stop",
+                f"Broker {broker.broker_id} is shutting down",
                 "It first hands its partitions over to other brokers, and serves clients until that is done.",
                 "fencing",
                 26,
@@ -128,7 +131,7 @@ def _fenced(broker: BrokerView) -> Event:
     return Event(
         "bad",
         f"Broker {broker.broker_id} was fenced",
-        "The active controller no longer hears its heartbeats. A fenced broker may not lead, and is in no ISR.",
+        "Its heartbeats have stopped. A fenced broker cannot lead, and is removed from the ISRs.",
         "fencing",
         7,
     )
@@ -137,7 +140,7 @@ def _fenced(broker: BrokerView) -> Event:
 def _unfenced(broker: BrokerView) -> Event:
     return Event(
         "good",
-        f"Broker {broker.broker_id} serves again",
+        f"Broker {broker.broker_id} is serving again",
         "It knows what the controllers have decided, so they let it take part again. It follows other leaders for "
         "now, and gets its own partitions back within minutes.",
         "fencing",
@@ -205,7 +208,6 @@ def _how(was: PartitionView, now: PartitionView, alive: set[int]) -> str:
 
 def _new_leader(how: str, was: object, leader: object, partitions: list[PartitionView]) -> Event:
     names = _names(partitions)
-    epoch = partitions[0].leader_epoch
     if how == "none":
         return Event(
             "bad",
@@ -227,21 +229,23 @@ def _new_leader(how: str, was: object, leader: object, partitions: list[Partitio
         return Event(
             "good",
             f"{names}: broker {leader} leads, because it has the best log",
-            "No replica was known to be in sync, so the active controller asked each how far its log reaches.",
+            "No replica was known to be in sync, so the controllers compared their logs.",
             "waiting",
         )
     if how == "preferred":
         return Event(
             "info",
             f"{names}: broker {leader} leads again instead of broker {was}",
-            "It is the first in the list of replicas, the preferred leader. So the work stays spread over all brokers.",
+            "It is the preferred leader: the first in the list of replicas. This keeps the work spread evenly.",
             "leader",
         )
+    epoch, *other_epochs = {partition.leader_epoch for partition in partitions}
+    raised = "The leader epoch of each partition went up" if other_epochs else f"The leader epoch went up to {epoch}"
     return Event(
         "good",
         f"{names}: broker {leader} leads now" + ("" if was is None else f" instead of broker {was}"),
-        f"Broker {leader} was in sync, so it has every acknowledged record. The leader epoch went up to {epoch}: other "
-        "brokers ignore whatever an old leader still says under a lower epoch.",
+        f"Broker {leader} was in sync, so it has every acknowledged record. {raised}, so the other brokers ignore "
+        "anything that an old leader still sends.",
         "epoch",
         1,
     )
@@ -273,7 +277,7 @@ def _joined_isr(brokers: object, partitions: list[PartitionView]) -> Event:
     return Event(
         "good",
         f"{_names(partitions)}: {who} joined the ISR",
-        f"Nothing is missing there any more. From now on, the leader waits for {who} before it acknowledges a record.",
+        f"After catching up, {who} must now receive each record before the leader acknowledges it.",
         "isr",
         8,
     )

@@ -10,7 +10,7 @@ from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import Final, NamedTuple
 
-from ...client.operations.status.problems import subject_of
+from ...client.operations.status.problems import line_of, subject_of
 from ...client.operations.wording import partition_list
 from ...client.structs import Problem, ProblemList
 from ...proto.severity import Severity
@@ -29,7 +29,7 @@ _STORIES: Final = {
     "damaged": _Story(
         "bad",
         "{who} has found damaged records",
-        "A disk has changed or lost bytes. The broker never serves them, and goes on serving the rest of its log.",
+        "A disk has changed or lost bytes. The broker never serves them, and keeps serving the rest of its log.",
         "damage",
         "the copy of {who} is intact again",
     ),
@@ -59,7 +59,7 @@ _STORIES: Final = {
     "log_dir_failed": _Story(
         "bad",
         "a disk of {who} has failed",
-        "Only the replicas on that disk are affected. Those on the broker's other disks go on.",
+        "Only the replicas on that disk are affected. Those on the broker's other disks keep working.",
         "damage",
         "all disks of {who} work again",
     ),
@@ -71,8 +71,8 @@ _STORIES: Final = {
         "{who} has space again",
     ),
     "disk_fills_up": _Story("info", "a disk of {who} is nearly full", "", "waiting"),
-    "node_stalls": _Story("info", "{who} stalls again and again", "", "waiting"),
-    "few_descriptors": _Story("info", "{who} runs out of file descriptors", "", "waiting"),
+    "node_stalls": _Story("info", "{who} keeps stalling", "", "waiting"),
+    "few_descriptors": _Story("info", "{who} is running out of file descriptors", "", "waiting"),
     "isr_unstable": _Story("info", "followers of {who} keep falling out of sync", "", "waiting"),
     "unclean_election": _Story("bad", "leaders were elected that may lack records", "", "waiting"),
     "file_rebuilt": _Story(
@@ -103,7 +103,7 @@ _STORIES: Final = {
     "settings_rejected": _Story(
         "bad",
         "{who} cannot use changed settings",
-        "It goes on with earlier values, or with those of its file.",
+        "It keeps using the earlier values, or those of its file.",
         "waiting",
         "{who} uses all its settings again",
     ),
@@ -130,15 +130,15 @@ _STORIES: Final = {
     ),
     "election_waits": _Story(
         "bad",
-        "the election of a leader waits",
+        "the election of a leader is waiting",
         "No running replica is known to be complete, and a leader that lacks records would lose them.",
         "waiting",
-        "the election no longer waits",
+        "the election is no longer waiting",
     ),
     "best_log_elected": _Story(
         "good",
-        "the best log leads",
-        "No replica was known to be complete, so the active controller compared their logs.",
+        "the replica with the best log is now the leader",
+        "No replica was known to be complete, so the controllers compared their logs.",
         "waiting",
     ),
     "records_in_doubt": _Story(
@@ -191,7 +191,7 @@ _STORIES: Final = {
     "log_outdated": _Story(
         "bad",
         "the log of {who} cannot be trusted",
-        "It could bring back what was deleted on the other replicas, or has lost the files that say whose it is.",
+        "It could bring back records that the other replicas have deleted, or has lost the files that identify it.",
         "waiting",
         "{who} follows its leader again",
     ),
@@ -317,7 +317,7 @@ def problem_events(old: ProblemList, new: ProblemList) -> Iterator[Event]:
     happened = [problem for problem in new.events if problem not in known]
     for group in _grouped((*begun, *happened)):
         story = _story_of(group[0], is_fault=group[0] in new.faults)
-        yield Event(story.kind, _title(story.title, group), f"{story.why} {group[0].message}".strip(), story.lesson)
+        yield Event(story.kind, _title(story.title, group), f"{story.why} {_message(group)}".strip(), story.lesson)
     if new.faults_left_out:  # a fault that is no longer listed may only have been left out
         return
     lasting = {(problem.kind, _place(problem)) for problem in new.faults}  # whichever group it names now
@@ -385,6 +385,13 @@ def _grouped(problems: Iterable[Problem]) -> Iterable[list[Problem]]:
     for problem in problems:
         groups[problem.kind, _node_of(problem), problem.group_id, problem.topic is None].append(problem)
     return groups.values()
+
+
+def _message(group: Sequence[Problem]) -> str:
+    """Returns the message of a group. If its problems have different ones, the first is given with its subject."""
+    first = group[0]
+    is_shared = all(problem.message == first.message for problem in group)
+    return first.message if is_shared else f"For example, {line_of(first)}"
 
 
 def _title(template: str, group: Sequence[Problem]) -> str:

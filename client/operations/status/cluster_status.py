@@ -187,18 +187,16 @@ class ClusterStatus:
         nodes = (*self.nodes, *self.registries)
         faults = [Finding(self._absence(node)) for node in nodes if node.process != RUNNING]
         faults += [Finding(problem, severity) for problem, severity in self.registry_problems.items()]
-        reported = self.reported
         if self.active_controller is None:
             no_controller = Finding("there is no active controller", Severity.CRITICAL, _DOWN_PAGE)
             faults.append(no_controller if self.may_describe_cluster else Finding(_NO_PERMISSION))
-            reported = replace(reported, unheard_brokers=())  # to wait for them would not help
         if self.topics is None:
             faults.append(Finding("no broker responds", Severity.CRITICAL, _DOWN_PAGE))
         else:
             faults += map(Finding, self._problems_of_running_nodes())
             faults += self._unreported_full_disks()
             faults += self._faults_of_topics(self.topics)
-        return [*faults, *fault_findings(reported)]
+        return [*faults, *fault_findings(self.reported)]
 
     def _problems_of_running_nodes(self) -> list[str]:
         running = [node for node in self.nodes if node.process == RUNNING]

@@ -30,19 +30,22 @@ def outages(
     :param combined: the ids for which a broker and a controller are one process
     """
     # Without an active controller the metadata is stale, so it says nothing reliable about partitions.
-    if lost := _lost_quorum(cluster.controller_id, controllers, combined):
+    if lost := _lost_quorum(cluster, controllers, combined):
         return [lost]
     return list(_partition_outages(partitions, {broker.broker_id for broker in cluster.brokers if not broker.fenced}))
 
 
-def _lost_quorum(active: int | None, controllers: Mapping[int, str | None], combined: Collection[int]) -> str | None:
+def _lost_quorum(cluster: ClusterInfo, controllers: Mapping[int, str | None], combined: Collection[int]) -> str | None:
     gone = {node_id for node_id, state in controllers.items() if state not in (RUNNING, REACHABLE)}
     count = len(controllers)
-    if gone and not is_majority(count - len(gone), count):
+    available = count - len(gone)
+    if gone and not is_majority(available, count):
         names = _any_of("node" if gone.issubset(combined) else "controller", gone)
-        return f"Bring back {names}: only {count - len(gone)} of {count} controllers are left, so {_NO_CONTROLLER}."
-    if active is None and REACHABLE in controllers.values():
-        return f"Wait until the controllers elect one of them, or bring back those that hang: now {_NO_CONTROLLER}."
+        verb = "is" if available == 1 else "are"
+        left = f"only {available} of {count} controllers {verb}" if available else "no controller is"
+        return f"Bring back {names}: {left} available, so {_NO_CONTROLLER}."
+    if cluster.quorum is not None and cluster.controller_id is None:
+        return f"No controller is active, so {_NO_CONTROLLER}. Wait for an election, or restart controllers that hang."
     return None
 
 
@@ -51,14 +54,14 @@ def _partition_outages(partitions: Sequence[PartitionInfo], alive: Set[int]) -> 
     electable = {broker for info in leaderless for broker in info.isr or info.eligible_leader_replicas or info.replicas}
     if missing := electable - alive:
         yield (
-            f"Bring back {_any_of('broker', missing)}: nobody can write to {_names(leaderless)} or read from there "
-            "without a leader."
+            f"Bring back {_any_of('broker', missing)}: nobody can write to {_names(leaderless)} or read from there, "
+            "because there is no leader."
         )
     too_few = [partition for partition in partitions if is_under_min_isr(partition)]
     if missing := {broker for partition in too_few for broker in partition.replicas} - alive:
         yield (
             f"Bring back {_any_of('broker', missing)}: producers with acks=all cannot write to {_names(too_few)}, "
-            "because fewer replicas are in sync than min.insync.replicas asks for."
+            "because fewer replicas are in sync than min.insync.replicas requires."
         )
 
 

@@ -87,6 +87,14 @@ def test_a_failure_is_one_event_however_many_partitions_it_hits() -> None:
     assert happened(old, new).title == "orders-0, orders-1 and 48 more partitions: broker 3 left the ISR"
 
 
+@pytest.mark.parametrize(("epochs", "named"), [((5, 5), {5}), ((5, 9), set())])
+def test_an_event_names_an_epoch_only_if_all_its_partitions_have_it(epochs: tuple[int, int], named: set[int]) -> None:
+    old = view(*(partition(number, leader_epoch=epoch - 1) for number, epoch in enumerate(epochs)))
+    new = view(*(partition(number, leader=2, leader_epoch=epoch) for number, epoch in enumerate(epochs)))
+    why = happened(old, new).why
+    assert {epoch for epoch in epochs if str(epoch) in why} == named
+
+
 def test_new_leaders_are_reported_before_isr_changes() -> None:
     """Also if the broker led several partitions, and others take over."""
     old = view(partition(0), partition(1))
@@ -101,11 +109,11 @@ def test_new_leaders_are_reported_before_isr_changes() -> None:
 def test_nodes() -> None:
     old = view(controllers={1: "running"})
     assert happened(old, view(controllers={1: "paused"})).title == "Controller 1 was paused"
-    assert happened(old, view(controllers={1: "running"}, controller_id=2)).title == "Controller 2 is the active one"
+    assert happened(old, view(controllers={1: "running"}, controller_id=2)).title == "Controller 2 is now active"
     no_controller = happened(old, view(controllers={1: "running"}, controller_id=None))
     assert (no_controller.title, no_controller.rule) == ("There is no active controller", 10)
     stops = (replace(BROKERS[0], in_controlled_shutdown=True), *BROKERS[1:])
-    assert happened(view(), view(brokers=stops)).title == "Broker 1 wants to stop"
+    assert happened(view(), view(brokers=stops)).title == "Broker 1 is shutting down"
     down = (replace(BROKERS[0], process="down"), *BROKERS[1:])
     running = (replace(BROKERS[0], process="running"), *BROKERS[1:])
     assert happened(view(brokers=running), view(brokers=down)).title == "Broker 1 was stopped or killed"

@@ -38,9 +38,19 @@ def test_damage_and_its_repair_are_one_event_each() -> None:
 
 def test_many_partitions_that_wait_are_one_event_and_so_is_the_end() -> None:
     waiting = ProblemList(faults=tuple(replace(WAITS, partition=number) for number in range(50)))
-    assert titles(NOTHING, waiting) == ["orders-0, orders-1 and 48 more partitions: the election of a leader waits"]
-    assert titles(waiting, NOTHING) == ["orders-0, orders-1 and 48 more partitions: the election no longer waits"]
+    assert titles(NOTHING, waiting) == [
+        "orders-0, orders-1 and 48 more partitions: the election of a leader is waiting"
+    ]
+    assert titles(waiting, NOTHING) == ["orders-0, orders-1 and 48 more partitions: the election is no longer waiting"]
     assert titles(waiting, ProblemList(faults_left_out=50)) == []
+
+
+def test_a_message_that_is_about_only_one_partition_of_an_event_names_it() -> None:
+    other = replace(DAMAGED, partition=1, message="Offsets 70 to 80 are damaged.")
+    (event,) = problem_events(NOTHING, ProblemList(faults=(DAMAGED, other)))
+    assert event.why.endswith(f"orders-0 on broker-2: {DAMAGED.message}")
+    (event,) = problem_events(NOTHING, ProblemList(faults=(DAMAGED, replace(DAMAGED, partition=1))))
+    assert "orders-0" not in event.why
 
 
 def test_each_controller_with_a_broken_link_has_its_own_events() -> None:

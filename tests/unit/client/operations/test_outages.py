@@ -7,7 +7,7 @@ from collections.abc import Mapping
 import pytest
 from harness.fake_admin import broker_info, partition_info
 from klamm.client.operations.status.outages import outages
-from klamm.client.structs import ClusterInfo, PartitionInfo
+from klamm.client.structs import ClusterInfo, PartitionInfo, QuorumInfo
 
 CONTROLLERS = dict.fromkeys((1, 2, 3), "reachable")
 
@@ -18,10 +18,12 @@ def after_losing(
     controller_id: int | None = 1,
     controllers: Mapping[int, str] = CONTROLLERS,
     combined: tuple[int, ...] = (),
+    may_see_quorum: bool = True,
 ) -> str:
     """What is said when these brokers are fenced."""
     brokers = tuple(broker_info(number, fenced=number in gone) for number in (1, 2, 3))
-    return " ".join(outages(ClusterInfo("id", controller_id, brokers, None, 0), [partition], controllers, combined))
+    quorum = QuorumInfo(1, controller_id, 1, 0, 0, "id", True, True, ()) if may_see_quorum else None
+    return " ".join(outages(ClusterInfo("id", controller_id, brokers, quorum, 0), [partition], controllers, combined))
 
 
 def orders(leader: int | None, isr: tuple[int, ...], eligible: tuple[int, ...] = ()) -> PartitionInfo:
@@ -43,10 +45,12 @@ def test_too_few_replicas_are_left() -> None:
 
 def test_no_controller_is_active_though_all_seem_to_run() -> None:
     """As when two of three hang: their connections stay open."""
-    said = after_losing(partition=orders(1, (1, 2, 3)), controller_id=None)
-    assert said.startswith("Wait until the controllers elect one of them, or bring back those that hang")
+    partition = orders(1, (1, 2, 3))
     processes = dict.fromkeys(CONTROLLERS, "running")
-    assert after_losing(partition=orders(1, (1, 2, 3)), controller_id=None, controllers=processes) == "", "not known"
+    for controllers in (CONTROLLERS, processes):
+        said = after_losing(partition=partition, controller_id=None, controllers=controllers)
+        assert said.startswith("No controller is active")
+    assert after_losing(partition=partition, controller_id=None, controllers=processes, may_see_quorum=False) == ""
 
 
 def test_no_leader_is_left() -> None:
@@ -58,4 +62,4 @@ def test_no_leader_is_left() -> None:
 def test_too_few_controllers_are_left(combined: tuple[int, ...], names: str) -> None:
     controllers = {1: "running", 2: "down", 3: "cut off"}
     said = after_losing(2, partition=orders(None, (2,)), controllers=controllers, combined=combined)
-    assert said.startswith(f"Bring back {names}: only 1 of 3 controllers are left")
+    assert said.startswith(f"Bring back {names}: only 1 of 3 controllers is available")

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 from klamm.client.network.problems import problem_list
 from klamm.client.operations.status.cluster_status import ClusterStatus
-from klamm.client.operations.status.problems import SHOWN_MAX, fault_counts, note_lines
+from klamm.client.operations.status.problems import SHOWN_MAX, fault_counts, fault_lines, note_lines
 from klamm.client.structs import Problem, ProblemList
 from klamm.proto import problems_pb2 as pb
 from klamm.proto.broker_pb2 import DescribeClusterResponse
@@ -41,8 +41,11 @@ def test_what_is_not_known_is_not_healthy() -> None:
 
 
 def test_a_controller_that_is_gone_is_not_said_to_wait_for_brokers() -> None:
-    found = replace(status(ProblemList(unheard_brokers=(3,))), active_controller=None)
-    assert found.problems == ["there is no active controller"]
+    """The last controller has no sessions, so it has heard from no broker."""
+    report = pb.ProblemReport(unheard_brokers=[1, 2, 3])
+    reported = problem_list(DescribeQuorumResponse(controller_id=1, active_controller_id=-1, problems=report))
+    assert fault_lines(reported) == []
+    assert replace(status(reported), active_controller=None).problems == ["there is no active controller"]
 
 
 def test_a_long_list_is_cut() -> None:
