@@ -70,10 +70,10 @@ class FolderNodes(LocalNodes):
                 return f"{name} is paused."
             if action == "resume":
                 cluster.processes.resume(spec)
-                return f"{name} goes on."
+                return f"{name} was resumed."
             if action == "cut off":
                 cluster.processes.cut_off(spec)
-                return f"{name} runs, but no other node reaches it."
+                return f"{name} is running, but no other node can reach it."
             if action == "reconnect":
                 cluster.processes.reconnect(spec)
                 return f"{name} reaches the other nodes again."
@@ -82,7 +82,7 @@ class FolderNodes(LocalNodes):
             started = cluster.processes.spawn([spec])
         # The node may need others that are also down, so do not wait for it: the user can start the next one.
         Thread(target=self._await, args=(cluster, started), daemon=True).start()
-        return f"{name} starts."
+        return f"{name} is starting."
 
     @staticmethod
     def _await(cluster: StandingCluster, started: list[NodeProcess]) -> None:

@@ -68,7 +68,7 @@ function draw(figure, times, lines, note) {
   canvas.setAttribute("aria-label", `${figure.firstElementChild.textContent}, since ${clock(x.min, "short")}. ${summaries.join(" ")}`);
   message.hidden = lines.some(([, values]) => values.some((value) => value != null));
   canvas.classList.toggle("empty", !message.hidden);
-  message.textContent = (!lines.length && (empty || (note && "Not kept."))) || "No values yet. The console measures every 5 seconds.";
+  message.textContent = (!lines.length && (empty || (note && "The console keeps no history of this."))) || "No values yet. The console measures every 5 seconds.";
 }
 
 async function refresh() {

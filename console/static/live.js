@@ -43,7 +43,7 @@ function drawNodes(view, processes) {
   const brokers = new Map(known("broker-").map((id) => [id, { broker_id: id, leads: 0 }]));
   for (const broker of view?.brokers ?? []) brokers.set(broker.broker_id, broker);
   const combined = view?.combined ?? [];
-  const roleOf = (id) => (id === view?.controller_id ? `is active, term ${view.controller_epoch}` : "stands by");
+  const roleOf = (id) => (id === view?.controller_id ? `is active, term ${view.controller_epoch}` : "is on standby");
   for (const id of controllers) {
     const state = processes[`controller-${id}`] ?? view.controllers[id];
     if (!combined.includes(id)) boxes.push(drawNode(`controller-${id}`, `Controller ${id}`, [roleOf(id)], state));
@@ -51,7 +51,7 @@ function drawNodes(view, processes) {
   for (const [id, broker] of brokers) {
     const state = processes[`broker-${id}`] ?? (broker.fenced ? "unreachable" : "running");
     const isCombined = combined.includes(id);
-    let roles = [broker.fenced ? "is fenced: it may not serve yet" : `leads ${count(broker.leads, "partition")}`];
+    let roles = [broker.fenced ? "is fenced, so it cannot lead" : `leads ${count(broker.leads, "partition")}`];
     if (isCombined) roles = [`Broker ${id} ${roles[0]}`, `Controller ${id} ${roleOf(id)}`];
     const stale = (view?.partitions ?? []).filter((each) => each.stale_leaders.includes(id)).length;
     if (state === "cut off") roles = stale ? [`still believes that it leads ${count(stale, "partition")}`] : [];
@@ -75,7 +75,7 @@ const ACTIONS = {
 const HINTS = {
   kill: "The process ends at once, as in a power failure",
   pause: "The process hangs, with open connections",
-  "cut off": "The process runs, but no other node reaches it, as if the network between them were broken",
+  "cut off": "The process keeps running, but no other node can reach it, as if the network between them were broken",
 };
 
 function drawNode(name, title, roles, state) {
@@ -113,13 +113,20 @@ async function act(node, action, button) {
     headers: { Accept: "application/json" },
   });
   button.removeAttribute("aria-disabled");
-  const notice = answer.ok ? await answer.json() : { text: "The console has refused this. Load the page again.", is_error: true };
+  const notice = answer.ok ? await answer.json() : { text: "The console has refused this. Reload the page.", is_error: true };
   find("notice").textContent = notice.text;
   find("notice").classList.toggle("bad", notice.is_error);
   find("notice").hidden = false;
-  clearTimeout(hiding);
-  if (!notice.is_error) hiding = setTimeout(() => (find("notice").hidden = true), 6000); // it covers partitions
+  hideNoticeSoon();
 }
+
+// A notice covers partitions, so only an error stays.
+function hideNoticeSoon() {
+  clearTimeout(hiding);
+  if (!find("notice").classList.contains("bad")) hiding = setTimeout(() => (find("notice").hidden = true), 6000);
+}
+
+hideNoticeSoon(); // the page may have come with one
 
 // --- partitions ---
 
@@ -148,12 +155,13 @@ function drawPartitions(view, processes) {
     row.append(element("td", partition.high_watermark ?? "?", "number"));
     return row;
   });
+  table.style.setProperty("--brokers", brokers.length); // for the layout on a phone
   replaceIfChanged(table.tHead, [head]);
   table.tBodies[0].replaceChildren(...rows);
   find("empty").hidden = rows.length > 0;
   find("test-cluster").hidden = !view.is_test_cluster;
   find("left-out").hidden = view.left_out === 0;
-  find("left-out").textContent = `${count(view.left_out, "more partition")} are not shown. Those with problems come first.`;
+  find("left-out").textContent = `The table leaves out ${count(view.left_out, "partition")}, and prefers those with problems.`;
 }
 
 function replica(partition, name, broker, process = "running") {
@@ -194,8 +202,8 @@ function addMoments(received) {
       const time = element("time", clock(moment.time_ms));
       time.dateTime = new Date(moment.time_ms).toISOString();
       item.append(time, " ", element("strong", event.title), " ");
-      const look = element("button", "Look"); // events of one moment have the same picture
-      look.setAttribute("aria-label", `Look at the cluster after: ${event.title}`);
+      const look = element("button", "Show this moment"); // events of one moment have the same picture
+      look.setAttribute("aria-label", `Show this moment, after: ${event.title}`);
       look.addEventListener("click", () => goTo(moments.findIndex((each) => each.number === moment.number)));
       item.append(look);
       const why = element("p", `${event.why} `);
@@ -280,11 +288,11 @@ function drawLoad(load, view, processes) {
     const names = stale.map((each) => `${each.topic}-${each.partition}`).join(", ");
     waits +=
       ` The consumer still reads ${names} from the old leader, which has no new records. Nothing is lost: the consumer` +
-      " goes on when you reconnect that broker, or when it next asks who leads, which clients do every 5 minutes.";
+      " continues when you reconnect that broker, or when the broker notices that it is cut off and sends its clients away.";
   }
   place.textContent =
     `${load.acked} records acknowledged, ${load.consumed} consumed, ${load.failed} failed. ` +
-    `Slowest so far: ${load.longest_wait_ms} ms.${waits}`;
+    `The slowest write took ${load.longest_wait_ms} ms.${waits}`;
 }
 
 const stream = new EventSource(`${root}/live/stream`);

@@ -320,7 +320,7 @@ def test_visitors_of_a_secure_cluster_log_in_with_their_own_permissions() -> Non
                     ("/brokers", "127.0.0.1:"),
                     ("/groups", "Groups"),
                     ("/topics", "letters"),
-                    ("/transactions", "There is no transactional id"),
+                    ("/transactions", "There are no transactional ids"),
                 ):
                     response = await client.get(page)
                     assert response.status_code == 200 and shown in response.text

@@ -79,7 +79,7 @@ def test_a_leader_is_cut_off_and_comes_back(cluster: StandingCluster) -> None:
             await client.get(f"/?token={visitors.token}")
             watcher = visitors._own.watcher
             await until(watcher, lambda view: view.partitions)
-            assert "no other node reaches it" in await act(client, "cut off", f"broker-{leader}")
+            assert "no other node can reach it" in await act(client, "cut off", f"broker-{leader}")
             await happened(watcher, f"Node {leader} was cut off")
             elected = await happened(watcher, f"leads now instead of broker {leader}")
             shown = (await client.get(f"/live/moments/{elected.number}")).json()

@@ -142,7 +142,7 @@ def test_a_subject_is_registered_evolved_and_deleted(cluster: LocalCluster, regi
         await visitor.send("/schemas/delete", subject=name, confirmation=name, version="2")
         assert "Versions 2 (deleted)1" in await visitor.read("/schemas/subject", name=name)
         await visitor.send("/schemas/delete", subject=name, confirmation=name)
-        assert "There is no such subject" in await visitor.read("/schemas", name=name)
+        assert "No subject matches" in await visitor.read("/schemas", name=name)
         assert f"{name} deleted" in await visitor.read("/schemas", name=name, deleted="on")
         assert "Delete this subject permanently" in await visitor.read("/schemas/subject", name=name)
         await visitor.send("/schemas/delete", subject=name, confirmation=name, permanent="yes")

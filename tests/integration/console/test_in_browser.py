@@ -36,7 +36,7 @@ from PIL import Image
 from playwright.sync_api import Browser, Locator, Page, expect, sync_playwright
 
 CHROMIUM = shutil.which("chromium") or shutil.which("google-chrome")
-WIDE, NARROW = {"width": 1366, "height": 768}, {"width": 400, "height": 800}
+WIDE, NARROW = {"width": 1366, "height": 768}, {"width": 390, "height": 800}
 FIRST_ID = 2**60  # more digits than a number of JavaScript has
 PICTURES = os.environ.get("PICTURES")
 
@@ -178,8 +178,8 @@ def test_a_learner_kills_a_leader_and_goes_back_in_time(page: Page) -> None:
     picture(page, "live")
     page.get_by_role("button", name=f"Start Node {number}").click()
     expect(page.get_by_text(f"broker {number} joined the ISR").first).to_be_visible()
-    page.get_by_role("button", name=re.compile(f"Look at the cluster after: .*broker {number} left")).first.click()
-    expect(page.get_by_text("You see the whole cluster as it was at")).to_be_visible()
+    page.get_by_role("button", name=re.compile(f"Show this moment, after: .*broker {number} left")).first.click()
+    expect(page.get_by_text("This is the whole cluster as it was at")).to_be_visible()
     expect(page.locator("#partitions").get_by_text("not in sync").first).to_be_visible()
     expect(page.locator("article", has_text=f"Node {number}")).to_contain_text("down")
     expect(page.get_by_role("button", name=re.compile("Kill"))).to_have_count(0)  # the past cannot be changed
@@ -192,7 +192,7 @@ def test_a_learner_kills_a_leader_and_goes_back_in_time(page: Page) -> None:
     expect(page.get_by_role("button", name=f"Kill Node {number}")).to_be_visible()
     expect(page.locator("#partitions").get_by_text("not in sync")).to_have_count(0)
     page.get_by_role("button", name="Stop the producer").click()
-    expect(page.get_by_text("have stopped")).to_be_visible()
+    expect(page.locator("#notice").get_by_text("have stopped")).to_be_visible()
 
 
 def test_a_failover_is_explained_on_the_screen_with_many_partitions(page: Page, cluster: StandingCluster) -> None:
@@ -229,7 +229,7 @@ def test_a_leader_that_is_cut_off_believes_that_it_leads(page: Page) -> None:
     expect(page.locator("#partitions").get_by_text("believes it leads")).to_have_count(0)
     expect(page.locator("#partitions").get_by_text("not in sync")).to_have_count(0)
     page.get_by_role("button", name="Stop the producer").click()
-    expect(page.get_by_text("have stopped")).to_be_visible()
+    expect(page.locator("#notice").get_by_text("have stopped")).to_be_visible()
 
 
 def test_a_paused_node_is_noticed_and_goes_on(page: Page) -> None:
@@ -240,7 +240,7 @@ def test_a_paused_node_is_noticed_and_goes_on(page: Page) -> None:
         expect(page.get_by_text(f"Node {number} was paused").first).to_be_visible()
         expect(page.locator(f"#partitions td:nth-child({number + 1})").get_by_text("not in sync").first).to_be_visible()
         page.get_by_role("button", name=f"Resume Node {number}").click()
-        expect(page.get_by_text(f"Node {number} runs").first).to_be_visible()
+        expect(page.get_by_text(f"Node {number} is running again").first).to_be_visible()
         expect(page.locator("article", has_text=f"Node {number}").get_by_text("leads")).to_be_visible()
         expect(page.locator("#partitions").get_by_text("not in sync")).to_have_count(0)
 
@@ -286,7 +286,7 @@ def test_all_visitors_see_and_stop_the_same_load(page: Page, address: str) -> No
 
 
 def test_messages_arrive_while_somebody_watches(page: Page, cluster: StandingCluster) -> None:
-    page.get_by_role("link", name="Topics").click()
+    page.get_by_label("Sections").get_by_role("link", name="Topics").click()
     page.get_by_role("link", name="Messages of orders").click()
     expect(page.get_by_text("40 found in 40 records")).to_be_visible()
     page.get_by_role("button", name="Live").click()
@@ -384,7 +384,7 @@ def test_a_record_leads_to_its_schema_and_a_new_version_is_tried(page: Page, clu
 def test_topics_show_how_fast_they_grow(page: Page) -> None:
     page.get_by_role("button", name="Start a producer").click()
     expect(page.get_by_text(re.compile(r"[1-9]\d* records acknowledged"))).to_be_visible()
-    page.get_by_role("link", name="Topics").click()
+    page.get_by_label("Sections").get_by_role("link", name="Topics").click()
     expect(page.locator("[data-topic=console-demo] .rate")).to_have_text(re.compile(r"^[1-9]"))
     expect(page.locator("[data-topic=orders] .rate")).to_have_text("0")
     expect(page.get_by_role("link", name="_schemas")).to_have_count(0)
@@ -795,6 +795,26 @@ def test_pages_fit_into_narrow_windows_and_dark_ones(page: Page) -> None:
     page.emulate_media(color_scheme="dark")
     ink, paper = (page.evaluate(f"getComputedStyle(document.body).{name}") for name in ("color", "backgroundColor"))
     assert brightness(ink) > 200 > 50 > brightness(paper)
+
+
+def test_a_phone_shows_all_columns_of_the_live_table(page: Page, cluster: StandingCluster) -> None:
+    name = "_".join(["invoices"] * 8)
+    page.set_viewport_size(NARROW)  # type: ignore[arg-type]
+    with Admin(bootstrap_servers=cluster.layout.bootstrap_servers) as admin:
+        admin.create_topics([NewTopic(name, 1, 3)])
+        expect(page.locator("#partitions")).to_contain_text(name)
+        assert page.locator(".scroll").evaluate("box => box.scrollWidth <= box.clientWidth")
+        check_width(page, "live-with-a-long-name")
+        admin.delete_topics([name])
+
+
+def test_an_empty_list_says_whether_a_search_has_emptied_it(page: Page) -> None:
+    home = page.url.rstrip("/")
+    for path in ("topics", "groups", "queues", "schemas", "transactions", "clients"):
+        page.goto(f"{home}/{path}")
+        assert not re.search("no such|matches", page.locator("main").inner_text(), re.IGNORECASE), path
+        page.goto(f"{home}/{path}?name=nowhere")
+        assert "matches “nowhere”" in page.locator("main").inner_text(), path
 
 
 def test_a_long_client_id_leaves_the_warnings_in_view(page: Page, cluster: StandingCluster) -> None:

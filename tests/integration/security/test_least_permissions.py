@@ -305,7 +305,7 @@ def test_the_console(new_user: NewUser) -> None:
                 for path, expected in pages.items():
                     response = await client.get(path)
                     assert response.status_code == 200 and expected in response.text, path
-                    assert "You may not see" not in response.text, path
+                    assert "you need the permission" not in response.text, path
         finally:
             await visitors.close()
 
