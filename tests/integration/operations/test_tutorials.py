@@ -113,6 +113,7 @@ def test_learn_replication(reader: Reader) -> None:
     [sentence] = reader.run(sample("replication-names"))
     reader.variables = dict(zip("ABC", re.findall(r"\d", sentence), strict=True))
     reader.sees_table(sample("replication-describe"), sample("replication-healthy"))
+    assert "payments" in look_at_console(reader, sample("replication-console"))
 
     reader.sees_table(sample("replication-kill"), sample("replication-killed"))
     reader.sees_table(sample("replication-start"), sample("replication-started"))
