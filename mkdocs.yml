@@ -20,7 +20,7 @@ theme:
   font: false  # no requests to Google
   logo: assets/icon.svg  # docs/site/hooks.py takes it from the console
   favicon: assets/icon.svg
-  features: [navigation.tabs, navigation.tabs.sticky, navigation.sections, navigation.prune, navigation.footer, content.code.copy, toc.follow]
+  features: [navigation.tabs, navigation.tabs.sticky, navigation.footer, content.code.copy, toc.follow]
   palette:
     - media: "(prefers-color-scheme: light)"
       scheme: default
@@ -76,41 +76,30 @@ nav:
       - tutorials/learn-replication.md
       - Examples: repository/examples/README.md
   - How-to guides:
-      - Use a cluster:
+      - Basics:
+          - use/producers.md
+          - use/consumers.md
+          - use/transactions.md
+          - use/retention.md
+          - use/command-line.md
+          - use/console.md
+          - use/typed-events.md
+          - use/schemas.md
+          - use/profiles.md
+          - use/grpc.md
+      - Write a service:
           - use/service.md
           - use/service-failures.md
           - use/service-batches.md
           - use/service-concurrency.md
           - use/service-production.md
           - use/tracing.md
-          - use/consumers.md
-          - use/command-line.md
-          - use/profiles.md
-          - use/typed-events.md
-          - use/schemas.md
-          - use/dataframes.md
-          - use/write-dataframes.md
-          - use/iceberg.md
-          - use/change-data.md
-          - use/change-data-risks.md
-          - use/console.md
-          - use/shared-console.md
-          - use/transactions.md
-          - use/queues.md
-          - use/delays.md
-          - use/django.md
-          - use/django-results.md
-          - use/django-recurring.md
-          - use/django-workers.md
-          - use/celery.md
-          - use/dramatiq.md
-          - use/grpc.md
       - Test a program:
           - testing/index.md
           - testing/applications.md
-          - testing/existing-suites.md
           - testing/faults.md
           - testing/time.md
+          - testing/existing-suites.md
           - testing/queues.md
           - testing/django.md
           - testing/schemas.md
@@ -120,36 +109,31 @@ nav:
           - testing/other-languages.md
           - operations/testcontainers.md
           - testing/troubleshooting.md
-      - Run in production:
+      - Run background jobs:
+          - use/queues.md
+          - use/delays.md
+          - operations/queues.md
+          - use/django.md
+          - use/django-results.md
+          - use/django-recurring.md
+          - use/django-workers.md
+          - use/celery.md
+          - use/dramatiq.md
+      - DataFrames and tables:
+          - use/dataframes.md
+          - use/write-dataframes.md
+          - use/iceberg.md
+          - use/change-data.md
+          - use/change-data-risks.md
+      - Deploy a cluster:
           - operations/index.md
-          - operations/restart.md
-          - operations/replace-nodes.md
-          - operations/brokers.md
-          - operations/controllers.md
-          - operations/disaster-recovery.md
-          - operations/lost-controllers.md
-          - operations/backups.md
-          - operations/object-storage.md
-          - operations/bucket-backups.md
-          - operations/restore.md
-          - operations/go-back-in-time.md
-          - operations/standby.md
-          - operations/upgrades.md
-          - operations/troubleshooting.md
-          - operations/network-faults.md
-          - operations/slow-networks.md
-          - operations/proxies.md
           - operations/containers.md
           - operations/kubernetes.md
-          - operations/kubernetes-maintenance.md
           - operations/monitoring.md
           - operations/registry.md
-          - operations/queues.md
-          - operations/dynamic-settings.md
-          - operations/disks.md
-          - operations/scaling.md
-          - operations/migration.md
-          - operations/migration-troubleshooting.md
+          - use/shared-console.md
+          - operations/object-storage.md
+          - operations/proxies.md
       - Secure a cluster:
           - security/index.md
           - security/client-logins.md
@@ -161,6 +145,30 @@ nav:
           - security/audit-log.md
           - security/memory.md
           - security/releases.md
+      - Maintain a cluster:
+          - operations/troubleshooting.md
+          - operations/restart.md
+          - operations/upgrades.md
+          - operations/dynamic-settings.md
+          - operations/brokers.md
+          - operations/controllers.md
+          - operations/replace-nodes.md
+          - operations/disks.md
+          - operations/scaling.md
+          - operations/kubernetes-maintenance.md
+          - operations/network-faults.md
+          - operations/slow-networks.md
+      - Back up and recover:
+          - operations/disaster-recovery.md
+          - operations/backups.md
+          - operations/bucket-backups.md
+          - operations/restore.md
+          - operations/go-back-in-time.md
+          - operations/lost-controllers.md
+          - operations/standby.md
+      - Move from Kafka:
+          - operations/migration.md
+          - operations/migration-troubleshooting.md
   - Reference:
       - Commands and API:  # docs/site/hooks.py adds the generated pages below each of these
           - reference/commands.md

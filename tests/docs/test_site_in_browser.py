@@ -21,7 +21,7 @@ from harness.repository import ROOT
 from playwright import sync_api as playwright
 
 CHROMIUM = shutil.which("chromium") or shutil.which("google-chrome")
-WIDE, NARROW = {"width": 1366, "height": 768}, {"width": 400, "height": 800}
+WIDE, NARROW = {"width": 1366, "height": 768}, {"width": 390, "height": 800}
 HEIGHT_MAX = 20_000
 WHOLE_PAGES = {"internals/rules/": 35_000, "reference/configuration/": 30_000, "reference/kafka-settings/": 30_000}
 """These lists stay in one piece, so that a reader can search them with the browser."""
@@ -32,6 +32,29 @@ FIRST_RESULTS = {
     "kill broker": "testing/",
     "jupyter": "use/dataframes/",
 }
+EVERYDAY_WORDS = {
+    "acks": "use/producers/",
+    "acl": "security/access/",
+    "compaction": "use/retention/",
+    "consumer group": "internals/consumer-groups/",
+    "consumer lag": "use/consumers/",
+    "exactly once": "use/transactions/",
+    "fsync": "operations/disks/",
+    "idempotence": "use/producers/",
+    "isr": "tutorials/learn-replication/",
+    "large messages": "operations/scaling/",
+    "mirrormaker": "operations/migration/",
+    "ordering": "use/producers/",
+    "prometheus": "operations/monitoring/",
+    "rebalance": "internals/consumer-groups/",
+    "reset offsets": "use/consumers/",
+    "retention": "use/retention/",
+    "sasl": "security/client-logins/",
+    "schema registry": "use/schemas/",
+    "tiered storage": "operations/object-storage/",
+    "tombstone": "use/retention/",
+}
+"""What Kafka's users search for, and the page that they need. The search ranks mostly by headings."""
 
 CUT_OFF = """() => [...document.querySelectorAll("article :is(pre, pre > code, .md-typeset__scrollwrap, table)")]
     .filter(each => each.scrollWidth > each.clientWidth + 1).map(each => each.innerText.slice(0, 60))"""
@@ -139,10 +162,31 @@ def test_the_site_has_the_logo_and_the_colors_of_the_console(address: str, tab: 
     assert f"--accent: light-dark({light}, {dark});" in (static / "console.css").read_text()
 
 
+def pages_found(tab: Any, address: str, words: str) -> list[str]:
+    """Returns the pages that a search lists, with the best one first."""
+    tab.goto(f"{address}?q={words}")
+    results = tab.locator(".md-search-result__item")
+    results.first.wait_for()
+    links = results.evaluate_all("items => items.map(item => item.querySelector('a').href)")
+    return [link.removeprefix(address).partition("?")[0] for link in links]
+
+
 def test_a_search_finds_the_right_page_first(address: str, tab: Any) -> None:
-    first = {}
-    for words in FIRST_RESULTS:
-        tab.goto(f"{address}?q={words}")
-        link = tab.locator(".md-search-result__link").first.evaluate("link => link.href")
-        first[words] = link.removeprefix(address).partition("?")[0]
-    assert first == FIRST_RESULTS
+    assert {words: pages_found(tab, address, words)[0] for words in FIRST_RESULTS} == FIRST_RESULTS
+
+
+def test_everyday_words_find_their_page_among_the_first_three(address: str, tab: Any) -> None:
+    found = {words: pages_found(tab, address, words)[:3] for words in EVERYDAY_WORDS}
+    missed = [f"{words}: {pages}" for words, pages in found.items() if EVERYDAY_WORDS[words] not in pages]
+    assert not missed, "\n".join(missed)
+
+
+def test_the_guides_begin_with_the_basics_and_the_other_groups_are_folded(address: str, tab: Any) -> None:
+    tab.goto(address)
+    tab.locator(".md-tabs").get_by_role("link", name="How-to guides").click()
+    playwright.expect(tab).to_have_url(f"{address}use/producers/")
+    menu = tab.locator(".md-sidebar--primary")
+    guide = menu.get_by_role("link", name="Job queues", exact=True)
+    playwright.expect(guide).to_be_hidden()
+    menu.get_by_text("Run background jobs").first.click()
+    playwright.expect(guide).to_be_visible()
