@@ -19,8 +19,8 @@ _HINTS: Final = {
     "check the results with klamm.assert_exactly_once or klamm.assert_at_least_once. If it must stay down, {skip}.",
     "outage": "Silence is not the end of a topic, and a write that has timed out is not stored. Keep waiting, or end "
     "with an error and let klamm.run restart the program. If it is the test's own client that has given up, begin its "
-    "client id with klamm-testing. If no outage can be that long, shorten it with "
-    "@pytest.mark.klamm_explore(outage_seconds=5) or klamm check --outage-seconds 5.",
+    "client id with klamm-testing. If no outage can be that long, shorten it with outage_seconds= or "
+    "--outage-seconds, or {skip}.",
     "second_copy": "If two copies of your program can never run at once, {skip}.",
 }
 _SKIP: Final = 'use @pytest.mark.klamm_explore(skip="{family}") or klamm check --skip {family}'
