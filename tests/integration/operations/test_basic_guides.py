@@ -65,6 +65,7 @@ def test_retention_is_set_and_removed(klamm: Kit) -> None:
     assert len(clicks.records()) == 1
 
 
+@pytest.mark.klamm_allow_warnings("refused_records")
 def test_a_compacted_topic_takes_keys_and_tombstones(klamm: Kit) -> None:
     for line in sample("retention-compact").splitlines():
         run_line(klamm, line)
