@@ -25,7 +25,7 @@ from ..bucket.round_objects import (
     named_clusters,
     restore_point_names,
 )
-from ..bucket.store import UnreadableObjectError
+from ..bucket.store import BucketError, UnreadableObjectError
 
 
 class Pins:
@@ -80,7 +80,10 @@ async def _needed_by(bucket: Bucket, cluster_id: str) -> dict[TopicIdPartition, 
         return {}
     key = f"{cluster_id}/{RESTORED_FROM}{origins[0]}"
     restored = image_of(decode(RestorePlan, key, await bucket.get(key)).round)
-    horizon = await oldest_image(bucket, restore_point_names(keys)) or restored
+    try:
+        horizon = await oldest_image(bucket, restore_point_names(keys)) or restored
+    except BucketError:  # that cluster may run a newer version; it needs no more than it has inherited
+        horizon = restored
     needed = {}
     for partition, inherited in restored.remote_logs.items():
         start = max(inherited.start_offset, horizon.remote_log(partition).start_offset)

@@ -7,12 +7,15 @@ import time
 from typing import Any
 
 import pytest
-from klamm.broker.bucket.round_objects import OWNS, restore_point_names
+from klamm.broker.bucket.round_objects import OWNS, encode, restore_point_names
 from klamm.client import ConfigResource
+from klamm.cluster.features import METADATA_VERSION
+from klamm.cluster.records import cluster_record
 from klamm.controller.recovery.plan import RecoveryError
 from klamm.deploy.node.lineage import take_over
 from klamm.proto.errors import PolicyViolationError
 from klamm.proto.problems_pb2 import ProblemKind
+from klamm.proto.rounds_pb2 import Round
 from simulator.worlds.bucket_backup import Cluster, numbered, run
 from simulator.worlds.restore import empty_cluster, machine_of, restore_points_of, start
 from simulator.worlds.tiered_topic import TIERED, T
@@ -104,6 +107,31 @@ def test_history_stays_for_as_long_as_a_restored_cluster_needs_it(then: str) -> 
         await asyncio.sleep(15)
         assert not keys_under(copy, history)
         assert not original.problems(ProblemKind.HISTORY_PINNED)
+
+    run(scenario, retention_ms=0)
+
+
+@pytest.mark.rules("B6", "B13")
+def test_a_copy_with_a_newer_version_keeps_its_history_and_does_not_stop_the_sweep() -> None:
+    async def scenario(original: Cluster) -> None:
+        await write_history(original)
+        history = f"{id_of(original)}/logs/"
+        objects = original.bucket.objects
+        copy = await restore_beside(original)
+        await copy.back_up()
+        copy_id = id_of(copy)
+        copy.lose()
+        for name in restore_point_names(keys_under(original, f"{copy_id}/")):
+            newer = Round(records=[cluster_record(copy_id, metadata_version=METADATA_VERSION + 1)])
+            objects[name.key] = encode(newer)
+        inherited_keys = keys_under(original, history)
+
+        await original.write(range(30, 60))
+        await asyncio.sleep(12)
+        assert len(keys_under(original, history)) > len(inherited_keys)
+        await delete_topic(original)
+        await asyncio.sleep(15)
+        assert keys_under(original, history) == inherited_keys
 
     run(scenario, retention_ms=0)
 
