@@ -9,7 +9,7 @@ horizon does not list, and whose generation is not above the horizon's, is in no
 (`controller/decisions/remote_logs.py`). So several brokers may sweep at the same time. None is deleted for its age.
 
 That does not hold across `klamm recover`, after which a leader can adopt an upload that was never committed. So the
-objects of partitions are left alone until the horizon is from after the last recovery.
+objects of partitions are left alone until the horizon is from after the last recovery, except those of deleted topics.
 
 A cluster that was taken over is left alone for remote.log.backup.retention.ms, so that the restore can be repeated with
 another `--at`. Objects that other restored clusters read stay for as long as those need them (`pins.py`).
@@ -59,11 +59,11 @@ class Sweeper:
     """Sweeps a bucket. It lists the objects only if there is a new restore point, or some time has passed."""
 
     def __init__(
-        self, bucket: Bucket, retention_ms: Callable[[], int], recovery_offset: Callable[[], int], clock: Clock
+        self, bucket: Bucket, retention_ms: Callable[[], int], current_image: Callable[[], MetadataImage], clock: Clock
     ) -> None:
         self._bucket = bucket
         self._retention_ms = retention_ms
-        self._recovery_offset = recovery_offset
+        self._current_image = current_image
         self._clock = clock
         self._last: RestorePointName | None = None  # what the last sweep went by
         self._horizon: RestorePointName | None = None
@@ -98,7 +98,7 @@ class Sweeper:
             image = await oldest_image(bucket, kept) or last.image
             pins = await Pins.read(bucket)
             self.pinned_by = pins.cluster_ids
-            count += await sweep(bucket, image, pins, self._recovery_offset)
+            count += await sweep(bucket, image, pins, self._current_image)
             self._horizon = horizon
             self._swept_ms = now_ms
         self._last = last.name
@@ -171,19 +171,33 @@ async def _leftovers(bucket: Bucket, prefix: str) -> AsyncIterator[str]:
             yield key
 
 
-async def sweep(bucket: Bucket, horizon: MetadataImage, pins: Pins, recovery_offset: Callable[[], int]) -> int:
+async def sweep(bucket: Bucket, horizon: MetadataImage, pins: Pins, current_image: Callable[[], MetadataImage]) -> int:
     """Deletes objects of partitions and the pins that have ended, and returns how many.
 
-    `recovery_offset` returns that of the last recovery. Brokers run on during a recovery, so it can change at any time.
+    `current_image` returns the latest metadata. Brokers run on during a recovery, so one can happen at any time.
 
     :raises BucketError: try again.
     """
 
     def may_delete(key: str) -> bool:
-        return horizon.recovery.offset == recovery_offset() and not pins.keep(key)
+        image = current_image()
+        is_final = horizon.recovery.offset == image.recovery.offset or _stays_deleted(key, horizon, image)
+        return is_final and not pins.keep(key)
 
     count = await _delete_all(bucket, (key async for key in _unneeded(bucket, horizon) if may_delete(key)))
     return count + await _delete_all(bucket, _as_async(pins.ended_keys))
+
+
+def _stays_deleted(key: str, horizon: MetadataImage, recovered: MetadataImage) -> bool:
+    """Returns True if an object's topic was deleted before a recovery, and the recovery has not brought it back.
+
+    A recovery forgets which topics were deleted, so no later horizon would remove this object.
+    """
+    name = Name.of(key)
+    assert name is not None
+    topic_id = name.partition.topic_id
+    has_come_back = topic_id in recovered.topic_names or recovered.was_deleted(topic_id)
+    return horizon.was_deleted(topic_id) and not has_come_back
 
 
 async def _as_async(keys: Iterable[str]) -> AsyncIterator[str]:

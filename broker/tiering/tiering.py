@@ -109,7 +109,7 @@ class Tiering:
         self._tasks: dict[Hashable, asyncio.Task[None]] = {}
         self._review_ms = 0
         self._scrub_ms = clock.monotonic_ms() + _SCRUB_MS
-        self._sweeper = Sweeper(bucket, lambda: self.backup_retention_ms, lambda: self.recovery.offset, clock)
+        self._sweeper = Sweeper(bucket, lambda: self.backup_retention_ms, lambda: self._partitions.image, clock)
         self._inventory = Inventory(bucket, self._partitions, self.uploaders, config.backup_interval_ms)
         self._was_damaged = False  # whether there was damage at the last `_announce_damage`
         self.restore_points: Final = RestorePoints(

@@ -208,7 +208,7 @@ MUTANTS: Final = (
         "A sweep goes by a restore point from before the last recovery.",
         "It deletes an abandoned upload that a leader has adopted since.",
         "B6",
-        rewrite(sweep, "sweep", ("horizon.recovery.offset == recovery_offset()", "True")),
+        rewrite(sweep, "sweep", ("horizon.recovery.offset == image.recovery.offset", "True")),
     ),
     _mutant(
         "new_replica_lacks_the_producers",

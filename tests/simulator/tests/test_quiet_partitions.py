@@ -18,7 +18,7 @@ from klamm.client import AsyncProducer
 from klamm.cluster.features import FIRST_METADATA_VERSION, MERGED_OBJECTS_VERSION
 from klamm.proto.problems_pb2 import ProblemKind
 from klamm.proto.records.batch import Buffer
-from simulator.damage.lost_quorum import recover_from_brokers
+from simulator.damage.lost_quorum import recover, recover_from_brokers
 from simulator.machine.bucket import SimulatedBucket
 from simulator.worlds.bucket_backup import Cluster, numbered, run
 from simulator.worlds.restore import empty_cluster, machine_of, start
@@ -297,7 +297,7 @@ def test_a_recovery_from_a_stale_broker_keeps_its_history(
         async def delete_replaced_objects() -> None:
             server = it.leader_node.server
             assert server is not None and server.components.tiering is not None
-            assert await sweep(server.components.tiering.bucket, horizon, Pins(), lambda: horizon.recovery.offset)
+            assert await sweep(server.components.tiering.bucket, horizon, Pins(), lambda: horizon)
 
         if is_swept_first:
             await delete_replaced_objects()
@@ -318,3 +318,44 @@ def test_a_recovery_from_a_stale_broker_keeps_its_history(
         assert ProblemKind.BUCKET_DAMAGED not in it.problems()
 
     with_topic(scenario, {**(QUIET if is_tiered else {}), "min.insync.replicas": "1"}, brokers=2)
+
+
+@pytest.mark.rules("B15")
+def test_an_old_copy_of_all_folders_gets_its_history_back_with_a_recovery(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The copy lists objects that were merged and deleted after it was taken."""
+    monkeypatch.setattr("klamm.broker.tiering.restore_points.FULL_EVERY_MS", 1)
+    monkeypatch.setattr("klamm.broker.tiering.sweep._SWEEP_MS_MAX", 1_000)
+
+    async def scenario(it: Cluster) -> None:
+        world = it.world
+
+        async def write_one_by_one(numbers: range) -> None:
+            for number in numbers:
+                await it.write(range(number, number + 1))
+                await asyncio.sleep(3)
+
+        await it.create(QUIET)
+        await write_one_by_one(range(3))
+        await asyncio.sleep(15)
+        copies = {node: node.disk.contents() for node in world.nodes}
+        copied_keys = set(filter(Name.of, it.bucket.objects))
+        await write_one_by_one(range(3, 5))
+        await asyncio.sleep(60)
+        assert not copied_keys & it.bucket.objects.keys()
+
+        for node, files in copies.items():
+            node.kill()
+            for path in node.disk.contents() | files:
+                node.disk.overwrite(path, files.get(path))
+        world.damage.is_quorum_lost = True
+        recover(world, Random(0))
+        await start(world)
+        await asyncio.sleep(15)
+        assert not it.problems(ProblemKind.BUCKET_DAMAGED)
+        assert await it.values() == numbered(range(3))
+        await write_one_by_one(range(3, 6))
+        await asyncio.sleep(60)
+        assert await it.values() == numbered(range(6))
+        assert await (await it.restored()).values() == numbered(range(6))
+
+    run(scenario, retention_ms=10_000)

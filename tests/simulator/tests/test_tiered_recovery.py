@@ -126,3 +126,34 @@ def test_a_sweep_spares_an_abandoned_upload_that_a_recovery_has_adopted(monkeypa
         assert await it.values() == numbered(range(1))
 
     run(scenario, retention_ms=40_000)
+
+
+@pytest.mark.rules("B6")
+@pytest.mark.parametrize("is_deletion_forgotten", [False, True])
+def test_a_topic_deleted_before_a_recovery_leaves_the_bucket_unless_it_is_back(
+    is_deletion_forgotten: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Only the restore points from before the recovery say that the topic was deleted."""
+    monkeypatch.setattr("klamm.broker.tiering.restore_points.FULL_EVERY_MS", 1)
+    monkeypatch.setattr("klamm.broker.tiering.sweep._SWEEP_MS_MAX", 1_000)
+
+    async def scenario(it: Cluster) -> None:
+        await it.create({"remote.storage.enable": "true", "local.retention.ms": "1", "retention.ms": "-1"})
+        await it.write(range(1))
+        await asyncio.sleep(15)
+        await it.back_up()
+        [key] = filter(Name.of, it.bucket.objects)
+        old_copies = metadata_copies(it.world)
+        await it.admin(lambda admin: admin.delete_topics(["t"]))
+        await it.back_up()
+        await asyncio.sleep(15)
+        assert key in it.bucket.objects
+
+        broker = it.world.brokers[1]
+        broker.kill()
+        recover_from_copies(it.world, old_copies if is_deletion_forgotten else metadata_copies(it.world))
+        broker.start()
+        await asyncio.sleep(120)
+        assert (key in it.bucket.objects) is is_deletion_forgotten
+
+    run(scenario, retention_ms=40_000)
