@@ -5,6 +5,9 @@ The limit in both rules is `max_consecutive_failures`:
 1. When that many records have failed since the last success, only the oldest is tried again, until a call succeeds.
 2. A dead letter counts towards the limit only if its record has started after the last success.
 
+With a transaction, a broker can refuse a result long after its call has succeeded. For these failures, only a commit
+counts as a success. Otherwise a topic that refuses all results would turn every record into a dead letter.
+
 Nothing else tells an outage from bad records, because users could not predict a guess. `RetriableError` and
 `BadRecordError` say what has happened, so they count neither as failures nor as successes.
 """
@@ -24,6 +27,7 @@ class OutageGuard:
         # These have the numbers of records, and each success empties them.
         self._failed: set[int] = set()
         self._dead_letters: set[int] = set()
+        self._refused_in_a_row = 0
 
     def started(self, entry: Entry) -> None:
         """Notes that a call begins."""
@@ -48,3 +52,12 @@ class OutageGuard:
             return 0
         self._dead_letters.add(entry.number)
         return len(self._dead_letters) - 1
+
+    def gave_up_on_results(self) -> int:
+        """Like `gave_up`, for a record whose held results were refused."""
+        self._refused_in_a_row += 1
+        return self._refused_in_a_row - 1
+
+    def committed(self) -> None:
+        """Notes that a record was committed without becoming a dead letter."""
+        self._refused_in_a_row = 0

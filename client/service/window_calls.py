@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Final
 
@@ -84,9 +84,18 @@ class WindowCalls:
         The next attempt writes the same results. Calling the handler again would break the order of the record's key.
         """
         try:
-            self._pause(entry, self._attempts.blame(entry.record, error))
+            suspect = self._attempts.blame(entry.record, error)
+            if suspect.final_error is error:  # this was its last attempt, and not its dead letter
+                self._attempts.check_may_continue(entry.record, suspect, self._guard.gave_up_on_results())
+            self._pause(entry, suspect)
         except Exception as final_error:  # noqa: BLE001  # the service ends with it
             self._halt(entry, final_error)
+
+    def committed(self, entries: Iterable[Entry]) -> None:
+        """Notes that these records were committed. Call it before their suspects are forgotten."""
+        suspects = (self._attempts.suspects.get(entry.record) for entry in entries)
+        if any(suspect is None or suspect.final_error is None for suspect in suspects):
+            self._guard.committed()
 
     def _on_task_done(self, task: asyncio.Task[None]) -> None:
         entry = self._tasks.pop(task)

@@ -242,6 +242,7 @@ class WindowLoop(ServiceLoop):
         self._membership.wake()
 
     def _on_committed(self, entries: Sequence[Entry], offsets: Offsets) -> None:
+        self._calls.committed(entries)
         self._reader.committed(entries)
         self._attempts.committed([entry.record for entry in entries], offsets)
         self._progress.committed(offsets)

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 
 import pytest
 from klamm.client import BadRecordError, ConsumerRecord, KafkaConfigurationError, RetriableError, TopicPartition
-from simulator.shop import Shop, in_both_modes, play
+from klamm.proto.errors import MessageSizeTooLargeError
+from simulator.shop import RECORD_BYTES_MAX, Shop, in_both_modes, play
 
 pytestmark = pytest.mark.job("sdk")
 
@@ -89,6 +90,25 @@ def test_one_failing_key_does_not_end_it_while_other_partitions_work() -> None:
         service.start(deliver, concurrency=10)
         await service.stop_at(80)
         assert await shop.dead_offsets() == list(range(12))
+
+    play(story)
+
+
+@pytest.mark.parametrize(("refused", "dead_letters"), [(range(8), [0, 1]), (range(0, 8, 2), [0, 2, 4, 6])])
+def test_results_that_are_refused_in_a_row_end_a_service_with_a_transaction(
+    refused: range, dead_letters: list[int]
+) -> None:
+    async def story(shop: Shop) -> None:
+        async def attach(order: int) -> None:
+            if order in refused:
+                await service.producer.send("invoices", bytes(RECORD_BYTES_MAX))
+
+        await shop.order(range(8), keys=8)
+        service = await shop.service("billing-1")
+        service.start(attach, concurrency=5, attempts=2, max_consecutive_failures=3)
+        with pytest.raises(MessageSizeTooLargeError) if refused.step == 1 else nullcontext():
+            await service.stop_at(8)
+        assert await shop.dead_offsets() == dead_letters
 
     play(story)
 
