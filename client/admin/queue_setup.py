@@ -29,6 +29,7 @@ from ..queue_settings import (
     DEAD_LETTER_TOPIC,
     DEFAULTS,
     LOCK,
+    START,
     TAKES_DEAD_LETTERS,
     TOPICS,
     dead_letter_topic_of,
@@ -150,6 +151,10 @@ class AsyncQueueAdmin(AsyncDelayAdmin):
             if all(entry.source != "GROUP" for entry in entries):
                 defaults = await _defaults_left_open(self, name, entries)
             elif not _has_settings_of_worker(name, entries):
+                if all(entry.name != START for entry in entries if entry.source == "GROUP"):
+                    # This only finds out whether the worker lacks the permission to choose the start.
+                    start = ConfigResource(group.resource_type, name, {START: DEFAULTS[START]})
+                    await self.alter_configs([start], validate_only=True)
                 return
             ensure = partial(_ensure, self, name, list(topics), None, {}, True, defaults)
             await self._until_topics_are_known(ensure)

@@ -153,15 +153,18 @@ def test_a_worker_without_the_permissions_runs_if_somebody_has_chosen_the_start(
     assert warnings == (0 if preparation == "start offsets" else 1)
 
 
+@pytest.mark.parametrize("may_see_settings", [False, True])
 @pytest.mark.parametrize("settings", [{}, {"share.delivery.count.limit": "7"}], ids=["no settings", "another setting"])
 def test_a_worker_that_would_skip_the_early_jobs_refuses_until_the_setup_has_run(
-    secure_cluster: LocalCluster, settings: dict[str, str]
+    secure_cluster: LocalCluster, settings: dict[str, str], may_see_settings: bool
 ) -> None:
     topic, group = (f"{kind}-{uuid4().hex[:8]}" for kind in ("mails", "mailers"))
     as_admin, as_app = (secure_cluster.client_settings("klamm", user) for user in ("admin", "app"))
     with Admin(**as_admin) as admin, Producer(**as_admin) as producer:
         admin.create_topics([NewTopic(topic, 1)])
         secure_cluster.allow("app", "read", topic=topic, group=group)
+        if may_see_settings:
+            secure_cluster.allow("app", "describe_configs", group=group)
         if settings:
             admin.alter_configs([ConfigResource("group", group, settings)])
         producer.send(topic, b"early").get()
