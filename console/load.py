@@ -9,19 +9,29 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any, Final
 
-from ..client import AsyncAdmin, AsyncConsumer, AsyncProducer, NewTopic, RecordMetadata, TopicPartition
+from ..client import (
+    AsyncAdmin,
+    AsyncConsumer,
+    AsyncProducer,
+    ConsumerRebalanceListener,
+    NewTopic,
+    RecordMetadata,
+    TopicPartition,
+)
 from ..proto.errors import KafkaError, TopicAlreadyExistsError
 from ..transport.background import keep_running
 from ..transport.cancellation import end_tasks
 
 PER_SECOND: Final = 20
 PARTITIONS: Final = 3
+COMMIT_INTERVAL_MS: Final = 1000
 
 
 class Load:
     """Writes and reads numbered records, a few per second."""
 
     topic: Final = "console-demo"
+    group: Final = "console-demo"
 
     def __init__(self, settings: Mapping[str, Any], admin: Callable[[], AsyncAdmin]) -> None:
         """Prepares the load, with the client's `settings`."""
@@ -101,11 +111,28 @@ class Load:
             self.acked += 1
 
     async def _consume(self) -> None:
-        async with AsyncConsumer(**self._settings, isolation_level="read_committed") as consumer:
+        async with AsyncConsumer(
+            **self._settings,
+            group_id=self.group,
+            auto_commit_interval_ms=COMMIT_INTERVAL_MS,
+            isolation_level="read_committed",
+        ) as consumer:
             partitions = [TopicPartition(self.topic, number) for number in range(PARTITIONS)]
-            consumer.assign(partitions)
-            for partition, end in (await consumer.end_offsets(partitions)).items():
-                consumer.seek(partition, end)
+            next_offsets = await consumer.end_offsets(partitions)
+            consumer.subscribe([self.topic], listener=_ResumeAt(consumer, next_offsets))
             self._reads.set()
-            async for _ in consumer:
+            async for record in consumer:
+                next_offsets[TopicPartition(record.topic, record.partition)] = record.offset + 1
                 self.consumed += 1
+
+
+class _ResumeAt(ConsumerRebalanceListener):
+    """Continues at the given offsets. The group's commits may be older, and records would be counted twice."""
+
+    def __init__(self, consumer: AsyncConsumer[Any, Any], next_offsets: Mapping[TopicPartition, int]) -> None:
+        self._consumer = consumer
+        self._next_offsets = next_offsets
+
+    def on_partitions_assigned(self, assigned: set[TopicPartition]) -> None:
+        for partition in assigned & self._next_offsets.keys():
+            self._consumer.seek(partition, self._next_offsets[partition])

@@ -27,7 +27,7 @@ def demo_failover(
 ) -> None:
     """Kill nodes under load, and check that no record is lost.
 
-    The exit code is 1 if one is.
+    The load is slowed down, so that you can watch. The exit code is 1 if a record is lost.
     """
     from .failover import run_failover_demo
 

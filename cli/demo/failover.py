@@ -1,9 +1,9 @@
 """Implements `klamm demo failover`, which kills brokers and controllers under load and then checks every record.
 
 It starts its own cluster on free ports, and writes lines of the standard library's source code with acks=all and
-idempotence, while a consumer reads them. During this time, a leader and the active controller are killed, a
-follower is paused, and a bit is flipped in a leader's log (`faults.py`). At the end, everything is read back and
-compared, and the replicas must have identical bytes (`verify.py`, `check.py`).
+idempotence, while a consumer reads them. The producer is slowed down, so that the load outlasts the faults: a leader
+and the active controller are killed, a follower is paused, and a bit is flipped in a leader's log (`faults.py`). At the
+end, everything is read back and compared, and the replicas must have identical bytes (`verify.py`, `check.py`).
 """
 
 from __future__ import annotations
@@ -83,6 +83,7 @@ def _run(cluster: LocalCluster, body: list[SentRecord], view: View) -> DemoOutco
     with ThreadPoolExecutor(max_workers=3, thread_name_prefix="demo") as pool, view:
         try:
             view.event(f"sending {len(body):,} lines of source code to {PARTITIONS} partitions with acks=all")
+            view.event(f"slowed down to at most {producer.rate_max:,.0f} records a second, so that you can watch")
             producing = pool.submit(producer.run, cluster.bootstrap_servers, TOPIC)
             consuming = pool.submit(consumer.run, cluster.bootstrap_servers, TOPIC)
             _watch(*load, until=pool.submit(script.run), others=(producing, consuming))

@@ -14,9 +14,9 @@ from array import array
 from collections import deque
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
-from ...client import Consumer, DeliveryFuture, Producer, RecordMetadata
+from ...client import Consumer, ConsumerRebalanceListener, DeliveryFuture, Producer, RecordMetadata
 from ...proto.identifiers import TopicPartition
 from .check import SentRecord, encode_value, number_of
 
@@ -24,6 +24,8 @@ FILES_AT_ONCE: Final = 200
 PACE_SLICE_SECONDS: Final = 0.01
 TAIL_SECONDS: Final = 5.0
 POLL_MS: Final = 200
+GROUP: Final = "demo"
+COMMIT_INTERVAL_MS: Final = 1000
 NOT_ACKED: Final = -1
 LISTEN_EACH: Final = 4
 
@@ -124,7 +126,7 @@ class LoadProducer:
     def __init__(self, body: list[SentRecord], ledger: AckLedger, *, pace_seconds: float) -> None:
         self._body = body
         self._ledger = ledger
-        self._rate_max = len(body) / pace_seconds
+        self.rate_max = len(body) / pace_seconds  # records per second
         self._finish = threading.Event()
         self._stop = threading.Event()
         self._futures: list[DeliveryFuture] = []
@@ -159,7 +161,7 @@ class LoadProducer:
         if self._finish.is_set():
             return min(left, 5000)
         # It becomes slower towards the end, so that the load lasts as long as the faults.
-        rate = min(self._rate_max, left / TAIL_SECONDS)
+        rate = min(self.rate_max, left / TAIL_SECONDS)
         return min(max(1, round(rate * PACE_SLICE_SECONDS)), max(0, left - 1))
 
     def _send_some(self, producer: Producer, topic: str, count: int) -> None:
@@ -173,7 +175,7 @@ class LoadProducer:
 
 
 class LoadConsumer:
-    """Reads all partitions from the start, and keeps the (offset, number) of every record."""
+    """Reads all partitions from the start as the only member of a group. Keeps the (offset, number) of every record."""
 
     def __init__(self, partitions: int) -> None:
         self.seen: list[list[tuple[int, int]]] = [[] for _ in range(partitions)]
@@ -184,9 +186,13 @@ class LoadConsumer:
     def run(self, bootstrap_servers: str, topic: str) -> None:
         """Runs until the offsets of `read_to` are reached or `stop` is called."""
         with Consumer(
-            bootstrap_servers=bootstrap_servers, auto_offset_reset="earliest", isolation_level="read_uncommitted"
+            bootstrap_servers=bootstrap_servers,
+            group_id=GROUP,
+            auto_offset_reset="earliest",
+            auto_commit_interval_ms=COMMIT_INTERVAL_MS,
+            isolation_level="read_uncommitted",
         ) as consumer:
-            consumer.assign([TopicPartition(topic, partition) for partition in range(len(self.seen))])
+            consumer.subscribe([topic], listener=_ResumeAfterSeen(consumer, self.seen))
             while not self._stop.is_set() and not self._is_through():
                 for partition, records in consumer.poll(timeout_ms=POLL_MS, max_records=5000).items():
                     seen = self.seen[partition.partition]
@@ -209,3 +215,17 @@ class LoadConsumer:
         return all(
             bool(seen) and seen[-1][0] + 1 >= end for seen, end in zip(self.seen, self._until, strict=True) if end
         )
+
+
+class _ResumeAfterSeen(ConsumerRebalanceListener):
+    """Continues after the last record that was read. The last commit may be older, and records would be read twice."""
+
+    def __init__(self, consumer: Consumer[Any, Any], seen: list[list[tuple[int, int]]]) -> None:
+        self._consumer = consumer
+        self._seen = seen
+
+    def on_partitions_assigned(self, assigned: set[TopicPartition]) -> None:
+        for partition in assigned:
+            if seen := self._seen[partition.partition]:
+                last_offset, _ = seen[-1]
+                self._consumer.seek(partition, last_offset + 1)

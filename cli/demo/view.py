@@ -152,7 +152,7 @@ class LiveView:
         from rich.text import Text
 
         counts = (
-            f"acked {snapshot.acked:,} of {snapshot.total:,}, {acked:,}/s   "
+            f"acked {snapshot.acked:,} of {snapshot.total:,}, {acked:,}/s (slowed down)   "
             f"consumed {snapshot.consumed:,}, {consumed:,}/s"
         )
         bar = Table.grid()  # without a grid, the bar would not end its line

@@ -78,7 +78,7 @@ async def _load(request: Request, form: FormData) -> str:
     load = visit_of(request).workspace.load
     if text_of(form, "load") == "start":
         await load.start()
-        return f"A producer writes to the topic {load.topic}, and a consumer reads from it."
+        return f"A producer writes to the topic {load.topic}, and a consumer of the group {load.group} reads it."
     await load.stop()
     return "The producer and the consumer have stopped."
 

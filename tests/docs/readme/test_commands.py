@@ -32,7 +32,7 @@ def test_the_readme_works_up_to_the_demo_which_loses_no_acked_record(terminal: T
         assert fault in shown
     assert "a flipped bit in a leader's log" in shown and "the consumer received intact records" in shown
     assert all(f"records of partition {partition} on all replicas" in shown for partition in range(6))
-    assert "ERROR" not in shown
+    assert "ERROR" not in shown and "slowed down" in shown
 
 
 def visit_the_console(terminal: Terminal) -> None:

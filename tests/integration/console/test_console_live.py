@@ -6,7 +6,7 @@ import asyncio
 import re
 import subprocess
 from collections.abc import Callable, Iterator
-from typing import TypeVar
+from typing import Any, TypeVar
 
 import httpx
 import pytest
@@ -14,8 +14,9 @@ from harness.console_browser import browser
 from harness.free_ports import free_range
 from harness.klamm_command import KLAMM
 from harness.samples import sample
-from harness.waiting import WAIT_S
-from klamm.client import Admin, NewTopic
+from harness.waiting import WAIT_S, wait_for
+from klamm.client import Admin, AsyncAdmin, NewTopic
+from klamm.console.load import Load
 from klamm.console.local_nodes import FolderNodes
 from klamm.console.visitors import Visitors
 from klamm.console.watch.view import ClusterView
@@ -91,6 +92,26 @@ def test_a_leader_is_cut_off_and_comes_back(cluster: StandingCluster) -> None:
         await visitors.close()
 
     asyncio.run(main())
+
+
+def test_the_consumer_of_the_load_is_a_member_of_a_group_that_commits(cluster: StandingCluster) -> None:
+    settings: dict[str, Any] = {"bootstrap_servers": cluster.layout.bootstrap_servers}
+
+    async def main() -> None:
+        async with AsyncAdmin(**settings) as admin:
+            load = Load(settings, lambda: admin)
+            await load.start()
+            try:
+                await asyncio.to_thread(
+                    wait_for, lambda: load.consumed and watching.list_consumer_group_offsets(load.group)
+                )
+                assert (await admin.describe_consumer_groups([load.group]))[load.group].members
+                assert load.consumed <= load.sent and not load.problem
+            finally:
+                await load.stop()
+
+    with Admin(**settings) as watching:
+        asyncio.run(main())
 
 
 def test_the_command_shows_the_cluster_of_its_folder(cluster: StandingCluster) -> None:
