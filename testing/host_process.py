@@ -25,7 +25,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final, NoReturn, ParamSpec, TypeVar, cast
 
-from ..deploy.machine.errors import ClusterStateError
+from ..deploy.machine.errors import ClusterStateError, check_operating_system
 from .environment import LOGIN_VARIABLE
 
 _SIGN: Final = b"."
@@ -42,7 +42,11 @@ class HostProcess:
     """Starts a host process, and creates objects in it. Any thread may call it."""
 
     def __init__(self) -> None:
-        """Starts the process, without waiting for it."""
+        """Starts the process, without waiting for it.
+
+        :raises DeployError: clusters cannot run on this operating system
+        """
+        check_operating_system()
         self._lock = threading.Lock()
         self._socket, theirs = socket.socketpair()
         self._socket.settimeout(None)  # in place of the default that a program may have set

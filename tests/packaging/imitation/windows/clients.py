@@ -102,3 +102,11 @@ def test_a_local_cluster_and_the_fixtures_ask_for_wsl(request: pytest.FixtureReq
     for start in (LocalCluster, Kit, Kit.attach, lambda: request.getfixturevalue("klamm")):
         with pytest.raises((DeployError, pytest.fail.Exception), match="use WSL"):
             start()
+
+
+def test_the_stand_in_for_a_container_asks_for_wsl() -> None:
+    from klamm.testing.container_stand_in import replace_containers
+    from testcontainers.community.kafka import KafkaContainer
+
+    with replace_containers({}), pytest.raises(DeployError, match="use WSL"):
+        KafkaContainer().start()
