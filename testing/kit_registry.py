@@ -1,6 +1,7 @@
 """The schema registry of a kit. It starts at its first use, so a test without schemas pays nothing for it.
 
-Programs get the address of a relay, whose first connection starts it.
+Until then, programs get the address of a relay, whose first connection starts it. That relay is a thread of this
+process, so a registry that has started gives out its own address, which works while a test holds the GIL.
 """
 
 from __future__ import annotations
@@ -33,12 +34,12 @@ class KitRegistry:
     @property
     def url(self) -> str:
         """The registry's URL, or an empty string if it is not installed. Reading it does not start the registry."""
-        layout = self._cluster.layout
-        if self._relay is None and layout.registries:
-            return self._cluster.registry_url
-        if not has_registry_extra():
-            return ""
         with self.lock:
+            layout = self._cluster.layout
+            if layout.registries:
+                return self._cluster.registry_url
+            if not has_registry_extra():
+                return ""
             self._relay = self._relay or Relay(self.ports)
             return f"{layout.registry_scheme}://{self._relay.address}"
 

@@ -2,7 +2,7 @@
 
 Clients use it only to find the brokers, and then connect to them directly. It needs real threads and the GIL, so the
 relays for a suite run outside its process: in `klamm run`, or in the host process of pytest (`lazy_cluster.py`). Only
-the registry of a cluster that the test's process owns has its relay there, because no other process can start it.
+a registry that the test's process has yet to start has its relay there, because no other process can start it.
 """
 
 from __future__ import annotations

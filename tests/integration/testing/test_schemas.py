@@ -109,7 +109,9 @@ def test_records_are_seeded_and_decoded_in_all_formats(klamm: Kit) -> None:
     with pytest.raises(ValueError, match="names no schema"):
         _ = klamm.topic("avro").seed([b"raw"], schema=ORDER)[0].decoded
     assert klamm.requests() == [] and klamm.warnings() == []  # neither the kit's nor the registry's
-    assert os.environ["SCHEMA_REGISTRY_URL"] == klamm.registry_url
+    assert klamm.environment()["SCHEMA_REGISTRY_URL"] == klamm.registry_url
+    by_variable = RegistryClient(RegistrySettings(url=os.environ["SCHEMA_REGISTRY_URL"], timeout_s=WAIT_S))
+    assert "avro-value" in by_variable.get("/subjects")  # the variable may be from before the registry's start
 
 
 def test_a_protobuf_class_is_a_schema(klamm: Kit) -> None:
