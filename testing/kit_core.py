@@ -138,7 +138,7 @@ class KitCore:
         kept = wait_for(lambda: snapshot(self.client, self.baseline), "a description of the cluster")
         self.baseline.kept.append(kept)
         end_programs = self.programs.keep()
-        end_schemas = self.schemas().keep()
+        end_schemas = self.schemas().keep(self.schemas().snapshot())
 
         def release() -> None:
             self.baseline.kept.remove(kept)

@@ -127,10 +127,8 @@ class KitPool:
 
     def adopt_topics(self) -> None:
         """Makes the topics that a program has created at import exist, empty, in every test. Keeps its schemas too."""
-        if self._is_running(self.options):
-            kit = self._shared(self.options)
-            kit.core.declare_topics()
-            kit.core.schemas().keep()
+        if self._promised is not None and self._is_promised_running():
+            self._promised.adopt()
 
     def keep(self) -> Callable[[], None]:
         """Keeps what the default cluster has now across tests, until the returned function is called."""
@@ -218,7 +216,9 @@ def _kit_of(promised: LazyCluster) -> Kit:
     from .kit import Kit
 
     kit = Kit(HostedCluster(promised))
-    kit.core.baseline.empty_topics = promised.first_topics()
+    kit.core.baseline.empty_topics, schemas = promised.beginning()
+    if schemas is not None:
+        kit.core.schemas().keep(schemas)
     return kit
 
 

@@ -26,14 +26,22 @@ if TYPE_CHECKING:
     from ..deploy.local import LocalCluster
     from .kit_registry import KitRegistry
     from .options import TopicOptions
+    from .schema_cleaning import KeptSchemas
 
 Service = Literal["kafka", "grpc", "registry"]
+
+
+class Beginning(NamedTuple):
+    """What each test finds in the cluster."""
+
+    empty_topics: dict[str, NewTopic]
+    schemas: KeptSchemas | None = None
 
 
 class _Started(NamedTuple):
     cluster: LocalCluster
     registry: KitRegistry
-    topics: dict[str, NewTopic]
+    beginning: Beginning
 
 
 class LazyCluster:
@@ -78,9 +86,19 @@ class LazyCluster:
         with self._lock:
             return self._started is not None
 
-    def first_topics(self) -> dict[str, NewTopic]:
-        """Returns the descriptions of the topics with which the cluster began."""
-        return self._running().topics
+    def beginning(self) -> Beginning:
+        """Returns what `adopt` has found, or else the topics with which the cluster began."""
+        return self._running().beginning
+
+    def adopt(self) -> None:
+        """Makes the present topics and schemas the beginning of each test.
+
+        This happens here, so that a suite which never asks for a kit gets none of its threads and imports.
+        """
+        started = self._running()
+        with started.registry.lock:  # a connection may be starting the registry
+            beginning = _present(started.cluster)
+        self._started = started._replace(beginning=beginning)
 
     def discard(self) -> None:
         """Removes the cluster. The next connection starts another one."""
@@ -134,7 +152,7 @@ class LazyCluster:
             on_error.callback(cluster.close)
             topics = _create_topics(cluster, self._topics) if self._topics else {}
             on_error.pop_all()
-        return _Started(cluster, KitRegistry(cluster), topics)
+        return _Started(cluster, KitRegistry(cluster), Beginning(topics))
 
     def _for_relay(self) -> _Started | None:
         """Returns the cluster, unless it cannot be started. Connections do not repeat a start that has failed."""
@@ -168,3 +186,16 @@ def _create_topics(cluster: LocalCluster, topics: Sequence[TopicOptions]) -> dic
 
     with closing(KitClient(cluster)) as client:
         return create_first_topics(client, topics)
+
+
+def _present(cluster: LocalCluster) -> Beginning:
+    from .cleaning import present_topics
+    from .kit_client import KitClient
+
+    with closing(KitClient(cluster)) as client:
+        topics = present_topics(client)
+        if not cluster.layout.registries:
+            return Beginning(topics)
+        from .schema_cleaning import SchemaCleaner  # only here, because most suites need no HTTP client
+
+        return Beginning(topics, SchemaCleaner(client).snapshot())

@@ -48,7 +48,6 @@ KIT = pytest.StashKey["Kit"]()
 _POOL = pytest.StashKey[KitPool]()
 _EARLY_OPTIONS = pytest.StashKey[dict[str, Any]]()
 _LOG_SIZES = pytest.StashKey[dict[Path, int]]()
-_KIT_FIXTURES = frozenset({"_klamm_kit", "klamm_session"})
 _PORTS_VARIABLE = "KLAMM_FIXED_PORTS"  # tells the workers of xdist that their parent serves these ports
 _NO_REQUESTS = (
     "None: no program has reached the cluster. Its address is in KAFKA_BOOTSTRAP_SERVERS.\n"
@@ -131,15 +130,8 @@ def pytest_sessionstart(session: pytest.Session) -> None:
 
 
 def pytest_collection_finish(session: pytest.Session) -> None:
-    """Adopts the topics that the programs under test have created, now that they are all imported.
-
-    A suite without Klamm's fixtures is never cleaned. It gets no kit, whose threads and imports might disturb it.
-    """
-    if any(_KIT_FIXTURES.intersection(getattr(item, "fixturenames", ())) for item in session.items):
-        from ..proto.errors import IllegalStateError
-
-        with contextlib.suppress(IllegalStateError):  # under gevent or eventlet, which the fixtures will report
-            _pool(session.config).adopt_topics()
+    """Adopts the topics that the programs under test have created, now that they are all imported."""
+    _pool(session.config).adopt_topics()
 
 
 def _pool(config: pytest.Config) -> KitPool:

@@ -36,7 +36,9 @@ _Copies = dict[tuple[str, Version], dict[str, Any]]
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class _Kept:
+class KeptSchemas:
+    """What the registry had at one moment."""
+
     versions: set[Version] = field(default_factory=set)
     settings: Mapping[Setting, Mapping[str, Any]] = field(default_factory=dict)
 
@@ -48,15 +50,18 @@ class SchemaCleaner:
 
     def __init__(self, client: KitClient) -> None:
         self._client = client
-        self._kept = [_Kept()]  # the last one counts
+        self._kept = [KeptSchemas()]  # the last one counts
         self._settings: set[Setting] = set()  # those that were set. The API cannot list them, but the log shows them
         self._position = 0
-        self._last_cleaned: tuple[int, _Kept] | None = None
+        self._last_cleaned: tuple[int, KeptSchemas] | None = None
         self._retired = RetiredSchemas()
 
-    def keep(self) -> Callable[[], None]:
-        """Protects what the registry has now from `clean`, until the returned function is called."""
-        kept = self._repeat(self._snapshot, "a description of the schema registry") or _Kept()
+    def snapshot(self) -> KeptSchemas:
+        """Returns what the registry has now."""
+        return self._repeat(self._snapshot, "a description of the schema registry") or KeptSchemas()
+
+    def keep(self, kept: KeptSchemas) -> Callable[[], None]:
+        """Protects a snapshot from `clean`, until the returned function is called."""
         self._kept.append(kept)
         return lambda: self._kept.remove(kept)
 
@@ -75,10 +80,10 @@ class SchemaCleaner:
 
         return wait_for(look, what) if self._client.cluster.layout.registries else None
 
-    def _snapshot(self) -> _Kept:
+    def _snapshot(self) -> KeptSchemas:
         self._read_log()
         values = {setting: self._client.registry.client().find(path_of(*setting)) for setting in self._settings}
-        return _Kept(self._versions(), {setting: value for setting, value in values.items() if value})
+        return KeptSchemas(self._versions(), {setting: value for setting, value in values.items() if value})
 
     def _clean(self) -> None:
         kept = self._kept[-1]

@@ -62,6 +62,39 @@ def test_a_container():
         assert ask(redpanda.get_bootstrap_server(), API_VERSIONS)[4:8] == b"\\0\\0\\0\\1"
         assert ask(redpanda.get_schema_registry_address(), SUBJECTS) == b"HTTP/1.1 200"
 """
+WITH_THE_GIL_AND_THE_FIXTURE = """# test_fixture.py
+import os
+from c_client import SUBJECTS, ask
+
+
+def test_the_url_of_the_kit(klamm):
+    assert ask(klamm.registry_url, SUBJECTS) == b"HTTP/1.1 200"
+
+
+def test_the_variable_once_the_registry_runs(klamm):
+    assert ask(os.environ["SCHEMA_REGISTRY_URL"], SUBJECTS) == b"HTTP/1.1 200"
+    assert os.environ["SCHEMA_REGISTRY_URL"] == klamm.registry_url
+"""
+WITH_A_FIXTURE_BY_NAME = """# test_by_name.py
+import json, os
+from urllib.request import Request, urlopen
+
+import pytest
+from klamm.client import Admin, NewTopic
+
+SUBJECTS = os.environ["SCHEMA_REGISTRY_URL"] + "/subjects"
+SCHEMA = json.dumps({"schema": '"int"'}).encode()
+urlopen(Request(SUBJECTS + "/orders-value/versions", SCHEMA, {"Content-Type": "application/json"})).close()
+with Admin() as admin:
+    admin.create_topics([NewTopic("orders", 2, 1)])
+
+
+@pytest.mark.parametrize("turn", [1, 2])
+def test_it(request, turn):
+    klamm = request.getfixturevalue("klamm")  # as the steps of pytest-bdd do
+    assert klamm.cluster.partition("orders", 1)
+    assert json.load(urlopen(SUBJECTS)) == ["orders-value"]
+"""
 PATCHES = {
     "gevent": "from gevent import monkey\nmonkey.patch_all()\n",
     "eventlet": "import eventlet\neventlet.monkey_patch()\n",
@@ -175,6 +208,17 @@ def has_ended(process: psutil.Process) -> bool:
 def test_all_addresses_answer_while_a_test_holds_the_gil(tmp_path: Path) -> None:
     write_files(tmp_path, C_CLIENT, WITH_THE_GIL)
     run_pytest(tmp_path, "3 passed", *OPTIONS, "--klamm-testcontainers")
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="the client builds Linux's sockaddr_in")
+def test_the_registry_of_the_plain_fixture_answers_while_a_test_holds_the_gil(tmp_path: Path) -> None:
+    write_files(tmp_path, C_CLIENT, WITH_THE_GIL_AND_THE_FIXTURE)
+    run_pytest(tmp_path, "2 passed", "--klamm-brokers=1")
+
+
+def test_what_was_created_at_import_stays_for_tests_that_ask_for_the_fixture_by_name(tmp_path: Path) -> None:
+    write_files(tmp_path, WITH_A_FIXTURE_BY_NAME)
+    run_pytest(tmp_path, "2 passed", *OPTIONS)
 
 
 @pytest.mark.parametrize(("library", "has_fixed_ports"), [("gevent", True), ("eventlet", False)])
