@@ -60,6 +60,7 @@ _OF_LEADERS: Final[tuple[tuple[str, str, OfLeader], ...]] = (
 )
 _OF_REPLICAS: Final[tuple[tuple[str, str, Callable[[Partition], int]], ...]] = (
     ("kafka_log_log_size", "Bytes of the replica's log.", lambda partition: partition.log.size_bytes),
+    ("kafka_log_log_numlogsegments", "Segments of the replica's log.", lambda partition: partition.log.segment_count),
     ("kafka_log_log_logstartoffset", "The first offset.", lambda partition: partition.start_offset),
     ("kafka_log_log_logendoffset", "The offset after the last record.", lambda partition: partition.log.log_end_offset),
 )

@@ -51,13 +51,17 @@ def bucket_families(tiering: Tiering) -> Iterator[Family]:
         yield counter(f"{name}_total", documentation, tiering.bucket.counts[what, operation])
     lags = Counter[str]()
     sizes = Counter[str]()
+    object_counts = Counter[str]()
     for partition, uploader in tiering.uploaders.items():
         if partition.leader is uploader.leader and not partition.log.closed:
             is_copied = not partition.config.remote_log_copy_disable
             lags[partition.topic] += uploader.backlog_bytes if is_copied else 0
             sizes[partition.topic] += partition.bucket.record.size_bytes
+            if (listed := uploader.history.known_list) is not None:
+                object_counts[partition.topic] += len(listed.objects)
     yield _by_topic("copylagbytes", "Bytes on the leaders' disks that are in no object of their partition yet.", lags)
     yield _by_topic("logsizebytes", "Bytes that the partitions which this broker leads have in the bucket.", sizes)
+    yield _by_topic("logmetadatacount", "Objects that the leaders have in their lists in memory.", object_counts)
     yield gauge(
         "klamm_bucket_download_bytes", "Memory for what consumers read from it.", tiering.downloads.memory.total
     )

@@ -69,6 +69,20 @@ def test_commands_console_and_metrics_show_the_bucket(klamm: Kit) -> None:
     assert size.endswith(f" {found.bucket_bytes}")
 
 
+def test_metrics_count_the_objects_and_segments_that_cost_memory(klamm: Kit) -> None:
+    def counts(name: str) -> list[int]:
+        return [int(sample.split()[-1]) for sample in metric(klamm, name) if "orders" in sample]
+
+    orders = klamm.topic("orders")
+    too_large_to_merge = "x" * 70_000
+    for uploads in (1, 2):
+        orders.seed([too_large_to_merge])
+        orders.move_to_bucket()
+        assert counts("kafka_server_brokertopicmetrics_remotelogmetadatacount") == [uploads]
+    segments_on_disk = counts("kafka_log_log_numlogsegments")
+    assert min(segments_on_disk) == 1  # a replica that has dropped its uploaded records keeps only the empty segment
+
+
 def test_faults_hold_for_every_broker_and_end_with_the_test(klamm: Kit) -> None:
     orders = klamm.topic("orders")
     orders.seed(["old"])
