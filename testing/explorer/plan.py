@@ -17,7 +17,7 @@ from typing import Final
 from ...faults.fault_rule import Action, FaultRule, Selector
 from ..bad_record import VALUES, BadRecord, BadRecordKind
 from .options import Options
-from .targets import Target, find_targets
+from .targets import READING_APIS, Target, find_targets
 from .trial import MIXED, REFUSAL, Cause, Run, Trial, family_of, kind_of
 
 _LOSE_REQUEST: Final = Action(kind="lose_request")
@@ -157,16 +157,16 @@ def _families(trial: Trial) -> set[str]:
 def _inputs_of(baselines: Sequence[Run]) -> tuple[str, ...]:
     """Returns the topics that a program reads and only the test writes to, with a client that is not under test."""
 
-    def topics(run: Run, api: str, *, of_programs: bool) -> set[str]:
+    def topics(run: Run, *apis: str, of_programs: bool) -> set[str]:
         requests = (
             request
             for request in run.requests
-            if request.api == api and (request.port in run.program_ports) == of_programs
+            if request.api in apis and (request.port in run.program_ports) == of_programs
         )
         return {partition.topic for request in requests for partition in request.partitions}
 
     inputs = (
-        topics(run, "Fetch", of_programs=True)
+        topics(run, *READING_APIS, of_programs=True)
         & topics(run, "Produce", of_programs=False) - topics(run, "Produce", of_programs=True)
         for run in baselines
     )
@@ -181,7 +181,7 @@ def _impossible_families(baseline: Run, targets: Sequence[Target], options: Opti
         reasons |= dict.fromkeys(
             _NEED_RESTARTS, "No program was killed or copied: the kit runs none that it may restart."
         )
-    elif baseline.programs == "finished" and not apis & {"Fetch", "ShareFetch"} and "kill" not in options.named:
+    elif baseline.programs == "finished" and not apis & READING_APIS and "kill" not in options.named:
         note = "No program was killed: one that only writes and then ends may have no way to resume."
         reasons |= dict.fromkeys(_NEED_RESTARTS, note)
     if not apis & {"JoinGroup", "ConsumerGroupHeartbeat"}:
@@ -237,7 +237,7 @@ def _slow_partitions(target: Target, baseline: Run, may_kill: bool) -> Iterator[
 def _outages(targets: Sequence[Target], baseline: Run, seconds: float) -> Iterator[tuple[float, Trial]]:
     """Returns an outage for each reader and each writer, which begins with its first request."""
     for target in targets:
-        if target.api not in ("Fetch", "ShareFetch", "Produce"):
+        if target.api not in (*READING_APIS, "Produce"):
             continue
         selector = target.selector
         used = _used_partitions(target)
@@ -269,7 +269,8 @@ def _seconds_to_commit(target: Target, nth: int, baseline: Run) -> float:
 
 def _bad_records(baselines: Sequence[Run], options: Options) -> Iterator[tuple[float, Trial]]:
     last = baselines[-1]
-    read = {partition.topic for request in last.requests if request.api == "Fetch" for partition in request.partitions}
+    fetches = (request for request in last.requests if request.api in READING_APIS)
+    read = {partition.topic for fetch in fetches for partition in fetch.partitions}
     seeded = [
         topic if all(topic in run.seeded for run in baselines) else None for topic in last.seeded if topic in read
     ]

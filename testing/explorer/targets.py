@@ -13,6 +13,8 @@ from typing import Final
 from ...faults.fault_rule import Selector
 from ...faults.seen_request import SeenRequest
 
+READING_APIS: Final = frozenset({"Fetch", "ShareFetch"})
+"""The requests with which consumers and queue workers get their records."""
 _BY_TOPIC: Final = frozenset({"Produce", "Fetch", "ListOffsets"})
 _NAMES: Final = ("topic", "group", "transactional_id", "client")
 _TIMED: Final = frozenset({"Fetch", "Heartbeat", "ConsumerGroupHeartbeat", "Metadata", "FindCoordinator", "ShareFetch"})

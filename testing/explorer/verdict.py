@@ -10,6 +10,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from typing import Final
 
+from .targets import READING_APIS
 from .trial import Failure, Run, family_of
 
 _BEGAN_AGAIN: Final = "the program began again after the refused write, and has no offsets to resume from"
@@ -26,7 +27,7 @@ class Norm:
 
     @classmethod
     def of(cls, run: Run) -> Norm:
-        fetches = (request for request in run.requests if request.api in ("Fetch", "ShareFetch"))
+        fetches = (request for request in run.requests if request.api in READING_APIS)
         return cls(reads=any(fetch.port in run.program_ports or not run.program_ports for fetch in fetches))
 
 

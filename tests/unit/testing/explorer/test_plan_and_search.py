@@ -122,8 +122,14 @@ def test_bad_records_go_to_topics_that_are_seeded_and_read_and_duplicates_need_a
     assert bad(also="duplicate_record") - bad() == {BadRecord("orders", "duplicate")}
 
 
-def test_the_producer_of_the_test_is_not_hit_but_gets_bad_records() -> None:
-    requests = (request("Produce", "orders", client_port=1), request("Fetch", "orders", client_port=2))
+def test_a_queue_worker_gets_bad_records() -> None:
+    run = replace(SHOP, requests=(request("ShareFetch", "orders", group="mailers"),))
+    assert set(lines_of(run, only="bad_record")) == {f'klamm.bad_record("orders", "{kind}")' for kind in VALUES}
+
+
+@pytest.mark.parametrize("read", ["Fetch", "ShareFetch"])
+def test_the_producer_of_the_test_is_not_hit_but_gets_bad_records(read: str) -> None:
+    requests = (request("Produce", "orders", client_port=1), request(read, "orders", client_port=2))
     run = replace(SHOP, requests=requests, seeded=(), program_ports=frozenset({2}))
     assert {line for line in lines_of(run) if "Produce" in line} == {
         f'klamm.on("Produce", topic="orders").bad_record("{kind}")' for kind in VALUES
