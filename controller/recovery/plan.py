@@ -4,6 +4,10 @@ Every epoch, offset and id is raised far past all that the folders know, because
 still run, may know more. No partition has a leader or an in-sync replica: those of old metadata may have fallen behind
 since, so the controllers compare the logs (rule 37). Anything doubtful gets the safe setting: such a topic deletes
 nothing, and such ACLs deny everything.
+
+An old copy of the folders knows nothing of an earlier recovery from the same copy, whose restore points and objects are
+in the bucket. So offsets, leader epochs and producer ids also continue no lower than a number from the clock, as after
+a restore (`proto/restores.py`). Upload generations and the numbers of restore points follow the offsets.
 """
 
 from __future__ import annotations
@@ -31,6 +35,7 @@ from ...proto.identifiers import (
 )
 from ...proto.metadata_pb2 import MetadataRecord
 from ...proto.recovery_pb2 import BrokerSurvey, Survey
+from ...proto.restores import id_floor
 from ..decisions.state import ControllerState
 from .base import Base, choose_base
 from .forks import find_forks
@@ -39,6 +44,9 @@ from .topics import RecoveredTopics, recover_topics
 EPOCH_MARGIN: Final = 10_000
 OFFSET_MARGIN: Final = 1_000_000_000
 """It also applies to producer ids and to the indexes of the Raft log."""
+_OFFSETS_PER_SECOND: Final = 10_000_000
+"""The pace of the clock for offsets and producer ids. No cluster uses them this fast, and until 2051 they stay below
+2**53, up to which metrics and JavaScript show them exactly."""
 _EPOCH_MAX: Final = 2**31 - 2**24
 """A higher leader epoch in a log is damage: no checksum covers that field, and nothing could be raised past it."""
 _PRODUCER_ID_MAX: Final = 2**62
@@ -66,12 +74,14 @@ class RecoveryPlan:
 def plan_recovery(
     survey: Survey,
     *,
+    now_ms: int = 0,
     users: Sequence[ScramCredential] = (),
     users_if_lost: Sequence[ScramCredential] = (),
     secret: bytes = b"",
 ) -> RecoveryPlan:
     """Plans new metadata from a survey of the data folders.
 
+    `now_ms` is the wall time, in milliseconds since 1970. With 0, the numbers depend on the folders alone.
     `users` are added, or get these passwords; `users_if_lost` only if the metadata have none. `secret` is random, and
     is taken if logins need one that is lost.
 
@@ -87,11 +97,14 @@ def plan_recovery(
     old = base.image
     logs = [log for broker in brokers for log in broker.logs]
     positions = [broker.position for broker in brokers]
+    epoch_floor = id_floor(now_ms)
+    offset_floor = epoch_floor * _OFFSETS_PER_SECOND
     offset = OFFSET_MARGIN + max(
         old.end_offset,
         *(position.end_offset for position in positions),
         *(controller.last_index for controller in survey.controllers),
     )
+    offset = max(offset, offset_floor)
     term = EPOCH_MARGIN + max(
         old.controller_epoch,
         *(position.controller_epoch for position in positions),
@@ -99,8 +112,9 @@ def plan_recovery(
     )
     epochs = [partition.leader_epoch for _, partition in old.partitions()]
     epochs += [LeaderEpoch(log.last_leader_epoch) for log in logs if log.last_leader_epoch < _EPOCH_MAX]
-    leader_epoch = LeaderEpoch(EPOCH_MARGIN + max([old.first_leader_epoch, *epochs]))
+    leader_epoch = LeaderEpoch(max(EPOCH_MARGIN + max([old.first_leader_epoch, *epochs]), epoch_floor))
     producer_ids = [log.last_producer_id + 1 for log in logs if log.last_producer_id < _PRODUCER_ID_MAX]
+    next_producer_id = OFFSET_MARGIN + max([old.next_producer_id, *producer_ids])
     registrations = _registrations(old, brokers, offset)
     end_offset = MetadataOffset(offset + len(registrations))
     named = {
@@ -118,7 +132,7 @@ def plan_recovery(
         topics=named,
         topic_names={topic.topic_id: name for name, topic in named.items()},
         partition_count=sum(len(topic.partitions) for topic in named.values()),
-        next_producer_id=ProducerId(OFFSET_MARGIN + max([old.next_producer_id, *producer_ids])),
+        next_producer_id=ProducerId(max(next_producer_id, offset_floor)),
         first_leader_epoch=LeaderEpoch(leader_epoch + 1),
         secret=old.secret or (secret if users else b""),
         metadata_version=METADATA_VERSION,

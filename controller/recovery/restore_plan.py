@@ -101,6 +101,7 @@ def plan_restore(
     copy = surveys[min(surveys)].copy
     copy.position.CopyFrom(position)
     copy.records.extend(image.to_records())
+    # The offsets need no clock here, because a restored cluster has a new id and so its own folder in the bucket.
     return plan_recovery(Survey(brokers=surveys.values()), users=users, secret=secret)
 
 

@@ -16,6 +16,7 @@ from pathlib import Path
 
 from ...broker.log.errors import LogDirectoryError
 from ...cluster.process.file_system import RealFileSystem, write_file_atomically
+from ...cluster.process.system_clock import SystemClock
 from ...controller.config import ControllerConfig
 from ...controller.decisions.security import SECRET_BYTES
 from ...controller.first_start import ask
@@ -98,7 +99,13 @@ def _recover(survey: Survey, controllers: Sequence[ControllerConfig], options: R
         )
     for path in options.reports:
         survey.MergeFrom(read_report(path))
-    plan = plan_recovery(survey, users=users, users_if_lost=if_lost, secret=secrets.token_bytes(SECRET_BYTES))
+    plan = plan_recovery(
+        survey,
+        now_ms=SystemClock().wall_ms(),
+        users=users,
+        users_if_lost=if_lost,
+        secret=secrets.token_bytes(SECRET_BYTES),
+    )
     for line in describe_plan(plan, survey, voters):
         print(textwrap.fill(line, 120, initial_indent="* ", subsequent_indent="  ", break_on_hyphens=False))
     if options.dry_run:

@@ -14,7 +14,7 @@ from klamm.deploy.node.survey import controller_folder, survey_brokers
 from klamm.proto.recovery_pb2 import Survey
 from simulator.damage.injector import CONTROLLER_FOLDER
 from simulator.oracles.sight import acts_on
-from simulator.worlds.cluster import BrokerNode, ClusterWorld
+from simulator.worlds.cluster import WALL_BEGIN_MS, BrokerNode, ClusterWorld
 
 _COPY_PATH: Final = f"/simulated/broker/{COPY_FILE}"
 _UNCOMMITTED_MAX: Final = 10
@@ -53,7 +53,7 @@ def recover(world: ClusterWorld, random: Random) -> None:
     survey.controllers.extend(map(survey_controller, folders))
     for broker in world.brokers.values():
         survey.brokers.extend(survey_brokers(world.broker_config(broker.broker_id), broker.disk))
-    plan = plan_recovery(survey)
+    plan = plan_recovery(survey, now_ms=WALL_BEGIN_MS + int(world.loop.now_s * 1000))
     write_recovered(plan, folders, random.randbytes(8).hex())
     world.damage.is_quorum_lost = False
     world.damage.journals.clear()

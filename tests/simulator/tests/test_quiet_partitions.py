@@ -21,6 +21,7 @@ from klamm.proto.records.batch import Buffer
 from simulator.damage.lost_quorum import recover, recover_from_brokers
 from simulator.machine.bucket import SimulatedBucket
 from simulator.worlds.bucket_backup import Cluster, numbered, run
+from simulator.worlds.cluster import Node
 from simulator.worlds.restore import empty_cluster, machine_of, start
 from simulator.worlds.tiered_topic import Tiered, with_topic
 
@@ -320,6 +321,23 @@ def test_a_recovery_from_a_stale_broker_keeps_its_history(
     with_topic(scenario, {**(QUIET if is_tiered else {}), "min.insync.replicas": "1"}, brokers=2)
 
 
+async def write_one_by_one(it: Cluster, numbers: range) -> None:
+    for number in numbers:
+        await it.write(range(number, number + 1))
+        await asyncio.sleep(3)
+
+
+async def recover_from_folders(it: Cluster, copies: dict[Node, dict[str, bytes]]) -> None:
+    """Puts old files back on the disks of all nodes, runs `klamm recover`, and starts the nodes."""
+    for node, files in copies.items():
+        node.kill()
+        for path in node.disk.contents() | files:
+            node.disk.overwrite(path, files.get(path))
+    it.world.damage.is_quorum_lost = True
+    recover(it.world, Random(0))
+    await start(it.world)
+
+
 @pytest.mark.rules("B15")
 def test_an_old_copy_of_all_folders_gets_its_history_back_with_a_recovery(monkeypatch: pytest.MonkeyPatch) -> None:
     """The copy lists objects that were merged and deleted after it was taken."""
@@ -327,35 +345,67 @@ def test_an_old_copy_of_all_folders_gets_its_history_back_with_a_recovery(monkey
     monkeypatch.setattr("klamm.broker.tiering.sweep._SWEEP_MS_MAX", 1_000)
 
     async def scenario(it: Cluster) -> None:
-        world = it.world
-
-        async def write_one_by_one(numbers: range) -> None:
-            for number in numbers:
-                await it.write(range(number, number + 1))
-                await asyncio.sleep(3)
-
         await it.create(QUIET)
-        await write_one_by_one(range(3))
+        await write_one_by_one(it, range(3))
         await asyncio.sleep(15)
-        copies = {node: node.disk.contents() for node in world.nodes}
+        copies = {node: node.disk.contents() for node in it.world.nodes}
         copied_keys = set(filter(Name.of, it.bucket.objects))
-        await write_one_by_one(range(3, 5))
+        await write_one_by_one(it, range(3, 5))
         await asyncio.sleep(60)
         assert not copied_keys & it.bucket.objects.keys()
 
-        for node, files in copies.items():
-            node.kill()
-            for path in node.disk.contents() | files:
-                node.disk.overwrite(path, files.get(path))
-        world.damage.is_quorum_lost = True
-        recover(world, Random(0))
-        await start(world)
+        await recover_from_folders(it, copies)
         await asyncio.sleep(15)
         assert not it.problems(ProblemKind.BUCKET_DAMAGED)
         assert await it.values() == numbered(range(3))
-        await write_one_by_one(range(3, 6))
+        await write_one_by_one(it, range(3, 6))
         await asyncio.sleep(60)
         assert await it.values() == numbered(range(6))
         assert await (await it.restored()).values() == numbered(range(6))
 
     run(scenario, retention_ms=10_000)
+
+
+@pytest.mark.parametrize("merges", [True, False])
+def test_the_same_copy_of_all_folders_can_be_recovered_twice(merges: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The bucket has the restore points and objects of the first recovery, of which the second one knows nothing."""
+    monkeypatch.setattr("klamm.broker.tiering.restore_points.FULL_EVERY_MS", 1)
+    monkeypatch.setattr("klamm.broker.tiering.sweep._SWEEP_MS_MAX", 1_000)
+    if not merges:
+        monkeypatch.setattr("klamm.broker.tiering.uploader.MERGED_OBJECTS_VERSION", 99)
+
+    async def scenario(it: Cluster) -> None:
+        await it.create(QUIET)
+        await write_one_by_one(it, range(3))
+        await asyncio.sleep(15)
+        copies = {node: node.disk.contents() for node in it.world.nodes}
+        for count in (7, 20):
+            await recover_from_folders(it, copies)
+            await write_one_by_one(it, range(3, count))
+            await asyncio.sleep(30)
+            assert not it.problems(ProblemKind.BUCKET_DAMAGED)
+            assert await it.values() == numbered(range(count))
+        assert await (await it.restored()).values() == numbered(range(20))
+
+    run(scenario, retention_ms=10_000)
+
+
+def test_a_second_recovery_does_not_take_the_records_of_the_first_for_its_own() -> None:
+    """Both write other records at the same offsets, so only the leader epoch tells their objects apart."""
+
+    async def scenario(it: Cluster) -> None:
+        await it.create(QUIET)
+        await write_one_by_one(it, range(3))
+        await asyncio.sleep(15)
+        copies = {node: node.disk.contents() for node in it.world.nodes}
+        await recover_from_folders(it, copies)
+        await write_one_by_one(it, range(103, 106))
+
+        it.bucket.is_down = True  # so that the records arrive before the leader looks for objects to adopt
+        await recover_from_folders(it, copies)
+        await write_one_by_one(it, range(3, 6))
+        it.bucket.heal()
+        await asyncio.sleep(60)
+        assert await it.values() == numbered(range(6))
+
+    run(scenario)

@@ -23,7 +23,7 @@ from klamm.proto.recovery_pb2 import Survey
 from simulator.damage.injector import BROKER_FOLDER, CONTROLLER_FOLDER
 from simulator.oracles.breach import Breach
 from simulator.topic_creation import create_topics
-from simulator.worlds.cluster import ClusterWorld, ControllerNode, Node, simulate
+from simulator.worlds.cluster import WALL_BEGIN_MS, ClusterWorld, ControllerNode, Node, simulate
 
 T = TypeVar("T")
 
@@ -127,7 +127,7 @@ class Cluster:
             for each in controllers
         ]
         survey.controllers.extend(map(survey_controller, folders))
-        plan = plan_recovery(survey)
+        plan = plan_recovery(survey, now_ms=WALL_BEGIN_MS + int(world.loop.now_s * 1000))
         write_recovered(plan, folders, "0" * 16)
         return plan
 

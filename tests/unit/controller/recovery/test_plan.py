@@ -93,6 +93,26 @@ def test_epochs_and_ids_go_past_all_that_the_logs_know() -> None:
     assert plan.term > 50_000
 
 
+def _continued_numbers(now_ms: int) -> tuple[int, int, int]:
+    """Returns the offset, the producer id and the leader epoch at which a recovery at this time continues."""
+    state = plan_recovery(Survey(brokers=_brokers(_cluster())), now_ms=now_ms).state
+    check_round_trips(state)  # fails if a number does not fit into its field
+    return state.image.recovery.offset, state.image.next_producer_id, state.image.first_leader_epoch
+
+
+@pytest.mark.rules("43")
+def test_a_later_recovery_from_the_same_folders_continues_at_higher_numbers() -> None:
+    first_ms = 1_800_000_000_000
+    for first, second in zip(_continued_numbers(first_ms), _continued_numbers(first_ms + 60_000), strict=True):
+        assert first + 60 <= second < 2**53
+
+
+@pytest.mark.parametrize("now_ms", [-1, 1_672_531_201_000, 10**18])
+def test_a_wrong_clock_neither_lowers_the_numbers_nor_overflows_them(now_ms: int) -> None:
+    for without_clock, with_clock in zip(_continued_numbers(0), _continued_numbers(now_ms), strict=True):
+        assert without_clock <= with_clock
+
+
 def test_a_surviving_controller_that_has_all_loses_nothing_and_brings_no_deleted_topic_back() -> None:
     cluster = _cluster()
     cluster.create_topic("gone", assignments=[[1]])

@@ -11,6 +11,7 @@ import pytest
 from klamm.broker.log.checkpoints import write_topic_id
 from klamm.broker.log.folder.meta_properties import MetaProperties, write_meta_properties
 from klamm.cluster.process.file_system import RealFileSystem
+from klamm.cluster.process.system_clock import SystemClock
 from klamm.cluster.records import cluster_record
 from klamm.controller.decisions.state import SNAPSHOT_FORMAT, ControllerState
 from klamm.controller.recovery.plan import RecoveryError
@@ -19,6 +20,7 @@ from klamm.deploy.node.survey import encode_report, load_roles, read_report
 from klamm.proto.identifiers import BrokerId
 from klamm.proto.metadata_pb2 import ControllerSnapshot
 from klamm.proto.recovery_pb2 import Survey
+from klamm.proto.restores import id_floor
 
 TOPIC_ID = uuid4()
 
@@ -64,11 +66,21 @@ def test_nothing_changes_before_the_plan_is_confirmed(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     monkeypatch.setattr("sys.stdin", io.StringIO(answer))
+    monkeypatch.setattr(SystemClock, "wall_ms", lambda _: 0)  # so that the logs decide on the epochs
     before = sorted(node.parent.rglob("*"))
     assert _recover(node, dry_run=dry_run) == code
     plan = capsys.readouterr().out
     assert "topics: 1, partitions: 2" in plan and "Leader epochs go on from 60001" in plan
     assert sorted(node.parent.rglob("*")) == before
+
+
+def test_the_numbers_follow_the_clock(
+    node: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    now_ms = 1_800_000_000_000
+    monkeypatch.setattr(SystemClock, "wall_ms", lambda _: now_ms)
+    assert _recover(node, dry_run=True) == 0
+    assert f"Leader epochs go on from {id_floor(now_ms) + 1}" in capsys.readouterr().out
 
 
 def test_a_second_recovery_starts_from_the_first(node: Path, capsys: pytest.CaptureFixture[str]) -> None:
