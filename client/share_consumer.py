@@ -90,7 +90,7 @@ class ShareConsumer(_ShareConsumerBase, Generic[V, K]):
 
     If the group has neither settings nor start offsets, the consumer first sets it up as `Admin.ensure_queue` does, but
     creates no topic of jobs. Without the permissions for that, it raises `GroupAuthorizationFailedError`, unless
-    the group's `share.auto.offset.reset` is set.
+    the topics are empty or the group's `share.auto.offset.reset` is set.
 
     Example:
 

@@ -168,7 +168,7 @@ class AsyncQueueAdmin(AsyncDelayAdmin):
             options = [word for topic in topics for word in ("--topic", topic)]
             command = shlex.join(["klamm", "queues", "setup", name, *options])
             lacks_permission = isinstance(error, GroupAuthorizationFailedError | TopicAuthorizationFailedError)
-            if lacks_permission and await self._skips_earlier_records(name):
+            if lacks_permission and await self._skips_earlier_records(name) and not await self._are_empty(topics):
                 raise GroupAuthorizationFailedError(
                     f"nobody has set up the queue {name!r}, so this worker would skip the jobs that were sent before "
                     f"its first start. It may not set the queue up itself, so an administrator must run `{command}`"
@@ -180,6 +180,19 @@ class AsyncQueueAdmin(AsyncDelayAdmin):
                 error,
                 command,
             )
+
+    async def _are_empty(self, topics: Sequence[str]) -> bool:
+        """Returns True if all these topics exist, and none has a record."""
+        names: list[TopicPartition] = []
+        for name in topics:
+            topic = await find_topic(self, name)
+            if topic is None:
+                return False
+            names += [TopicPartition(name, info.partition) for info in topic.partitions]
+        firsts = await self.list_offsets(dict.fromkeys(names, EARLIEST))
+        ends = await self.list_offsets(dict.fromkeys(names, LATEST))
+        bounds = [(firsts[name], ends[name]) for name in names]
+        return all(first and end and first.offset == end.offset for first, end in bounds)
 
     async def _until_topics_are_known(self, ensure: Callable[[], Awaitable[None]]) -> None:
         clock = self._client().clock

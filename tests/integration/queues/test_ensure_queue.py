@@ -174,3 +174,21 @@ def test_a_worker_that_would_skip_the_early_jobs_refuses_until_the_setup_has_run
         admin.ensure_queue(group, topics=[topic])
         with ShareConsumer(topic, group_id=group, consumer_timeout_ms=WAIT_MS, **as_app) as worker, next(worker) as job:
             assert job.value == b"early"
+
+
+def test_a_worker_without_the_permissions_runs_only_on_topics_that_exist_and_are_empty(
+    secure_cluster: LocalCluster, caplog: pytest.LogCaptureFixture
+) -> None:
+    topic, group = (f"{kind}-{uuid4().hex[:8]}" for kind in ("mails", "mailers"))
+    as_admin, as_app = (secure_cluster.client_settings("klamm", user) for user in ("admin", "app"))
+    secure_cluster.allow("app", "read", topic=topic, group=group)
+    with pytest.raises(GroupAuthorizationFailedError, match="klamm queues setup"):
+        ShareConsumer(topic, group_id=group, **as_app)  # the first jobs could arrive before it hears of the topic
+
+    with Admin(**as_admin) as admin, Producer(**as_admin) as producer:
+        admin.create_topics([NewTopic(topic, 2)])
+        with ShareConsumer(topic, group_id=group, consumer_timeout_ms=WAIT_MS, **as_app) as worker:
+            producer.send(topic, b"first").get()
+            with next(worker) as job:
+                assert job.value == b"first"
+    assert caplog.text.count(f"klamm queues setup {group} --topic {topic}") == 1
