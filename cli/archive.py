@@ -13,10 +13,11 @@ from ..client.operations.restored_ends import ends_and_steps
 from ..client.operations.units import parse_duration_ms
 from ..client.operations.wording import count_of
 from ..deploy.machine.errors import check_operating_system
+from ..deploy.machine.standing_cluster import option_for
 from ..proto.identifiers import WORKERS_MAX
 from .arguments import reading_option
 from .completion import complete_topic
-from .folder import FOLDER, Folder, option_for
+from .folder import FOLDER, Folder
 from .terminal.output import PROFILE, BootstrapServers, Servers, client_errors, fail, reachable_servers, say, servers_of
 
 Directory = Annotated[Path, typer.Argument(file_okay=False, help="The directory of the backup.")]

@@ -24,8 +24,7 @@ from ..deploy.machine.errors import ClusterStateError, DeployError
 from ..deploy.machine.layout import ClusterLayout
 from ..deploy.machine.node_process import ProcessState
 from ..deploy.machine.security_files import ADMIN
-from ..deploy.machine.standing_cluster import FOLDER_VARIABLE, StandingCluster, default_folder, exists
-from .folder import option_for
+from ..deploy.machine.standing_cluster import FOLDER_VARIABLE, StandingCluster, default_folder, exists, option_for
 from .profile_files import LOCAL, Profile, current_profile, load_profile
 from .terminal.output import SERVERS_VARIABLE
 

@@ -116,8 +116,7 @@ class Commands(TyperGroup):
         if command is not None:
             rest = _take_profile(ctx, command, list(_respelled(ctx, command, args[1:])))
             if _takes_cluster(command) and (options := _cluster_options(ctx, rest)):
-                root = ctx.find_root()
-                root.with_resource(naming_cluster(options, partial(_count_command_words, root.command)))
+                name_cluster_in_suggestions(ctx, options)
             return super().resolve_command(ctx, [name, *_as_arguments(command, _with_values(command, rest))])
         if not ctx.resilient_parsing and not args[0].startswith("-"):
             root = ctx.find_root()
@@ -180,6 +179,12 @@ def _fail_with_hint(ctx: Any, option: str) -> None:
 
 def _takes_cluster(command: Any) -> bool:
     return any(parameter.name in ("bootstrap_servers", "registry_url") for parameter in command.params)
+
+
+def name_cluster_in_suggestions(ctx: Any, options: list[str]) -> None:
+    """Adds these options to each suggested command that can reach any cluster, until this command has ended."""
+    root = ctx.find_root()
+    root.with_resource(naming_cluster(options, partial(_count_command_words, root.command)))
 
 
 def _cluster_options(ctx: Any, args: list[str]) -> list[str]:

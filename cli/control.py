@@ -11,9 +11,8 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 import typer
 
 from ..deploy.control.remote import RemoteControl
-from ..deploy.machine.standing_cluster import load_test_cluster
+from ..deploy.machine.standing_cluster import load_test_cluster, option_for
 from ..faults.seen_request import SeenRequest
-from .folder import option_for
 from .terminal.output import client_errors, fail
 
 if TYPE_CHECKING:

@@ -8,9 +8,10 @@ import typer
 
 from ..client.structs import QuorumInfo, QuorumNodeInfo
 from ..deploy.machine.layout import CONTROLLER
+from ..deploy.machine.standing_cluster import option_for
 from ..proto.errors import NodeNotReadyError
 from .arguments import parse_node
-from .folder import FOLDER, Folder, option_for
+from .folder import FOLDER, Folder
 from .nodes import Node, act_on_node, node_commands
 from .terminal.output import (
     BootstrapServers,

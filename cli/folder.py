@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import errno
 import os
-import shlex
 from pathlib import Path
 from typing import Annotated, Final
 
@@ -38,8 +37,3 @@ NamedFolder = Annotated[
     typer.Option(callback=_no_file, help="The folder of a local cluster. Default: the cluster of other commands."),
 ]
 """For commands that choose their cluster as `chosen_cluster.py` says."""
-
-
-def option_for(folder: Path) -> str:
-    """Returns the --folder option that a suggested command needs to reach the same cluster."""
-    return "" if folder == FOLDER else f" --folder {shlex.quote(str(folder))}"

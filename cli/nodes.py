@@ -9,10 +9,10 @@ from typing import Annotated
 import typer
 
 from ..deploy.machine.layout import NodeSpec, Role
-from ..deploy.machine.standing_cluster import StandingCluster, lock
+from ..deploy.machine.standing_cluster import StandingCluster, lock, option_for
 from .arguments import parse_node
 from .commands import command_group
-from .folder import FOLDER, Folder, option_for
+from .folder import FOLDER, Folder
 from .terminal.output import say
 
 Node = Annotated[

@@ -47,7 +47,7 @@ def recover(
 
     files = config or _node_files(folder)
     if not files:
-        raise DeployError(f"{no_cluster(folder)}, or name the file of a node on this machine with --config")
+        raise DeployError(f"{no_cluster(folder)}. For any other node on this machine, name its file with --config")
     is_standing = not config and exists(folder)
     has_passwords = is_standing and StandingCluster.load(folder).layout.is_secure
     options = RecoverOptions(

@@ -15,6 +15,7 @@ import typer
 from ..deploy.control.remote import RemoteControl
 from ..deploy.control.timeline import is_background, line_of, timeline
 from ..deploy.machine.polling import monotonic
+from ..deploy.machine.standing_cluster import option_for
 from ..faults.fault_rule import Selector
 from ..faults.seen_request import SeenRequest
 from ..proto.client_warnings.catalog import ClientWarning, kinds_named
@@ -34,7 +35,7 @@ from .control import (
     control_of,
     request_as_json,
 )
-from .folder import FOLDER, Folder, option_for
+from .folder import FOLDER, Folder
 from .terminal.output import say
 
 _FOLLOW_SECONDS: Final = 1.0

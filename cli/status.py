@@ -15,11 +15,12 @@ from ..client.operations.status.cluster_status import ClusterStatus, wait_until_
 from ..client.operations.status.problems import Finding
 from ..deploy.machine.errors import DeployError
 from ..deploy.machine.local_status import REGISTRY_TIMEOUT_S
-from ..deploy.machine.standing_cluster import StandingCluster
+from ..deploy.machine.standing_cluster import StandingCluster, option_for
 from ..proto.severity import Severity
 from ..schemas.registry_client import RegistryClient
 from .chosen_cluster import chosen_cluster
 from .chosen_registry import known_registry
+from .commands import name_cluster_in_suggestions
 from .folder import NamedFolder
 from .terminal.output import PROFILE, Json, Servers, client_errors, reachable_servers, say
 
@@ -41,13 +42,17 @@ def status(
     otherwise 1.
     """
     chosen = chosen_cluster(bootstrap_servers, context.meta.get(PROFILE), folder)
+    folder_option = "" if folder is None else option_for(folder)
+    if folder is not None:  # most commands have no --folder
+        servers = StandingCluster.load(folder).layout.bootstrap_servers
+        name_cluster_in_suggestions(context, ["--bootstrap-servers", servers])
     if isinstance(chosen, Path):
         ask = _local(chosen)
     else:
         ask = _with_registry(_remote(chosen), known_registry(context, None, REGISTRY_TIMEOUT_S))
     with client_errors(suggests_status=False):
         cluster_status = wait_until_healthy(ask, timeout, _say_waiting) if wait else ask()
-        _show(cluster_status, as_json, strict=strict)
+        _show(cluster_status, as_json, strict=strict, folder_option=folder_option)
 
 
 def _local(folder: Path) -> Callable[[], ClusterStatus]:
@@ -83,8 +88,8 @@ def _say_waiting(problems: list[str]) -> None:
     say(f"Waiting: {', '.join(problem.rstrip('.') for problem in problems)}", sys.stderr)
 
 
-def _show(cluster_status: ClusterStatus, as_json: bool, *, strict: bool) -> None:
-    """Prints the state.
+def _show(cluster_status: ClusterStatus, as_json: bool, *, strict: bool, folder_option: str) -> None:
+    """Prints the state. `folder_option` completes the command that it suggests for a stopped cluster.
 
     :raises DeployError: the cluster is not healthy, or `strict` is set and a note needs a person
     """
@@ -95,7 +100,7 @@ def _show(cluster_status: ClusterStatus, as_json: bool, *, strict: bool) -> None
     else:
         print_status(cluster_status)
     if len(cluster_status.nodes_down) == len(cluster_status.nodes):
-        raise DeployError("the cluster is not running; start it with `klamm up`")
+        raise DeployError(f"the cluster is not running; start it with `klamm up{folder_option}`")
     if not cluster_status.healthy:
         raise DeployError(f"the cluster is not healthy:{_listed(cluster_status.faults)}")
     urgent = [notice for notice in cluster_status.notices if notice.severity is not Severity.INFO]

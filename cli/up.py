@@ -24,9 +24,9 @@ from ..deploy.machine.registry_extra import check_registry_extra
 from ..deploy.machine.removal import check_no_nodes, removable_folders, remove
 from ..deploy.machine.security_files import ADMIN, APP
 from ..deploy.machine.settings import SortedSettings, sort_settings, with_bucket
-from ..deploy.machine.standing_cluster import REGISTRY_PORT, ClusterPlan, StandingCluster, exists, lock
+from ..deploy.machine.standing_cluster import REGISTRY_PORT, ClusterPlan, StandingCluster, exists, lock, option_for
 from ..proto.bucket_url import BucketUrl
-from .folder import FOLDER, Folder, option_for
+from .folder import FOLDER, Folder
 from .terminal.output import client_errors, fail, say
 from .terminal.tables import print_nodes, shown_path
 

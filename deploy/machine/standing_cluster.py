@@ -15,6 +15,7 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import shlex
 import subprocess
 import sys
 import time
@@ -392,6 +393,11 @@ def default_folder() -> Path:
     return Path(os.environ.get(FOLDER_VARIABLE) or ".klamm")
 
 
+def option_for(folder: Path) -> str:
+    """Returns the --folder option that a suggested command needs to reach the same cluster."""
+    return "" if folder == default_folder() else f" --folder {shlex.quote(str(folder))}"
+
+
 def state_path(folder: Path) -> Path:
     """Returns the path of the state file."""
     return folder / STATE_FILE
@@ -442,7 +448,8 @@ def lock(folder: Path) -> Iterator[None]:
 def no_cluster(folder: Path) -> ClusterStateError:
     """Returns the error for commands that need a cluster."""
     return ClusterStateError(
-        f"there is no cluster in {folder}; start one with `klamm up`, or name another folder with --folder"
+        f"there is no cluster in {folder}; start one with `klamm up{option_for(folder)}`, or name another folder "
+        "with --folder"
     )
 
 

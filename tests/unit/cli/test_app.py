@@ -374,6 +374,27 @@ def test_commands_for_processes_say_how_to_name_another_folder(
     assert not asked and "--folder" in done.output + done.errors
 
 
+@pytest.mark.parametrize("command", ["status", "logs", "broker kill 1", "controller start 1", "recover"])
+def test_the_advice_for_a_folder_without_a_cluster_names_that_folder(klamm: Klamm, command: str) -> None:
+    done = klamm(*command.split(), "--folder", "other project")
+    assert done.code == 1 and "`klamm up --folder 'other project'`" in done.errors
+
+
+def test_the_advice_for_a_stopped_cluster_names_its_folder(klamm: Klamm) -> None:
+    StandingCluster.create(Path("other"), ClusterPlan(1, 1))
+    done = klamm("status", "--folder", "other")
+    assert done.code == 1 and "`klamm up --folder other`" in done.errors
+
+
+def test_commands_that_the_status_of_a_folder_suggests_reach_that_cluster(
+    klamm: Klamm, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    StandingCluster.create(Path("other"), ClusterPlan(1, 1, first_broker_port=19192))
+    monkeypatch.setattr(StandingCluster, "status", Mock(side_effect=DeployError("run: klamm transactions abort shop")))
+    done = klamm("status", "--folder", "other")
+    assert "klamm transactions abort --bootstrap-servers 127.0.0.1:19192 shop" in done.errors
+
+
 @pytest.mark.parametrize("state", ["running", "stopped", "damaged"])
 def test_the_console_of_an_address_controls_the_nodes_of_this_folder_only_if_they_run_there(
     klamm: Klamm, monkeypatch: pytest.MonkeyPatch, state: str
