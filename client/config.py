@@ -39,6 +39,9 @@ def parse_bootstrap_servers(servers: Servers) -> tuple[BrokerAddress, ...]:
 
 def _parse_address(entry: object) -> BrokerAddress:
     if isinstance(entry, str):
+        scheme, separator, _ = entry.strip().partition("://")
+        if separator:
+            raise invalid("bootstrap_servers", entry, f"host:port, without {scheme}{separator}")
         host, _, port = entry.strip().rpartition(":")
         host = host.removeprefix("[").removesuffix("]")
         if host and port.isascii() and port.isdigit() and 0 < int(port) < 65536:

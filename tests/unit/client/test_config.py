@@ -43,6 +43,12 @@ def test_wrong_bootstrap_servers(servers: Any) -> None:
         parse_bootstrap_servers(servers)
 
 
+@pytest.mark.parametrize("prefix", ["http://", "PLAINTEXT://", "SASL_SSL://"])
+def test_a_url_is_not_taken_for_the_name_of_a_host(prefix: str) -> None:
+    with pytest.raises(KafkaConfigurationError, match=f"without {prefix}"):
+        parse_bootstrap_servers(f"a:1,{prefix}localhost:9192")
+
+
 @pytest.mark.parametrize(
     ("name", "value"),
     [
