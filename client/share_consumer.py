@@ -24,6 +24,7 @@ from typing import Any, Generic, Self, Unpack
 from ..proto.errors import BadRecordError, IllegalArgumentError, IllegalStateError, KafkaError
 from ..transport.shielding import shielded
 from .arguments import ShareConsumerArguments
+from .consume.subscription import topic_names
 from .consumer_record import K, V
 from .network.cluster_client import ClusterClient
 from .network.waiter import Waiter
@@ -398,7 +399,7 @@ def _is_suppressed(job: Job, error: BaseException) -> bool:
 
 
 def _topic_names(topics: Iterable[str]) -> list[str]:
-    names = [topics] if isinstance(topics, str) else list(topics)
-    if not names or not all(isinstance(name, str) and name for name in names):
-        raise IllegalArgumentError(f"subscribe: pass the names of one or more topics, not {names!r}")
+    names = topic_names(topics)
+    if not names:
+        raise IllegalArgumentError("subscribe: pass the names of one or more topics")
     return names

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
-from typing import Self
+from typing import Any, Self
 
 from ...proto.errors import ArgumentTypeError, IllegalArgumentError
 from ...proto.identifiers import TopicPartition
@@ -28,12 +28,9 @@ class Subscription:
         cls, topics: Iterable[str], pattern: str | None = None, listener: ConsumerRebalanceListener | None = None
     ) -> Self:
         """Checks the arguments of `subscribe`."""
-        names = [topics] if isinstance(topics, str) else list(topics or ())
+        names = topic_names(() if topics is None else topics)
         if bool(names) == (pattern is not None):
             raise ArgumentTypeError("subscribe: pass either topics or a pattern")
-        for name in names:
-            if not isinstance(name, str) or not name:
-                raise IllegalArgumentError(f"subscribe: {name!r} is not a valid topic name")
         if listener is not None and not _is_listener(listener):
             raise ArgumentTypeError(f"subscribe: the listener must be a ConsumerRebalanceListener, not {listener!r}")
         try:
@@ -66,6 +63,22 @@ class Subscription:
     def includes(self, topic: str) -> bool:
         """Returns True if the program wants records of this topic."""
         return topic in self.topics or (self.pattern is not None and self.pattern.match(topic) is not None)
+
+
+def topic_names(topics: Iterable[str]) -> list[str]:
+    """Returns the topics that a program has passed to a consumer. A single string is one name.
+
+    :raises IllegalArgumentError: one of them is empty or not a string
+    """
+    names: list[Any] = [topics] if isinstance(topics, str) else list(topics)
+    for name in names:
+        if isinstance(name, Mapping):  # confluent-kafka takes its settings like this, and they may have a password
+            raise IllegalArgumentError(
+                'pass settings as keyword arguments, not as a dict: for example group_id="billing" for "group.id"'
+            )
+        if not isinstance(name, str) or not name:
+            raise IllegalArgumentError(f"subscribe: {name!r} is not a valid topic name")
+    return names
 
 
 def _is_listener(listener: object) -> bool:

@@ -28,3 +28,11 @@ def test_api_version_is_accepted_and_a_bad_argument_is_a_value_error(kind: Any) 
     kind(api_version=(2, 5, 0))
     with pytest.raises(ValueError, match="request_timeout_ms"):
         kind(request_timeout_ms=-1)
+
+
+@pytest.mark.parametrize("kind", [client.Consumer, client.AIOKafkaConsumer, client.ShareConsumer])
+def test_a_dict_of_settings_is_refused_without_showing_its_password(kind: Any) -> None:
+    settings = {"group.id": "billing", "sasl.password": "s3cret"}  # as confluent-kafka takes them
+    with pytest.raises(errors.IllegalArgumentError, match="keyword arguments") as refused:
+        kind(settings, group_id="billing")
+    assert "s3cret" not in str(refused.value)
