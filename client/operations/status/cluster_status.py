@@ -352,11 +352,14 @@ def version_line(nodes: Iterable[NodeStatus]) -> str | None:
     for node in nodes:
         if node.process == RUNNING:
             names.setdefault(node.version or _UNKNOWN, []).append(node.node)
-    if names.keys() <= {_UNKNOWN}:
+    unknown = names.pop(_UNKNOWN, [])
+    if not names:
         return None
     if len(names) == 1:
-        return next(iter(names))
-    return "; ".join(f"{version} on {', '.join(named)}" for version, named in sorted(names.items()))
+        line = next(iter(names))
+    else:
+        line = "; ".join(f"{version} on {', '.join(named)}" for version, named in sorted(names.items()))
+    return f"{line} (not known for {', '.join(unknown)})" if unknown else line
 
 
 def bucket_line(bucket: BucketInfo) -> str:

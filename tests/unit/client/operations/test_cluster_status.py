@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import time
+from dataclasses import replace
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -268,3 +269,8 @@ def test_nodes_are_named_with_their_versions_only_if_those_differ() -> None:
     assert module.version_line([controller.with_version(links)]) == "0.1.0"
     nodes = [controller.with_version(links), broker.with_version(links)]
     assert module.version_line(nodes) == "0.1.0 on controller-1; 0.2.0 on broker-1"
+
+
+def test_a_node_that_cannot_be_asked_does_not_look_like_another_version() -> None:
+    nodes = [controller_status(), replace(broker_status(), version="0.1.0")]
+    assert module.version_line(nodes) == "0.1.0 (not known for controller-1)"
