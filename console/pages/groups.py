@@ -105,6 +105,7 @@ async def group_page(request: Request) -> Response:
         group_id=group_id,
         rows=rows_of(request, lags),
         lag=sum(partition.lag or 0 for partition in lags),
+        unknown_lags=sum(partition.lag is None for partition in lags),
         to=request.query_params.get("to", ""),
         given=request.query_params,
         error=error,

@@ -245,6 +245,7 @@ def test_pages_do_not_wait_for_a_partition_without_a_leader(cluster: LocalCluste
     async def test(client: httpx.AsyncClient) -> None:
         page = await client.get("/groups/lonely")
         assert page.status_code == 200 and '<td class="number">?</td>' in page.text
+        assert "total lag is not known" in page.text
         assert "There is no partition with an offset" in (await client.get("/groups/lonely?to=end")).text
         assert "their records are missing here: 0" in (await client.get("/topics/alone/messages")).text
         assert "1 offline" in (await client.get("/topics/alone")).text
