@@ -3,8 +3,9 @@
 A test may hold the GIL for minutes, or replace threads and sockets with those of gevent or eventlet. Whatever serves a
 client must therefore run elsewhere, as Kafka does. The test's process needs no thread for this, and only makes calls.
 
-Each call has a socket of its own, which the caller passes over the one socket that connects the two processes. So calls
-can wait side by side, no other program can make one, and there is no file to remove. Calls and results are pickled.
+Each call has two pipes of its own, which the caller passes over the socket pair that connects the two processes. So
+calls can wait side by side, no other program can make one, and there is no file to remove. Calls and results are
+pickled, and travel only through those pipes.
 
 The host ends with the process that started it, even if that is killed. Each of its clusters is then removed by its
 reaper (`deploy/machine/reaper.py`).
@@ -23,13 +24,13 @@ import threading
 import traceback
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final, NoReturn, ParamSpec, TypeVar, cast
+from typing import Any, BinaryIO, Final, NoReturn, ParamSpec, TypeVar, cast
 
 from ..deploy.machine.errors import ClusterStateError, check_operating_system
 from .environment import LOGIN_VARIABLE
 
 _SIGN: Final = b"."
-"""The byte that carries the socket of a call, and that confirms its arrival."""
+"""The byte that carries the pipes of a call, and that confirms their arrival."""
 _POLL_SECONDS: Final = 0.2
 _OBJECTS: Final[dict[int, object]] = {}
 """The objects that live in this process, if it is a host."""
@@ -84,16 +85,16 @@ class HostProcess:
     def _call(self, function: Callable[..., object], /, *arguments: Any, **options: Any) -> Any:
         __tracebackhide__ = True
         request = pickle.dumps(partial(function, *arguments, **options))
-        ours, theirs = socket.socketpair()
+        their_requests, requests = _pipe()
+        responses, their_responses = _pipe()
         try:
-            with ours, theirs, ours.makefile("rb") as responses:
-                with self._lock:
-                    socket.send_fds(self._socket, [_SIGN], [theirs.fileno()])
-                    self._socket.recv(1)  # macOS may shut down a socket that is closed while it is on its way
-                theirs.close()
-                ours.settimeout(None)
-                ours.sendall(request)
-                result, failure = pickle.load(responses)  # noqa: S301  # only our own child has this socket
+            with responses:
+                with requests:
+                    with their_requests, their_responses, self._lock:
+                        socket.send_fds(self._socket, [_SIGN], [their_requests.fileno(), their_responses.fileno()])
+                        self._socket.recv(1)  # macOS may shut down a descriptor that is closed while it is on its way
+                    requests.write(request)
+                result, failure = pickle.load(responses)  # noqa: S301  # only our own child has this pipe
         except (OSError, EOFError, pickle.UnpicklingError) as error:
             raise ClusterStateError(f"the process that hosts the cluster does not respond: {error}") from None
         if failure is not None:
@@ -111,6 +112,12 @@ class Proxy:
         if method.startswith("_"):
             raise AttributeError(method)
         return partial(self._call, method)
+
+
+def _pipe() -> tuple[BinaryIO, BinaryIO]:
+    """Returns the end to read from, and the end to write to."""
+    reading, writing = os.pipe()
+    return open(reading, "rb"), open(writing, "wb")  # the caller closes them
 
 
 def _restored(kind: type[Exception], arguments: tuple[object, ...], attributes: dict[str, object]) -> Exception:
@@ -132,7 +139,7 @@ def main(owner_pid: int) -> NoReturn:
     with contextlib.suppress(ConnectionError):
         while os.getppid() == owner_pid:
             try:
-                _, descriptors, _, _ = socket.recv_fds(owner, 1, 1)
+                _, descriptors, _, _ = socket.recv_fds(owner, 1, 2)
             except TimeoutError:
                 continue
             if not descriptors:
@@ -142,17 +149,16 @@ def main(owner_pid: int) -> NoReturn:
     os._exit(0)  # without waiting for calls, because the reapers clean up
 
 
-def _respond(descriptor: int) -> None:
+def _respond(request_descriptor: int, response_descriptor: int) -> None:
     # The caller may have left, as after Ctrl-C.
-    with socket.socket(fileno=descriptor) as caller, contextlib.suppress(ConnectionError):
-        caller.settimeout(None)  # gevent and eventlet make their sockets non-blocking
+    with contextlib.suppress(BrokenPipeError), open(response_descriptor, "wb") as responses:
         try:
-            with caller.makefile("rb") as requests:
-                call = pickle.load(requests)  # noqa: S301  # only the owner can pass a socket
+            with open(request_descriptor, "rb") as requests:
+                call = pickle.load(requests)  # noqa: S301  # only the owner can pass a pipe
             response = pickle.dumps((call(), None))
         except Exception as error:  # noqa: BLE001  # the caller gets it
             response = _pickled_error(error)
-        caller.sendall(response)
+        responses.write(response)
 
 
 def _pickled_error(error: Exception) -> bytes:
