@@ -97,7 +97,7 @@ def test_a_large_streams_group_assigns_its_new_members_together() -> None:
 def test_keys_fields_and_the_brokers_defaults_agree() -> None:
     of_brokers = ["errors.deadletterqueue.auto.create.topics.enable", "errors.deadletterqueue.topic.name.prefix"]
     names = sorted([*GROUP_CONFIG_KEYS, *of_brokers, *AUTHOR_KEYS.values()])
-    expected = [*(name.replace(".", "_") for name in names), "assignment_intervals"]
+    expected = [*(name.replace(".", "_") for name in names), "assignment_intervals", "is_share_start_chosen"]
     assert [each.name for each in fields(GroupSettings)] == expected
     broker = values_of(GroupConfig())
     assert GroupSettings.resolve({}, broker) == GroupSettings.resolve({}, {})
