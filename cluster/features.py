@@ -22,6 +22,8 @@ MERGED_OBJECTS_VERSION: Final = 36
 
 Earlier versions can read a merged object, but after `klamm recover` they may go back to the objects that it replaced.
 """
+KEPT_MARKS_VERSION: Final = 36
+"""From this level on, AlterConfigs also keeps `klamm.delays.paused` and `delay.topic.id` if it does not name them."""
 METADATA_VERSION: Final = MERGED_OBJECTS_VERSION
 """The newest level that this release supports."""
 

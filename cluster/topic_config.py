@@ -571,7 +571,8 @@ def unknown_key_message(key: str, known: Iterable[str], scope: str) -> str:
     if near := get_close_matches(shown, names, n=1, cutoff=0.6):
         help_text = f"did you mean {near[0]}?"
     else:
-        usual = [name for name in names if name not in TIERING_KEYS and name not in TOPIC_MARKS]
+        # Not `TOPIC_MARKS`: this message is part of a decision, so another list would need a new metadata.version.
+        usual = [name for name in names if name not in TIERING_KEYS and name not in (PAUSED, TOPIC_IDS, RESTORES)]
         # Without a limit, the message would grow with each new setting.
         help_text = shorten(f"known keys are {', '.join(usual)}", width=600, placeholder=" and others")
     return f"Unknown {scope} configuration {shown!r}: {help_text}"

@@ -17,6 +17,7 @@ from typing import Final
 from ...cluster.config_key import ConfigKey
 from ...cluster.delay_topics import binding_error, target_of
 from ...cluster.dynamic_keys import DYNAMIC_KEYS_MAX, STORE_KEYS, dynamic_key, is_dynamic, scope_error, split_key
+from ...cluster.features import KEPT_MARKS_VERSION
 from ...cluster.group_settings import (
     AUTHOR_KEYS,
     GROUP_CONFIG_KEYS,
@@ -36,6 +37,7 @@ from ...cluster.records import (
 )
 from ...cluster.remote_log import tiering_error
 from ...cluster.security.settings_access import names_author
+from ...cluster.security.tool_state import ADMINISTRATOR_SETTINGS
 from ...cluster.topic_config import (
     CLUSTER_CONFIG_KEYS,
     CLUSTER_ONLY_KEYS,
@@ -167,7 +169,8 @@ def _changes(
         wanted[config.name] = value
     if resource.replace:
         # Tools do not know the marks, and must not promote a copy or release its delayed records by accident.
-        wanted |= dict.fromkeys(stored.keys() - wanted.keys() - TOPIC_MARKS)
+        kept = TOPIC_MARKS if image.metadata_version >= KEPT_MARKS_VERSION else ADMINISTRATOR_SETTINGS
+        wanted |= dict.fromkeys(stored.keys() - wanted.keys() - kept)
     for name, author_key in AUTHOR_KEYS.items():
         copied_author = wanted.pop(author_key, None)  # it changes only with its setting
         if name in wanted:

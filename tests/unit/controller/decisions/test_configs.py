@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Any
 
 import pytest
 from harness.compared_logs import compare_logs
 from harness.metadata_cluster import cluster_of, restore_note
+from klamm.cluster.features import FIRST_METADATA_VERSION, KEPT_MARKS_VERSION
 from klamm.cluster.group_settings import AUTHOR_KEYS, DEAD_LETTER_COPY, DEAD_LETTER_TOPIC, GroupSettings
 from klamm.proto import command_pb2 as pb
 from klamm.proto import metadata_pb2
+from klamm.proto.delays import BINDING, PAUSED, REQUIRED_SETTINGS
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import BrokerId
 from klamm.proto.restores import id_floor
@@ -26,6 +29,32 @@ def test_replacing_all_settings_promotes_no_copy_and_no_internal_topic_is_one() 
     )
     assert dict(cluster.image.topic_overrides("a")) == {"klamm.copy.of": "source", "klamm.topic.ids": "b,a"}
     assert cluster.create_topic("__consumer_offsets", klamm_copy_of="source").error_code == ErrorCode.INVALID_CONFIG
+
+
+@pytest.mark.parametrize("level", [FIRST_METADATA_VERSION, KEPT_MARKS_VERSION])
+def test_replacing_keeps_the_marks_of_delays_only_once_all_controllers_do(level: int) -> None:
+    cluster = cluster_of(1)
+    cluster.state = replace(cluster.state, image=replace(cluster.image, metadata_version=level))
+    cluster.create_topic("a", 1, 1, klamm_delays_paused="true")
+    inbox_settings: dict[str, Any] = {**REQUIRED_SETTINGS, BINDING: str(cluster.image.topics["a"].topic_id)}
+    assert not cluster.create_topic("a.delayed", 1, 1, **inbox_settings).error_code
+    declared = [{"name": name, "value": value} for name, value in REQUIRED_SETTINGS.items()]
+    resources = [
+        {"resource_type": TOPIC, "resource_name": name, "configs": declared, "replace": True}
+        for name in ("a", "a.delayed")
+    ]
+
+    response = cluster.run(incremental_alter_configs={"resources": resources}).response
+
+    is_kept = level == KEPT_MARKS_VERSION
+    errors = [outcome.error_code for outcome in response.incremental_alter_configs.resources]
+    assert errors == [ErrorCode.NONE, ErrorCode.NONE if is_kept else ErrorCode.INVALID_CONFIG]
+    assert (PAUSED in cluster.image.topic_overrides("a")) == is_kept
+
+
+def test_an_unknown_key_gets_the_message_that_earlier_controllers_remember() -> None:
+    message = cluster_of(1).create_topic("a", 1, 1, xyz="1").error_message
+    assert f"compression.type, {BINDING}, delete.retention.ms" in message
 
 
 def test_keys_are_set_changed_and_deleted() -> None:
