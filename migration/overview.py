@@ -17,7 +17,7 @@ from .groups import behind
 from .history_size import history_sizes
 from .permissions import acls_of, missing_quotas
 from .source import Bounds, Source
-from .survey import Migration, Pair, Selection, left_out_settings, schema_problem
+from .survey import Migration, Pair, Selection, inherited_settings, left_out_settings, schema_problem
 from .target import Target, now_ms
 from .tiering import NO_BUCKET, bytes_on_disk
 from .verification import schemas_to_copy, snapshot
@@ -94,6 +94,14 @@ def _plan_topics(migration: Migration, pairs: Sequence[Pair], planned: Plan) -> 
         settings = defaults if pair.target is None else pair.target.settings
         config = TopicConfig.resolve({**settings, **pair.changes})
         _plan_topic(migration, pair, config, disk_sizes, planned)
+
+    inherited = {f"{name}={value}" for pair in pairs for name, value in inherited_settings(pair).items()}
+    if inherited:
+        planned.warnings.append(
+            "The source has other defaults than Klamm, so copies get them as their own settings: "
+            f"{', '.join(sorted(inherited))}. If a tool such as Terraform manages your topics, declare these settings "
+            "there. Otherwise it removes them, and Klamm's defaults may delete records."
+        )
 
     for log_dirs in target.admin.describe_log_dirs().values():
         planned.free_bytes += sum(log_dir.usable_bytes or 0 for log_dir in log_dirs)

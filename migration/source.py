@@ -73,6 +73,7 @@ PARTITION_BYTES: Final = 2 << 20
 _FETCH_BYTES: Final = 8 << 20
 """With one fetch at a time for each broker, this bounds the memory of a copy."""
 _RESOURCES_PER_REQUEST: Final = 200
+_TOPIC_CONFIG: Final = 1
 _DEFAULT_CONFIG: Final = 5
 _GROUP_CONFIG: Final = 8
 _ANY: Final = 1
@@ -85,6 +86,7 @@ class SourceTopic(NamedTuple):
     """A topic of the source.
 
     `settings` has the effective values, and `set_names` those that somebody has set, for the topic or a broker.
+    `own_names` are those that were set for the topic.
     """
 
     topic_id: UUID
@@ -92,6 +94,7 @@ class SourceTopic(NamedTuple):
     settings: Mapping[str, str]
     set_names: frozenset[str]
     error: str  # why it cannot be read, or ""
+    own_names: frozenset[str] = frozenset()
 
 
 class SourceGroup(NamedTuple):
@@ -211,7 +214,9 @@ class Source:
                 error = f"the source does not describe it: {result.error_message or 'it has no id'}"
             settings = {entry.name: entry.value for entry in result.configs if entry.value is not None}
             set_names = frozenset(entry.name for entry in result.configs if entry.config_source != _DEFAULT_CONFIG)
-            topics[topic.name] = SourceTopic(topic.topic_id, len(topic.partitions), settings, set_names, error)
+            own_names = frozenset(entry.name for entry in result.configs if entry.config_source == _TOPIC_CONFIG)
+            partitions = len(topic.partitions)
+            topics[topic.name] = SourceTopic(topic.topic_id, partitions, settings, set_names, error, own_names)
         return topics
 
     def set_topic_setting(self, topic: str, name: str, value: str | None) -> None:

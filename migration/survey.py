@@ -8,7 +8,7 @@ from fnmatch import fnmatchcase
 from typing import Final, NamedTuple
 
 from ..client.structs import LATEST, SCHEMAS_TOPIC, ClusterInfo
-from ..cluster.topic_config import THROTTLE_KEYS, TIERING_KEYS, TOPIC_CONFIG_KEYS, validate
+from ..cluster.topic_config import THROTTLE_KEYS, TIERING_KEYS, TOPIC_CONFIG_KEYS, TOPIC_MARKS, validate
 from ..cluster.topic_names import collision_key
 from ..cluster.topic_tuning import WITHOUT_EFFECT
 from ..proto.copies import COPY_OF, FOR_DELAYS, RESTORE_PREFIX, TOPIC_IDS, source_of, topic_ids_of_copy
@@ -290,6 +290,14 @@ def left_out_settings(topic: SourceTopic, *, is_tiered: bool) -> list[str]:
     """Returns the settings that somebody has set at the source, and that the copy does not get."""
     copied = _COPIED | FOLLOWED_KEYS if is_tiered else _COPIED
     return sorted(topic.set_names - copied - {COPY_OF, TOPIC_IDS, BINDING, PAUSED})
+
+
+def inherited_settings(pair: Pair) -> dict[str, str]:
+    """Returns the changes that make a default of the source's brokers an own setting of the copy."""
+    if pair.source is None:
+        return {}
+    inherited = _COPIED - TOPIC_MARKS - pair.source.own_names
+    return {name: value for name, value in pair.changes.items() if name in inherited}
 
 
 def start_over(topic: str) -> str:

@@ -192,6 +192,19 @@ def test_the_plan_fails_if_the_copies_do_not_fit(primary: Site, standby: Site, m
         assert "--tier" in problem
 
 
+@pytest.mark.job("main-paths")
+def test_the_plan_warns_of_a_retention_that_declarations_lack(primary: Site, standby: Site) -> None:
+    """A tool for topics as code would remove it from the promoted copy, and the shorter default would apply."""
+    primary.admin.alter_configs([ConfigResource("TOPIC", "invoices", {"retention.ms": "-1"})])
+    primary.admin.alter_configs([ConfigResource("BROKER", "", {"log.retention.ms": "7776000000"})])
+
+    def warnings(topic: str) -> str:
+        return " ".join(json.loads(standby.migrate(f"plan --topic={topic} --json", primary))["warnings"])
+
+    wait_for(lambda: "retention.ms=7776000000" in warnings("orders"))
+    assert "retention.ms" not in warnings("invoices")
+
+
 def test_locking_programs_out_of_the_source_spares_promoted_topics(primary: Site, standby: Site) -> None:
     kept = {
         MAY_WRITE,
