@@ -6,6 +6,7 @@ import os
 import tracemalloc
 from random import Random
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 from harness.ladder import ladder_of
@@ -93,10 +94,20 @@ async def test_a_record_that_fits_only_without_its_compression_arrives(leader: S
 @with_share_leader()
 async def test_a_record_is_deleted_only_when_its_copy_is_on_disk(leader: ShareLeader) -> None:
     async with ladder_of(leader) as ladder:
-        await ladder.send((b"a", b"now", 0), (b"a", b"later", DAY_MS))
-        await ladder.until(lambda: not ladder.records("t.delayed", 0))
-        logs = [ladder.replicas.partitions.by_name[name].log for name in (("t", 0), ("t.ladder", 8))]
-        assert [log.flusher.recovery_point for log in logs] == [1, 1]
+        copies = [ladder.replicas.partitions.by_name[name].log for name in (("t", 0), ("t.ladder", 8))]
+        ask_leader = leader.forwarder.ask_leader
+        synced_at_deletion = []
+
+        # A look after the deletion would race with the thread that syncs the copies.
+        async def note_and_ask(topic: str, partition: int, request: Any, timeout_ms: int) -> Any:
+            if request.HasField("moved"):
+                synced_at_deletion.append([log.flusher.recovery_point for log in copies])
+            return await ask_leader(topic, partition, request, timeout_ms)
+
+        with patch.object(leader.forwarder, "ask_leader", note_and_ask):
+            await ladder.send((b"a", b"now", 0), (b"a", b"later", DAY_MS))
+            await ladder.until(lambda: not ladder.records("t.delayed", 0))
+        assert synced_at_deletion == [[1, 1]]
 
 
 @with_share_leader(validates_records=False)
