@@ -133,7 +133,8 @@ def test_three_nodes_survive_a_new_address_and_a_lost_volume(
     project.lose_volume(2)
     project.run("up --detach")
     wait_for(lambda: "/var/lib/kafka/data/metadata is empty" in project.run("logs klamm-2"))
-    assert "controller-2 is unreachable" in project.run("exec klamm-1 klamm status", code=1)
+    # Until the streams from its old address have timed out, controller 3 believes that it reaches controller 2.
+    wait_for(lambda: "controller-2 is unreachable" in project.run("exec klamm-1 klamm status", code=1))
 
     project.follow(sample("compose-readmit"))
     project.run("exec klamm-1 klamm status --wait")
