@@ -8,6 +8,7 @@ from __future__ import annotations
 from array import array
 from bisect import bisect_right
 from collections.abc import Iterable
+from typing import Final
 
 from campaigns.history.findings import AnomalyName, Findings
 from campaigns.history.history import HistoryError, Operation
@@ -17,6 +18,10 @@ NOBODY, OK, FAILED, UNKNOWN = range(4)  # how a row's send ended; NOBODY: no sen
 OUTCOME_CODES = {"ok": OK, "failed": FAILED, "unknown": UNKNOWN}
 NONE = -1
 ROWS_AT_ONCE = 4_096  # the columns grow in steps of this size
+_CHANGE_PRODUCER_IDS: Final = frozenset({"kafka-python"})
+"""After a timeout, these producers take a new id instead of a new epoch, so no broker can refuse the batch that they
+gave up. It may arrive after later ones: see findings/kafka-python-late-batch.sh.
+"""
 
 
 class Intervals:
@@ -53,6 +58,7 @@ class Records:
         self.polled_offsets = array("q")  # the lowest at which anyone polled it; NONE: nobody did
         self.polled_by = array("q")  # the entry that polled it first
         self._sent_rows: dict[int, array[int]] = {}  # by process: its rows in the order of sending
+        self._unfenced: set[int] = set()  # the processes whose unacknowledged values may arrive late
         self.unseen = 0  # acked values that nobody polled; `conclude` sets it
         self._last_acks: dict[tuple[int, int], tuple[int, int]] = {}  # by process and partition: offset and entry
         self._duplicates: dict[int, set[int]] = {}  # row to the offsets at which it lies
@@ -64,6 +70,8 @@ class Records:
         :raises HistoryError: the value was sent before, or the outcomes contradict one another.
         """
         sent_rows = self._sent_rows.setdefault(operation.process, array("q"))
+        if operation.client in _CHANGE_PRODUCER_IDS:
+            self._unfenced.add(operation.process)
         overall, outcomes = operation.outcome, self.outcomes
         for partition, value, outcome, offset, ended_ns in operation.sends:
             row = self.rows.get(value)
@@ -114,8 +122,8 @@ class Records:
                 self._entries(row),
                 f"value {self.values[row]} lies at offsets {', '.join(map(str, sorted(offsets)))}",
             )
-        for sent_rows in self._sent_rows.values():
-            self._check_order(sent_rows)
+        for process, sent_rows in self._sent_rows.items():
+            self._check_order(sent_rows, unknown_may_be_late=process in self._unfenced)
 
     def was_polled(self, value: int) -> bool:
         """Whether anyone has read it."""
@@ -237,7 +245,7 @@ class Records:
             + ("its send had failed" if failed else "nobody sent it"),
         )
 
-    def _check_order(self, sent_rows: array[int]) -> None:
+    def _check_order(self, sent_rows: array[int], *, unknown_may_be_late: bool) -> None:
         """Checks the order of values whose offsets are known only from polls. `_acked_at` has compared the acks."""
         highest: dict[int, tuple[int, int]] = {}  # by partition: offset and row, from an ack or a poll
         highest_polled: dict[int, tuple[int, int]] = {}  # the same for offsets known only from polls
@@ -257,6 +265,8 @@ class Records:
                     f"value {self.values[row]} lies at offset {offset}, "
                     f"value {self.values[before[1]]}, sent before it, at {before[0]}",
                 )
+            if unknown_may_be_late and self.outcomes[row] == UNKNOWN:
+                continue
             for found in (highest,) if acked else (highest, highest_polled):
                 if partition not in found or offset > found[partition][0]:
                     found[partition] = (offset, row)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from campaigns.history.by_hand import HandMade, assert_fine, only, sent
@@ -247,6 +249,22 @@ class TestOrderBroken:
         history.send(1, (101, None), outcome="unknown")
         history.read_all((0, 101), (1, 100))
         only(history, AnomalyName.ORDER_BROKEN)
+
+    @pytest.mark.parametrize(("is_late", "anomalies"), [(True, {}), (False, {AnomalyName.ORDER_BROKEN: 1})])
+    def test_an_unknown_of_kafka_python_may_be_late_but_not_early(
+        self, is_late: bool, anomalies: dict[AnomalyName, int]
+    ) -> None:
+        history = HandMade()
+        if is_late:
+            sends = [history.send(1, (100, None), outcome="unknown"), history.send(1, (101, 0))]
+        else:
+            sends = [history.send(1, (100, 1)), history.send(1, (101, None), outcome="unknown")]
+        for number in sends:
+            operation = history.entries[number]
+            assert isinstance(operation, Operation)
+            history.entries[number] = replace(operation, client="kafka-python")
+        history.read_all((0, 101), (1, 100))
+        assert check(history.entries).counts == anomalies
 
     def test_two_unknowns(self) -> None:
         history = HandMade()
