@@ -118,12 +118,6 @@ def steps_down(raft: HardenedRaft) -> None:
     raft._maybe_step_down(raft.current_term + 1)
 
 
-def stays_behind(transactions: OpenTransactions, high_watermark: int) -> int:
-    """Never notices that a transaction has ended."""
-    first_offsets = (*(first for _, first in transactions._ended), *transactions._first_offsets)
-    return min((high_watermark, *first_offsets))
-
-
 def only_keeps(change: PartitionChange, target: Any, active: Any) -> int | None:
     leader = change.partition.leader
     return leader if leader in active and leader in target.isr else None
@@ -197,7 +191,7 @@ def test_groups_that_stand_still_are_noticed(text: str, bug: Bug) -> None:
 @by_text(
     ("stays Ongoing", Bug(Transaction, "_ends_ms", returns(10**12))),
     ("stays PrepareAbort", Bug(Transaction, "take_markers", returns(None))),
-    ("last stable offset", Bug(OpenTransactions, "last_stable_offset", stays_behind)),
+    ("last stable offset", Bug(OpenTransactions, "drop_stable", returns(None))),
 )
 def test_transactions_that_stand_still_are_noticed(text: str, bug: Bug) -> None:
     with patch.object(TransactionLogOracle, "stable"):  # it would notice a wrong last stable offset sooner
