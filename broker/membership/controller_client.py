@@ -219,7 +219,8 @@ class ControllerClient:
         probes = [start_awaited(ask(link)) for link in self.known.links if link.address in addresses]
         try:
             with suppress(TimeoutError):
-                await asyncio.wait_for(asyncio.gather(*probes), STANDBY_WAIT_MS / 1000)
+                async with asyncio.timeout(STANDBY_WAIT_MS / 1000):
+                    await asyncio.gather(*probes)
         finally:
             await end_tasks(*probes)
         return reports

@@ -5,6 +5,7 @@ fails.
 from __future__ import annotations
 
 import asyncio
+import gc
 
 import pytest
 from harness.fake_controllers import CLUSTER_ID, FakeQuorum, until
@@ -226,6 +227,29 @@ def test_controllers_that_hang_do_not_keep_another_from_describing_the_quorum() 
             await client.close()
 
     asyncio.run(main())
+
+
+def test_a_caller_that_gives_up_on_the_standbys_leaves_no_error_in_the_log(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(controller_client, "STANDBY_WAIT_MS", 600_000)
+    errors: list[str] = []
+
+    async def main() -> None:
+        asyncio.get_running_loop().set_exception_handler(lambda _, context: errors.append(context["message"]))
+        async with FakeQuorum(3) as quorum:
+            client = ControllerClient(quorum.addresses, SystemClock())
+            described = await client.describe_quorum()
+            assert described is not None
+            for node in described.nodes:
+                node.reachable = True
+            asking = asyncio.create_task(client.standby_problems(described))
+            await asyncio.sleep(0)
+            asking.cancel()
+            await asyncio.wait([asking])
+            await client.close()
+
+    asyncio.run(main())
+    gc.collect()
+    assert errors == []
 
 
 @pytest.mark.parametrize("is_noticed", [False, True])
