@@ -64,7 +64,7 @@ class BucketOracle(Findings):
         self._lineages: dict[TopicIdPartition, dict[int, list[Batch]]] = {}
         self._written: dict[str, tuple[RemoteObject, str, bytes]] = {}  # with the key of the object before it
         self._ends: Counter[TopicIdPartition] = Counter()  # the last committed ones, which a recovery may forget
-        self._untiered_starts: dict[TopicIdPartition, int] = {}  # the last that was committed while tiering was off
+        self._untiered_starts: dict[TopicIdPartition, int] = {}  # the last that was reached while tiering was off
         self.starts: Counter[TopicIdPartition] = Counter()  # likewise
         self._put: set[str] = set()
         self._deleted: set[str] = set()
@@ -193,7 +193,7 @@ class BucketOracle(Findings):
             self._check_list(name, key, new)
             if new.ByteSize() > _RECORD_BYTES_MAX:
                 self.report("B12", f"the record of {name} has {new.ByteSize()} bytes")
-            if not new.is_tiered:
+            if not old.is_tiered or not new.is_tiered:
                 self._untiered_starts[key] = new.start_offset
             # A recovery can forget that the operator gave the history up. Finding that start again deletes nothing.
             is_found_again = old.start_offset < new.start_offset == self._untiered_starts.get(key)
