@@ -25,6 +25,8 @@ from simulator.worlds.cluster import Node
 from simulator.worlds.restore import empty_cluster, machine_of, start
 from simulator.worlds.tiered_topic import Tiered, with_topic
 
+pytestmark = pytest.mark.job("recovery")
+
 # Each record is uploaded at once, and then leaves the disk.
 QUIET: Final = {"remote.storage.enable": "true", "local.retention.ms": "1", "retention.ms": "-1"}
 
@@ -46,6 +48,7 @@ async def upload_one_by_one(it: Tiered, count: int) -> None:
         await wait_for_upload(it)
 
 
+@pytest.mark.job("simulator")
 @pytest.mark.rules("B15")
 @pytest.mark.parametrize("settings", [QUIET, {}, {"cleanup.policy": "compact"}], ids=["tiered", "plain", "compacted"])
 def test_small_uploads_leave_few_objects(settings: dict[str, str], monkeypatch: pytest.MonkeyPatch) -> None:
