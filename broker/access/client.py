@@ -49,9 +49,13 @@ class Client:
     def needs(self, operation: Operation, resource_type: ResourceType, name: str) -> str:
         """Returns the text of a refusal. The client must have sent the name itself."""
         text = refusal_text(self.identity.principal, operation, resource_type, name)
+        return text + self.advice(operation, resource_type, name)
+
+    def advice(self, operation: Operation, resource_type: ResourceType, name: str) -> str:
+        """Returns what the client needs besides the usual permission, as the end of a sentence, or ""."""
         if resource_type is ResourceType.TOPIC and not _SeesTopic(self)(name):
-            return text  # the advice would tell that the topic exists, and is a copy
-        return text + self.authorizer.advice(operation, resource_type, name)
+            return ""  # the advice would tell that the topic exists, and is a copy
+        return self.authorizer.advice(operation, resource_type, name)
 
     def log_change(self, kind: str, **fields: object) -> None:
         """Adds a change to the audit trail that this broker makes without the controllers."""

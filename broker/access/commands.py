@@ -7,7 +7,7 @@ command is refused as a whole.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, TypeVar
 
 from ...cluster.image import MetadataImage
 from ...cluster.process.time_slice import TimeSlice
@@ -28,6 +28,8 @@ from .client_watch import ClientWatch
 _ABOUT_ACLS: Final = frozenset({"create_acls", "delete_acls"})
 _DISABLED: Final = ErrorCode.SECURITY_DISABLED
 _TOPIC: Final = ErrorCode.TOPIC_AUTHORIZATION_FAILED
+
+_Outcome = TypeVar("_Outcome", command_pb2.AlterConfigsOutcome, command_pb2.CreatedTopic, command_pb2.TopicOutcome)
 
 
 class _Items(NamedTuple):
@@ -181,13 +183,16 @@ class ClientCommands:
             if name is None:  # the controllers may know the topic already, and then check the permission themselves
                 may_delete = client.authorizer.allows_any(client.identity, items.operation, ResourceType.TOPIC)
                 return None if may_delete else _refused_topic(entry, ErrorCode.UNKNOWN_TOPIC_ID)
-        return None if client.may(items.operation, ResourceType.TOPIC, name) else items.refused(entry)
+        if client.may(items.operation, ResourceType.TOPIC, name):
+            return None
+        return self._with_advice(items.refused(entry), items.operation, ResourceType.TOPIC, name)
 
     def _configs_refusal(
         self, entry: command_pb2.AlterConfigsResource, image: MetadataImage
     ) -> command_pb2.AlterConfigsOutcome | None:
-        if not self._client.may(Operation.ALTER_CONFIGS, *settings_resource(entry.resource_type, entry.resource_name)):
-            return _refused_configs(entry)
+        resource_type, name = settings_resource(entry.resource_type, entry.resource_name)
+        if not self._client.may(Operation.ALTER_CONFIGS, resource_type, name):
+            return self._with_advice(_refused_configs(entry), Operation.ALTER_CONFIGS, resource_type, name)
         for permission in further_permissions(entry, image):
             if not self._client.may(permission.operation, permission.resource_type, permission.name):
                 outcome = _refused_configs(entry)
@@ -196,6 +201,12 @@ class ClientCommands:
                 outcome.error_message = f"{needs}. {permission.refusal}"
                 return outcome
         return None
+
+    def _with_advice(self, outcome: _Outcome, operation: Operation, resource_type: ResourceType, name: str) -> _Outcome:
+        """Replaces Kafka's general message if Klamm asks for more than Kafka, because nobody could guess that."""
+        if self._client.advice(operation, resource_type, name):
+            outcome.error_message = self._client.needs(operation, resource_type, name)
+        return outcome
 
     async def create_missing(self, names: Iterable[str], *, slowly: bool = False) -> frozenset[str]:
         """Creates missing topics on first use. Returns the names of those that the client may not create.

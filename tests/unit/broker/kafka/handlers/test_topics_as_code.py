@@ -5,10 +5,13 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from harness.access_permissions import entry
 from harness.kafka_handlers import Handlers
 from harness.metadata_cluster import cluster_of
 from kio.schema.errors import ErrorCode
 from klamm.broker.membership.described_config import ConfigSource
+from klamm.cluster.security.acls import Operation, ResourceType
+from klamm.cluster.security.authorization import Authorization
 from klamm.cluster.topic_config import TOPIC_CONFIG_KEYS, TOPIC_MARKS
 from klamm.proto.copies import COPY_OF, TOPIC_IDS
 from klamm.proto.delays import BINDING, PAUSED, REQUIRED_SETTINGS
@@ -27,9 +30,9 @@ VALUES = {
 }
 
 
-def create(handlers: Handlers, settings: dict[str, str]) -> Any:
-    configs = [{"name": name, "value": value} for name, value in settings.items()]
-    topic = {"name": NAME, "num_partitions": 1, "replication_factor": 1, "configs": configs}
+def create(handlers: Handlers, settings: dict[str, str], name: str = NAME) -> Any:
+    configs = [{"name": key, "value": value} for key, value in settings.items()]
+    topic = {"name": name, "num_partitions": 1, "replication_factor": 1, "configs": configs}
     (created,) = handlers.ask("create_topics", topics=[topic]).topics
     assert created.error_code is ErrorCode.none, created
     return created
@@ -78,6 +81,30 @@ def test_a_tool_keeps_a_mark_and_then_finds_no_difference(mark: str, reconcile: 
     assert handlers.cluster.image.topic_overrides(NAME) == marked
     assert (described[mark].value, described[mark].read_only) == (VALUES[mark], True)  # a copier reads it
     assert ConfigSource.TOPIC not in [synonym.source for synonym in described[mark].synonyms]
+
+
+def refusal_of(api: str, settings: dict[str, str], operation: Operation) -> str:
+    """Returns the message for a tool that has one permission on the topic, and none on the cluster."""
+    cluster = cluster_of(1)
+    create(Handlers(cluster), settings, "orders")
+    cluster.run(create_acls={"entries": [entry(operation, ResourceType.TOPIC, "orders").to_message()]})
+    handlers = Handlers(cluster, authorization=Authorization(True))
+    if api == "delete_topics":
+        (outcome,) = handlers.ask(api, topics=[{"name": "orders", "topic_id": None}]).responses
+    elif api == "create_partitions":
+        (outcome,) = handlers.ask(api, topics=[{"name": "orders", "count": 2, "assignments": None}]).results
+    else:
+        resource = {"resource_type": TOPIC, "resource_name": "orders", "configs": []}
+        (outcome,) = handlers.ask(api, resources=[resource]).responses
+    assert outcome.error_code is ErrorCode.topic_authorization_failed
+    return str(outcome.error_message)
+
+
+@pytest.mark.parametrize("api", ["alter_configs", "incremental_alter_configs", "create_partitions", "delete_topics"])
+def test_only_a_tool_that_may_see_a_copy_learns_why_it_cannot_change_it(api: str) -> None:
+    copy = {COPY_OF: VALUES[COPY_OF]}
+    assert "Alter on the cluster" in refusal_of(api, copy, Operation.ALL)
+    assert refusal_of(api, copy, Operation.CREATE) == refusal_of(api, {}, Operation.CREATE)
 
 
 def test_every_setting_in_the_name_of_klamm_is_a_mark() -> None:
