@@ -29,9 +29,10 @@ def refusal_text(principal: str, operation: Operation, resource_type: ResourceTy
 
     :param name: None for the cluster, and for a resource whose name the user must not learn
     """
+    user = principal[:_NAME_LENGTH_MAX]  # a name from a token can be very long, and a response may have many refusals
     if operation is Operation.IDEMPOTENT_WRITE:  # Write on any topic includes it (KIP-679)
-        return f"{principal} needs Write on the topic that it sends to"
-    needs = f"{principal} needs {operation.label}"
+        return f"{user} needs Write on the topic that it sends to"
+    needs = f"{user} needs {operation.label}"
     if resource_type is ResourceType.CLUSTER:
         return f"{needs} on the cluster"
     kind = resource_type.name.lower().replace("_", " ")

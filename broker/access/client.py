@@ -47,7 +47,7 @@ class Client:
             self.denials.add(Denial(self.identity.principal, operation, resource_type, name, is_hidden, advice))
 
     def needs(self, operation: Operation, resource_type: ResourceType, name: str) -> str:
-        """Returns the text of a refusal. The client must have sent the name itself."""
+        """Returns the text of a refusal. The client must have sent the name itself, or be allowed to see it."""
         text = refusal_text(self.identity.principal, operation, resource_type, name)
         return text + self.advice(operation, resource_type, name)
 

@@ -24,6 +24,7 @@ from ..membership.commands import AdminCommands
 from ..security.client_quotas import NAME_LENGTH_MAX
 from .client import Client
 from .client_watch import ClientWatch
+from .denials import DENIALS_MAX
 
 _ABOUT_ACLS: Final = frozenset({"create_acls", "delete_acls"})
 _DISABLED: Final = ErrorCode.SECURITY_DISABLED
@@ -153,8 +154,14 @@ class ClientCommands:
         time_slice = TimeSlice()
         asked = list(entries)
         refusals = []
+        refused_count = 0
         for entry in asked:
-            refusals.append(self._entry_refusal(entry, items, image))
+            refusal = self._entry_refusal(entry, items, image)
+            if refusal is not None:
+                refused_count += 1
+                if refused_count > DENIALS_MAX:
+                    refusal.error_message = ErrorCode.of(refusal.error_code).message
+            refusals.append(refusal)
             await time_slice.pause()
         allowed = [entry for entry, refusal in zip(asked, refusals, strict=True) if refusal is None]
         if allowed and len(allowed) == len(asked):

@@ -10,6 +10,7 @@ import pytest
 from harness.fake_clock import FakeClock
 from klamm.broker.access.client import Client
 from klamm.broker.access.commands import ClientCommands
+from klamm.broker.access.denials import DENIALS_MAX
 from klamm.broker.security.authorizer import Authorizer
 from klamm.broker.security.identity import ClientIdentity
 from klamm.cluster.image import MetadataImage
@@ -106,3 +107,29 @@ def test_naming_a_dead_letter_topic_needs_write_on_it() -> None:
     changes: dict[str, str | None] = {"errors.deadletterqueue.topic.name": "dlq.other"}
     assert error_of(CONFIG_RESOURCE_GROUP, "g", changes) == ErrorCode.TOPIC_AUTHORIZATION_FAILED
     assert not error_of(CONFIG_RESOURCE_GROUP, "g", changes, (ResourceType.TOPIC, "dlq.other", Operation.WRITE))
+
+
+@pytest.mark.parametrize(
+    ("group", "key"),
+    [("klamm-sent-back.g", "consumer.session.timeout.ms"), ("g", "errors.deadletterqueue.topic.name")],
+    ids=["for the group", "for the topic that the setting names"],
+)
+def test_a_response_explains_a_limited_number_of_refusals_in_short_messages(group: str, key: str) -> None:
+    user = "User:" + "a" * 4_000
+    on_groups = AccessControlEntry(
+        ResourceType.GROUP, PatternType.LITERAL, "*", user, "*", Operation.ALTER_CONFIGS, Permission.ALLOW
+    )
+    image = MetadataImage.empty().replay([access_control_record(on_groups)], MetadataOffset(1))
+    configs = [{"name": key, "value": "1"}]
+    resource = {"resource_type": CONFIG_RESOURCE_GROUP, "resource_name": group, "configs": configs}
+    command = Command(incremental_alter_configs={"resources": [resource] * (DENIALS_MAX + 1)})
+    client = Client(ClientIdentity(user, "10.0.0.1"), Authorizer(Authorization(True), lambda: image, FakeClock()))
+    broker: Any = SimpleNamespace(image=lambda: image)
+
+    response = asyncio.run(ClientCommands(broker, client, "", lambda _: None, broker).submit(command, 1_000))
+
+    *_, last_explained, unexplained = response.incremental_alter_configs.resources
+    assert "needs" in last_explained.error_message
+    assert len(last_explained.error_message) < 1_000
+    assert unexplained.error_code == last_explained.error_code
+    assert unexplained.error_message == ErrorCode.of(unexplained.error_code).message
