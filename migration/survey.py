@@ -26,6 +26,8 @@ _NOT_COPIED: Final = frozenset(
 )
 """These belong to the source's brokers, and not to its records."""
 _COPIED: Final = TOPIC_CONFIG_KEYS.keys() - _NOT_COPIED
+FLUSH_MESSAGES: Final = "flush.messages"
+"""It is copied only if the topic itself has it, because the default of Kafka's brokers would turn syncs off."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -262,16 +264,26 @@ def pair_of(
         if topic_ids != our_settings[TOPIC_IDS]:
             changes[TOPIC_IDS] = topic_ids
     # Values are compared, and not their sources: Kafka calls what follows from log.retention.hours a default.
-    for setting in source.settings.keys() & _COPIED:
+    for setting in source.settings.keys() & _copied_names(source):
         key = TOPIC_CONFIG_KEYS[setting]
         value = source.settings[setting]
         if refusal := validate(setting, value):
             return pair._replace(problem=f"Klamm refuses a setting; change it at the source. {refusal}")
         if key.normalized(value) != key.normalized(our_settings[setting]):
             changes[setting] = value
+    if FLUSH_MESSAGES in source.own_names:
+        if target is None:  # also if it equals Klamm's default, so that it outlasts a change of that
+            changes[FLUSH_MESSAGES] = source.settings[FLUSH_MESSAGES]
+    elif target is not None and FLUSH_MESSAGES in target.own_names and target.settings[FLUSH_MESSAGES] != "1":
+        changes[FLUSH_MESSAGES] = "1"  # the source's topic no longer turns syncs off
     if cluster.bucket is not None:
         changes |= tiering_changes(source.settings, {**our_settings, **changes}, tier_bytes)
     return pair._replace(changes=dict(sorted(changes.items())))
+
+
+def _copied_names(topic: SourceTopic) -> set[str]:
+    """Returns the settings whose values the copy takes from this topic."""
+    return _COPIED - ({FLUSH_MESSAGES} - topic.own_names)
 
 
 def _conflict(target: TargetTopic, copy_of: str, partitions: int) -> str:
@@ -288,7 +300,7 @@ def _conflict(target: TargetTopic, copy_of: str, partitions: int) -> str:
 
 def left_out_settings(topic: SourceTopic, *, is_tiered: bool) -> list[str]:
     """Returns the settings that somebody has set at the source, and that the copy does not get."""
-    copied = _COPIED | FOLLOWED_KEYS if is_tiered else _COPIED
+    copied = _copied_names(topic) | FOLLOWED_KEYS if is_tiered else _copied_names(topic)
     return sorted(topic.set_names - copied - {COPY_OF, TOPIC_IDS, BINDING, PAUSED})
 
 
@@ -296,7 +308,7 @@ def inherited_settings(pair: Pair) -> dict[str, str]:
     """Returns the changes that make a default of the source's brokers an own setting of the copy."""
     if pair.source is None:
         return {}
-    inherited = _COPIED - TOPIC_MARKS - pair.source.own_names
+    inherited = _copied_names(pair.source) - TOPIC_MARKS - pair.source.own_names
     return {name: value for name, value in pair.changes.items() if name in inherited}
 
 

@@ -50,11 +50,12 @@ class Group(NamedTuple):
 
 
 class TargetTopic(NamedTuple):
-    """A topic of Klamm, with its effective settings."""
+    """A topic of Klamm, with its effective settings. `own_names` are those that were set for the topic."""
 
     info: TopicInfo
     settings: Mapping[str, str]
     promoted_at: Mapping[TopicPartition, int]
+    own_names: frozenset[str] = frozenset()
 
     @property
     def copy_of(self) -> str:
@@ -92,12 +93,20 @@ class Target:
     def topics(self, is_wanted: Callable[[str], bool]) -> dict[str, TargetTopic]:
         """Returns the wanted topics, without the internal ones."""
         infos = [info for info in self.admin.describe_topics() if not info.is_internal and is_wanted(info.name)]
-        settings = self.settings(ConfigResourceType.TOPIC, [info.name for info in infos])
+        described = dict(self._describe([ConfigResource(ConfigResourceType.TOPIC, info.name) for info in infos]))
         # After the settings, because a promotion changes those last.
         promoted: dict[str, dict[TopicPartition, int]] = {}
         for name, offset in self.offsets_of(PROMOTIONS).items():
             promoted.setdefault(name.topic, {})[name] = offset
-        return {info.name: TargetTopic(info, settings[info.name], promoted.get(info.name, {})) for info in infos}
+        return {
+            info.name: TargetTopic(
+                info,
+                {entry.name: entry.value for entry in described[info.name]},
+                promoted.get(info.name, {}),
+                frozenset(entry.name for entry in described[info.name] if entry.source == "TOPIC"),
+            )
+            for info in infos
+        }
 
     def promoted_topics(self) -> set[str]:
         """Returns the topics that were copies once, also if the note of their promotion has expired."""

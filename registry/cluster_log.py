@@ -185,7 +185,12 @@ class ClusterLog:
                 f"The topic {name} has delete.retention.ms={retention_ms}, too short to read it in that time. "
                 f"Set at least {_TOMBSTONE_RETENTION_MS_MIN}."
             )
-        if settings["flush.messages"] != "1":
+        is_pinned = any(entry.name == "flush.messages" and entry.source == "TOPIC" for entry in entries)
+        if settings["flush.messages"] == "1" and not is_pinned:
+            # The brokers' default is enough for now, but somebody may change it.
+            with suppress(TopicAuthorizationFailedError):
+                await self._admin.alter_configs([ConfigResource("TOPIC", name, _FLUSHED)])
+        elif settings["flush.messages"] != "1":
             logger.warning("registry_topic_made_durable topic=%s", name)
             try:
                 await self._admin.alter_configs([ConfigResource("TOPIC", name, _FLUSHED)])

@@ -162,6 +162,7 @@ class Machine:
         """Defaults that only the old brokers' files had become cluster-wide ones, or retention would delete history."""
         image = image_of(state)
         defaults = dict(state.topic_defaults)
+        defaults.pop("log.flush.interval.messages", None)  # only the new brokers' files may turn syncs off
         for name, value in image.file_settings().items():
             # The broker that has made the restore point may have lacked a line that was in force.
             if name in DELETING_TOPIC_DEFAULTS and value != defaults.get(name, CLUSTER_CONFIG_KEYS[name].default):

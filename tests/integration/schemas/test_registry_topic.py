@@ -55,7 +55,7 @@ def test_the_topic_becomes_compacted_and_flushed(cluster: LocalCluster, policy: 
 
         def settings() -> set[tuple[str, str]]:
             [entries] = admin.describe_configs([ConfigResource("TOPIC", topic)]).values()
-            return {(entry.name, entry.value) for entry in entries}
+            return {(entry.name, entry.value) for entry in entries if entry.source == "TOPIC"}
 
         cluster.wait_until(lambda: settings() >= {("cleanup.policy", "compact"), ("flush.messages", "1")})
         assert [len(each.replicas) for each in admin.describe_topics([topic])[0].partitions] == [3]

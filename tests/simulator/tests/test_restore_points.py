@@ -311,6 +311,23 @@ def test_the_retention_of_the_old_files_outlasts_them() -> None:
 
 
 @pytest.mark.job("recovery")
+def test_an_old_file_does_not_turn_off_the_syncs_of_a_restored_cluster() -> None:
+    async def scenario(it: Cluster) -> None:
+        it.world.broker_properties["log.flush.interval.messages"] = "10000"
+        it.world.brokers[1].kill()
+        it.world.brokers[1].start()
+        await it.create()
+        await it.create({"flush.messages": "500"}, "clicks")
+        await it.back_up()
+        del it.world.broker_properties["log.flush.interval.messages"]
+        restored = await machine_of(it.lose().world).restore()
+        assert "log.flush.interval.messages" not in restored.image.cluster_config()
+        assert restored.image.topic_config("clicks").flush_messages == 500
+
+    run(scenario)
+
+
+@pytest.mark.job("recovery")
 @pytest.mark.parametrize("broker_id", [1, 2])
 def test_one_old_file_decides_what_the_bucket_and_a_restored_cluster_keep(broker_id: int) -> None:
     longer = {"log.retention.ms": "-1", "remote.log.backup.retention.ms": "999999999"}
