@@ -323,6 +323,7 @@ class BrokerConfig:
     remarks: tuple[str, ...] = ()  # what the log should say about a file of Apache Kafka
     worker_of: BrokerId | None = None  # the broker that has started this one
     external_grpc: ListenerConfig | None = None
+    is_testing: bool = False  # it was started with --testing
 
     @property
     def grpc_listeners(self) -> tuple[ListenerConfig, ...]:

@@ -96,6 +96,7 @@ _NOTICES: Final = {
     ProblemKind.OPEN_TO_CLIENTS: Urgency(INFO, "security/client-logins.md#set-up-tls-and-passwords"),
     ProblemKind.OPEN_TO_NODES: Urgency(INFO, "security/index.md#nodes-with-certificates"),
     ProblemKind.MANY_PRODUCERS: Urgency(WARNING, "security/memory.md#remembered-producers"),
+    ProblemKind.SYNCS_OFF: Urgency(INFO, "reference/problems.md#syncs-are-turned-off"),
 }
 _EVENTS: Final = {
     ProblemKind.REPAIRED: Urgency(WARNING, "internals/durability.md#damaged-records-are-repaired"),

@@ -120,6 +120,8 @@ class _ProblemKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ProblemKi
     """a group or a queue falls ever further behind its producers"""
     RECORDS_KEPT: _ProblemKind.ValueType  # 50
     """a follower keeps records that a leader has deleted too early by the follower's clock"""
+    SYNCS_OFF: _ProblemKind.ValueType  # 51
+    """a broker's default for topics lets it acknowledge records that are not on its disk"""
     COMPACTION_WAITS: _ProblemKind.ValueType  # 55
     """tombstones and markers are kept past their time, for a replica that is behind"""
     DEAD_LETTERS_WAIT: _ProblemKind.ValueType  # 57
@@ -253,6 +255,8 @@ LAG_GROWS: ProblemKind.ValueType  # 49
 """a group or a queue falls ever further behind its producers"""
 RECORDS_KEPT: ProblemKind.ValueType  # 50
 """a follower keeps records that a leader has deleted too early by the follower's clock"""
+SYNCS_OFF: ProblemKind.ValueType  # 51
+"""a broker's default for topics lets it acknowledge records that are not on its disk"""
 COMPACTION_WAITS: ProblemKind.ValueType  # 55
 """tombstones and markers are kept past their time, for a replica that is behind"""
 DEAD_LETTERS_WAIT: ProblemKind.ValueType  # 57

@@ -13,8 +13,9 @@ from .environment import KAFKA_PLACEHOLDER, USUAL_VARIABLES
 TEST_SETTINGS: Final[Mapping[str, object]] = {
     "transaction.state.log.num.partitions": 3,
     "group.share.min.record.lock.duration.ms": 1_000,
+    "log.flush.interval.messages": 2**63 - 1,  # no syncs: only a power failure would show the difference
 }
-"""These settings make tests faster, and change nothing that a client relies on."""
+"""These settings make tests faster, and change nothing that a test relies on."""
 _NAME: Final = re.compile(r"[A-Za-z0-9_.-]+")
 _MARK_ARGUMENTS: Final = ("brokers", "controllers", "settings", "secure", "bucket", "isolated")
 

@@ -31,6 +31,7 @@ from .limit_watch import check_limits
 from .producer_watch import ProducerWatch
 from .reader_watch import ReaderWatch, Search
 from .share_metrics import QueueMetrics
+from .sync_check import check_syncs
 from .transaction_watch import TransactionWatch
 
 if TYPE_CHECKING:
@@ -69,6 +70,7 @@ class BrokerChecks:
         self.producers: Final = ProducerWatch(lambda: log_dirs.managers, self._memory_bytes)
         log_dirs.add_failure_listener(lambda _: problems.run(self._check_log_dirs))
         problems.run(self._check_log_dirs)  # a full disk can be the reason why the start does not get any further
+        self._check_syncs(partitions.image)  # `settings_changed` is not called while the metadata has no settings
 
     def start(self, tiering: Tiering | None) -> list[asyncio.Task[None]]:
         """Starts the periodic checks, and the tasks that observe for them. The caller must cancel the tasks."""
@@ -106,6 +108,10 @@ class BrokerChecks:
         self.copies.forget_former_copies()
         lacks_bucket = not has_bucket and needs_bucket(image.configs.values())
         self.problems.update("bucket", [Finding(ProblemKind.BUCKET_UNAVAILABLE, _NO_BUCKET)] if lacks_bucket else [])
+        self._check_syncs(image)
+
+    def _check_syncs(self, image: MetadataImage) -> None:
+        self.problems.update("syncs", check_syncs(self._config, image))
 
     def _check_log_dirs(self) -> Iterable[Finding]:
         return check_log_dirs(self._log_dirs)

@@ -292,6 +292,7 @@ _STORIES: Final = {
     "single_controller": _Story("info", "all brokers depend on one controller", "", "controllers"),
     "open_to_clients": _Story("info", "{who} does not authenticate its clients", "", "words"),
     "open_to_nodes": _Story("info", "{who} does not authenticate other nodes", "", "words"),
+    "syncs_off": _Story("info", "{who} acknowledges records before they are on its disk", "", "words"),
     "clock_off": _Story(
         "bad",
         "the clock of {who} is wrong",
