@@ -326,6 +326,11 @@ class BrokerConfig:
     is_testing: bool = False  # it was started with --testing
 
     @property
+    def disk_hang_ms(self) -> int:
+        """After this long, a call to the disk holds back the heartbeats, as it would if it blocked the event loop."""
+        return max(self.stall_grace_ms, self.heartbeat_interval_ms)
+
+    @property
     def grpc_listeners(self) -> tuple[ListenerConfig, ...]:
         """The listeners for Klamm's clients. GRPC is the first."""
         grpc = ListenerConfig(self.listen, self.advertised, GRPC_LISTENER, self.grpc_security)

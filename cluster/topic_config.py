@@ -117,18 +117,17 @@ class TopicConfig:
     flush_messages: int = _topic_setting(
         "flush.messages",
         long(minimum=1),
-        default=LONG_MAX,
+        default=1,
         broker_name="log.flush.interval.messages",
-        doc="Flush the log to disk (fsync) after this many new records. By default there is no limit: the operating "
-        "system decides when to write, and replication protects the records.",
+        doc="Sync the log to disk after this many new records. With 1, a record is acknowledged and read only when it "
+        "is on disk. Kafka's default, 9223372036854775807, turns syncs off.",
     )
     flush_ms: int = _topic_setting(
         "flush.ms",
         long(minimum=0),
         default=LONG_MAX,
         broker_name="log.flush.interval.ms",
-        doc="Flush the log to disk (fsync) when a record has waited for this long. By default there is no limit: the "
-        "operating system decides when to write, and replication protects the records.",
+        doc="Sync the log to disk when a record has waited for this long. It matters only if flush.messages is not 1.",
     )
     follower_replication_throttled_replicas: str = _topic_setting(
         "follower.replication.throttled.replicas",

@@ -167,7 +167,7 @@ class ReplicaStateLog:
 
     async def flush(self) -> ErrorCode:
         try:
-            await self._led_replica().log.flush()
+            await self._led_replica().log.flush(is_awaited=True)
         except (NotCoordinatingError, KafkaStorageError):
             return ErrorCode.NOT_LEADER_OR_FOLLOWER
         return ErrorCode.NONE if self.leads() else ErrorCode.NOT_LEADER_OR_FOLLOWER

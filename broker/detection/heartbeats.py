@@ -4,6 +4,8 @@ The heartbeats and their responses travel on one stream, so each side notices at
 controller that hangs or is cut off leaves the stream open. The broker therefore suspects the controller when a response
 is overdue, and opens a new stream when the tracker finds another controller or a better connection.
 
+While a disk hangs, no heartbeat is sent, so that the controllers fence the broker (`log/disk_calls.py`).
+
 `membership/lifecycle.py` decides what the heartbeats say, and acts on the responses.
 """
 
@@ -61,6 +63,7 @@ class BrokerHeartbeats:
         make_heartbeat: Callable[[bool], BrokerHeartbeat],
         on_response: Callable[[BrokerHeartbeatResponse], None],
         on_fatal: Callable[[Exception], None],
+        is_held_back: Callable[[], bool] = lambda: False,
     ) -> None:
         """Creates the heartbeats. `run` sends them.
 
@@ -68,6 +71,7 @@ class BrokerHeartbeats:
         :param make_heartbeat: returns the next heartbeat. Its argument is True for the first one of a stream.
         :param on_response: called with each response that has no error.
         :param on_fatal: called if the task that writes the heartbeats fails.
+        :param is_held_back: returns True while no heartbeat may be sent.
         """
         self._tracker = tracker
         self._clock = clock
@@ -76,6 +80,7 @@ class BrokerHeartbeats:
         self._make_heartbeat = make_heartbeat
         self._on_response = on_response
         self._on_fatal = on_fatal
+        self._is_held_back = is_held_back
         self.session_timeout_ms = 0
         """The active controller fences a broker that is silent for this long. It is 0 until the first response."""
         self.last_sent: SentHeartbeat | None = None
@@ -133,7 +138,7 @@ class BrokerHeartbeats:
         """Sends heartbeats on one stream until it ends. Returns the error that ended it, or NONE if it was closed."""
         call: BrokerSessionCall = active.link.stub.BrokerSession()
         sender = start_task(self._send(call, epoch), name="heartbeat-writer", on_fatal=self._on_fatal)
-        greeter = keep_running(partial(greet_standbys, self._tracker), name="greet-standbys")
+        greeter = keep_running(partial(greet_standbys, self._tracker, self._is_held_back), name="greet-standbys")
         try:
             while True:
                 response = await self._next_response(active, call)
@@ -176,7 +181,8 @@ class BrokerHeartbeats:
         read = start_awaited(_read(call))
         try:
             while not (await asyncio.wait({read}, timeout=self._response_timeout_ms / 1000))[0]:
-                self._tracker.suspect(active)
+                if not self._is_held_back():
+                    self._tracker.suspect(active)
             return await read
         finally:
             await end_tasks(read)  # also collects the error of a read that fails just as this task is cancelled
@@ -184,6 +190,9 @@ class BrokerHeartbeats:
     async def _send(self, call: BrokerSessionCall, epoch: BrokerEpoch) -> None:
         is_first = True
         while True:
+            while self._is_held_back():
+                self.last_sent = None  # or the stall watch would tell the controllers that all is well
+                await asyncio.sleep(self._interval_ms / 1000)
             self._wake.clear()
             # Read the clock before the write, because the event loop may stall before this task runs again.
             sent_ms = self._clock.monotonic_ms()

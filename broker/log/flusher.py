@@ -1,4 +1,7 @@
-"""Flushes a log to disk without blocking the event loop: fdatasync runs in a thread, one at a time per log.
+"""Flushes a log to disk without blocking the event loop, one flush at a time.
+
+A flush syncs only the files that have changed, in a thread. Usually that is the active segment alone, and then one
+fdatasync covers all that was appended while the previous one ran.
 
 The recovery point advances only after the sync, and never past a truncation that happened while the sync ran.
 """
@@ -9,13 +12,15 @@ import asyncio
 import logging
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
+from typing import Final
 
 from ...cluster.process.file_system import sync_file
 from ...proto.errors import KafkaStorageError
 from ...proto.identifiers import Offset
-from ...transport.background import start_awaited
-from ...transport.shielding import shielded
+from ...transport.background import report_failure
 from .checkpoints import LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA
+from .disk_calls import Step, set_outcome
 from .errors import DescriptorsExhaustedError, lacks_descriptors
 from .log_state import LogState
 from .log_storage import LogStorage
@@ -24,6 +29,26 @@ from .segments.segment import Segment
 from .segments.segment_list import SegmentList
 
 logger = logging.getLogger(__name__)
+
+SEGMENTS_MAX: Final = 8
+"""One flush syncs at most this many segments, because their files stay open until it ends."""
+
+FlushEnded = Callable[[KafkaStorageError | None], None]
+
+
+class _Flush:
+    """What one flush does, and what is on disk when it has succeeded."""
+
+    def __init__(self, ended: FlushEnded, is_awaited: bool, is_repeated: bool) -> None:
+        self.ended: Final = ended
+        self.is_awaited: Final = is_awaited
+        self.is_repeated: Final = is_repeated  # the first attempt has missed the log's folder
+        self.steps: Final[list[Step]] = []
+        self.pinned: Final[list[Segment]] = []
+        self.target = Offset(0)
+        self.truncation: int | None = None
+        self.epochs_written = 0
+        self.last_segment: Segment | None = None
 
 
 class Flusher:
@@ -48,8 +73,12 @@ class Flusher:
         self._epochs_written = 0  # counts writes of the epoch checkpoint
         self._epochs_synced = 0  # the value of the counter that was synced last
         self._own_name_synced = False
-        self._running: asyncio.Future[None] | None = None
-        self._pause: asyncio.Future[None] | None = None  # no flush begins until it is done
+        # The last segment, and the value of the counter, whose names a flush has synced. A new checkpoint is renamed.
+        self._segment_named: Segment | None = None
+        self._epochs_named = 0
+        self._is_running = False
+        self._is_paused = False
+        self._waiters: list[FlushEnded] = []  # called when a flush or a pause ends
         # The lowest truncation since the last sync. The old tail may still be on disk.
         self._truncation: int | None = None
         # The first segment for which `sync_first_name` has ended, and the error that it has met, if any.
@@ -111,7 +140,7 @@ class Flusher:
         return len(segments) == 1 and self.recovery_point <= segments.base_offset and self._named is not segments.active
 
     def want_first_name(self) -> None:
-        """Notes that a roll was postponed, until the next call of `sync_first_name`."""
+        """Notes that a roll was postponed, until the next flush or call of `sync_first_name`."""
         self.is_first_name_wanted = True
 
     async def sync_first_name(self) -> None:
@@ -121,7 +150,7 @@ class Flusher:
             return
         segment = self._segments.active
         try:
-            await asyncio.to_thread(self._file_system.sync_folder, self._storage.directory)
+            await self._storage.threads.call(partial(self._file_system.sync_folder, self._storage.directory))
         except FileNotFoundError:
             self._storage.file_not_found()  # makes the folder again
             return
@@ -167,40 +196,101 @@ class Flusher:
         first = self.recovery_point - 1 if self.truncation_pending else self.recovery_point
         return self._segments.from_offset(first)
 
-    async def flush(self, target: Offset) -> None:
-        """Returns once everything below `target` is on disk.
+    async def flush(self, target: Offset, *, is_awaited: bool = False) -> None:
+        """Returns once everything below `target` is on disk. `is_awaited` is True if a client waits for that.
 
         :raises KafkaStorageError: the disk failed, and so has the log. If only an index could not be written, the log
             has not failed.
         :raises DescriptorsExhaustedError: not everything could be synced; try again.
         """
         while self._is_needed(target) and not self._storage.closed:
-            if self._storage.failure is not None:  # another sync would succeed: the kernel reports an error once
-                raise self._storage.failed()
-            if (other := self._pause or self._running) is not None:
-                await asyncio.wait([other])
-                continue
-            self._state.store_owed()
-            self._write_indexes()
-            self._running = start_awaited(self._flush_once(target))
-            await shielded(self._running)
+            ended: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+            self.begin(target, partial(set_outcome, ended), is_awaited)
+            await ended
+
+    def begin(self, target: Offset, ended: FlushEnded, is_awaited: bool) -> None:
+        """Begins a flush up to `target`, or waits for the running one. Then calls `ended` with the error of `flush`.
+
+        That may happen at once. Even without an error, it may take further flushes to reach the target.
+        """
+        if self._is_running or self._is_paused:
+            self._waiters.append(ended)
+        else:
+            self.is_first_name_wanted = False
+            self._begin(target, _Flush(ended, is_awaited, False))
 
     async def pause(self) -> None:
         """Returns when no flush runs. None begins until `resume` is called."""
-        self._pause = asyncio.get_running_loop().create_future()
-        if self._running is not None:
-            await asyncio.wait([self._running])
+        self._is_paused = True
+        while self._is_running:
+            ended: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+            self._waiters.append(partial(set_outcome, ended))
+            await ended
 
     def resume(self) -> None:
         """Ends the pause, if there is one."""
-        pause, self._pause = self._pause, None
-        if pause is not None:
-            pause.set_result(None)
+        self._is_paused = False
+        self._wake_waiters()
+
+    def _wake_waiters(self) -> None:
+        waiters, self._waiters = self._waiters, []
+        for waiter in waiters:
+            waiter(None)
 
     def _is_needed(self, target: Offset) -> bool:
         return self._truncation is not None or self.recovery_point < min(target, self._log_end_offset())
 
-    def _write_indexes(self) -> None:
+    def _begin(self, target: Offset, flush: _Flush) -> None:
+        storage = self._storage
+        if storage.closed or not self._is_needed(target):
+            flush.ended(None)
+            return
+        if storage.failure is not None:  # another sync would succeed: the kernel reports an error once
+            flush.ended(storage.failed())
+            return
+        try:
+            self._plan(flush, min(target, self._log_end_offset()))
+            storage.threads.submit(flush.steps, partial(self._end, flush), is_awaited=flush.is_awaited)
+            self._is_running = True
+        except Exception as error:  # noqa: BLE001 - `_end` sorts it out
+            self._end(flush, error)
+
+    def _plan(self, flush: _Flush, target: Offset) -> None:
+        """Lists the calls that bring everything below `target` to the disk, or its first few segments.
+
+        :raises OSError: a segment cannot be opened.
+        :raises KafkaStorageError: an index cannot be written.
+        """
+        self._state.store_owed()
+        segments = self._segments.from_offset(self.recovery_point - 1)
+        self._write_indexes(segments)
+        # If the log rolled right where the last flush ended, the indexes of that segment were written after the flush.
+        # An index without its end looks complete, and would hide the newest records from look-ups by time.
+        if len(segments) > 1 and segments[1].base_offset == self.recovery_point and self._truncation is None:
+            self._plan_indexes(flush, segments[0])
+            segments = segments[1:]
+        segments = [segment for segment in segments if segment.base_offset <= target]
+        if len(segments) > SEGMENTS_MAX:
+            target = Offset(segments[SEGMENTS_MAX].base_offset)
+        if len(segments) <= SEGMENTS_MAX or (self._truncation is not None and self._truncation < target):
+            flush.truncation, self._truncation = self._truncation, None
+        flush.target = target
+        flush.epochs_written = self._epochs_written
+        for segment in segments[:SEGMENTS_MAX]:
+            self._plan_segment(flush, segment)
+        for index in self._aborted.unsynced:
+            flush.steps.append(index.sync)
+        has_only_grown = (
+            len(flush.steps) == 1
+            and flush.last_segment is self._segment_named
+            and flush.truncation is None
+            and self._epochs_named == self._epochs_written
+            and self._state.is_synced
+        )
+        if not has_only_grown:
+            flush.steps.extend(self._name_steps())
+
+    def _write_indexes(self, segments: list[Segment]) -> None:
         """Skips the active segment. Its indexes are rebuilt after a crash, and a full disk must not prevent the sync of
         its records. The other indexes were written when the log rolled, except those that were damaged since.
 
@@ -209,7 +299,7 @@ class Flusher:
         """
         try:
             self._aborted.write_out()
-            for segment in self._segments.from_offset(self.recovery_point - 1):
+            for segment in segments:
                 if segment is not self._segments.active:
                     segment.write_indexes(final=False)
         except OSError as error:  # no sync has failed, so the log is intact
@@ -219,74 +309,96 @@ class Flusher:
                 raise DescriptorsExhaustedError(self._storage.topic_partition, error) from error
             raise KafkaStorageError(f"{self._storage.topic_partition}: an index cannot be written: {error}") from error
 
-    async def _flush_once(self, target: Offset) -> None:
-        target = min(target, self._log_end_offset())
-        segments = [segment for segment in self._unsynced() if segment.base_offset <= target]
-        aborted = self._aborted.unsynced
-        truncation, self._truncation = self._truncation, None
-        # If the log rolled right where the last flush ended, the indexes of that segment were written after the flush.
-        # An index without its end looks complete, and would hide the newest records from look-ups by time.
-        last_flushed = self._segments.containing(self.recovery_point - 1)
+    def _plan_segment(self, flush: _Flush, segment: Segment) -> None:
+        flush.last_segment = segment
         try:
-            await self._sync_indexes(last_flushed)
-            for segment in segments:
-                await self._sync(segment)
-            for index in aborted:
-                await asyncio.to_thread(index.sync)
-            epochs_written = self._epochs_written
-            await self._sync_names()
-        except OSError as error:
+            descriptor = segment.pin()
+        except FileNotFoundError:  # there is nothing left to sync, and the repair syncs what it writes
+            self._storage.file_not_found()
+        else:
+            flush.pinned.append(segment)
+            flush.steps.append(partial(self._file_system.sync, descriptor))
+        self._plan_indexes(flush, segment)
+
+    def _plan_indexes(self, flush: _Flush, segment: Segment) -> None:
+        if segment is not self._segments.active and not segment.indexes_synced:
+            flush.steps.append(segment.offset_index.sync)
+            flush.steps.append(segment.time_index.sync)
+
+    def _name_steps(self) -> list[Step]:
+        """Returns the calls that sync the epoch checkpoint, the state file and the names of all files. The first flush
+        also syncs the name of the log's folder and the file with its topic id.
+        """
+        directory = self._storage.directory
+        steps: list[Step] = [self._sync_epoch_checkpoint] if self.epochs_unsynced else []
+        steps.append(self._sync_state)
+        steps.append(partial(self._file_system.sync_folder, directory))
+        if not self._own_name_synced:
+            steps.append(partial(self._sync_if_present, PARTITION_METADATA))
+            steps.append(partial(self._file_system.sync_folder, directory.rpartition("/")[0]))
+        return steps
+
+    def _sync_state(self) -> None:
+        with suppress(FileNotFoundError):
+            self._state.sync(with_name=False)
+
+    def _end(self, flush: _Flush, error: Exception | None) -> None:
+        self._is_running = False
+        failure = None
+        try:
+            for segment in flush.pinned:
+                segment.unpin()
             if self._storage.closed:  # deleted while the sync ran
-                logger.info("flush_of_closed_log partition=%s error=%s", self._storage.topic_partition, error)
+                pass
+            elif error is None:
+                self._advance(flush)
+            elif isinstance(error, FileNotFoundError) and not flush.is_repeated and not self._is_paused:
+                self._keep_truncation(flush)
+                self._storage.file_not_found()  # makes the folder again
+                self._begin(flush.target, _Flush(partial(self._report, flush), flush.is_awaited, True))
                 return
-            if lacks_descriptors(error):  # no sync has failed
-                if truncation is not None:
-                    self.truncated_to(truncation)
-                raise DescriptorsExhaustedError(self._storage.topic_partition, error) from error
-            # After a failed sync the kernel may have dropped the pages. Only recovery can tell what is on disk.
-            self._storage.fail(f"flush failed: {error}")
-            raise KafkaStorageError(f"{self._storage.topic_partition}: flush failed: {error}") from error
-        finally:
-            self._running = None
-        self._epochs_synced = max(self._epochs_synced, epochs_written)
+            else:
+                failure = self._failure(flush, error)
+        except Exception as unexpected:  # noqa: BLE001 - the flushes of other logs end in the same call
+            failure = self._failure(flush, unexpected)
+        self._report(flush, failure)
+
+    def _report(self, flush: _Flush, failure: KafkaStorageError | None) -> None:
+        flush.ended(failure)
+        if self._waiters:
+            self._wake_waiters()
+
+    def _advance(self, flush: _Flush) -> None:
+        self._epochs_synced = max(self._epochs_synced, flush.epochs_written)
+        self._epochs_named = flush.epochs_written
+        self._segment_named = flush.last_segment
+        self._own_name_synced = True
+        target = flush.target
         if self._truncation is None:
             self._state.set_truncation_pending(False)
         else:
             target = min(target, Offset(self._truncation))
         self.recovery_point = max(self.recovery_point, target)
-        self._storage.note_change()
+        self._storage.note_flushed()
 
-    async def _sync(self, segment: Segment) -> None:
-        if segment.removed:  # while another segment was being synced
-            return
-        try:
-            descriptor = segment.pin()
-            try:
-                await asyncio.to_thread(self._file_system.sync, descriptor)
-            finally:
-                segment.unpin()
-        except FileNotFoundError:
-            if self._storage.closed:
-                raise
-            if not segment.removed:  # there is nothing left to sync, and the repair syncs what it writes
-                self._storage.file_not_found()
-        await self._sync_indexes(segment)
+    def _keep_truncation(self, flush: _Flush) -> None:
+        """Leaves the truncation that this flush should have covered to the next one."""
+        if flush.truncation is not None and (self._truncation is None or flush.truncation < self._truncation):
+            self._truncation = flush.truncation
 
-    async def _sync_names(self) -> None:
-        try:
-            await asyncio.to_thread(self._sync_folders, self.epochs_unsynced)
-        except FileNotFoundError:
-            self._storage.file_not_found()  # makes the folder again
-            await asyncio.to_thread(self._sync_folders, self.epochs_unsynced)
-
-    async def _sync_indexes(self, segment: Segment) -> None:
-        if segment is self._segments.active or segment.removed or segment.indexes_synced:
-            return
-        try:
-            await asyncio.to_thread(segment.sync_indexes)
-        except FileNotFoundError:
-            if not segment.removed:
-                raise
+    def _failure(self, flush: _Flush, error: Exception) -> KafkaStorageError:
+        """Returns the error for the caller, and fails the log unless it is known to be intact."""
+        storage = self._storage
+        self._keep_truncation(flush)
+        if isinstance(error, KafkaStorageError):
+            return error
+        if lacks_descriptors(error):  # no sync has failed
+            return DescriptorsExhaustedError(storage.topic_partition, error)
+        if not isinstance(error, OSError):
+            report_failure(error, name="flush", subject=storage.topic_partition)
+        # After a failed sync the kernel may have dropped the pages. Only recovery can tell what is on disk.
+        storage.fail(f"flush failed: {error}")
+        return storage.failed()
 
     def flush_now(self, target: Offset) -> None:
         """Flushes like `flush`, but blocks, and writes all indexes that the disk has space for. For closing the log.
@@ -312,24 +424,10 @@ class Flusher:
                 self._file_system.sync(descriptor)
             finally:
                 segment.unpin()
-        self._sync_folders(self.epochs_unsynced)
+        for step in self._name_steps():
+            step()
         self._epochs_synced = self._epochs_written
         self._truncation = None
         self._state.set_truncation_pending(False)
         self.recovery_point = target
         self._storage.note_change()
-
-    def _sync_folders(self, epochs: bool) -> None:
-        """Syncs the names of the segments, the state file and, if asked, the epoch checkpoint. The first call also
-        syncs the name of the log's folder and the file with its topic id.
-        """
-        directory = self._storage.directory
-        if epochs:
-            self._sync_epoch_checkpoint()
-        with suppress(FileNotFoundError):
-            self._state.sync(with_name=False)
-        self._file_system.sync_folder(directory)
-        if not self._own_name_synced:
-            self._sync_if_present(PARTITION_METADATA)
-            self._file_system.sync_folder(directory.rpartition("/")[0])
-            self._own_name_synced = True

@@ -41,6 +41,9 @@ class DirectoryListener(Protocol[Log_contra]):
     def flush_wanted(self, log: Log_contra) -> None:
         """Starts a flush in the background, because `flush_due` may have become true."""
 
+    def allow_unsynced_acks(self) -> bool:
+        """Notes on disk that records may be acknowledged without a sync. Returns False if that has failed. Blocks."""
+
     def log_failed(self, log: Log_contra) -> None:
         """Handles the failure of a log. It is called in the middle of the operation that has failed."""
 
@@ -60,7 +63,7 @@ class RoleListener(Protocol):
         """Returns the offset up to which all replicas are known to be compacted (rule 41)."""
 
     def log_flushed(self) -> None:
-        """Signals that `owes_flush` may have ended."""
+        """Signals that the recovery point or flush.messages may have changed."""
 
     def retention_applied(self) -> None:
         """Signals that retention has moved the log start."""

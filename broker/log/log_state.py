@@ -23,7 +23,6 @@ Methods that change a field block, and raise OSError if the disk fails. The fiel
 
 from __future__ import annotations
 
-import asyncio
 import logging
 
 from ...cluster.process.file_system import is_out_of_space, sync_file, write_all
@@ -79,6 +78,11 @@ class LogState:
         self.stored = stored
         self.has_gaps = stored.cleaned_by != NO_GAPS
 
+    @property
+    def is_synced(self) -> bool:
+        """True if the file's last version is on disk."""
+        return self._changes_synced >= self._changes
+
     def sync(self, *, with_name: bool = True) -> None:
         """Returns once the file is on disk. It may be called in a thread."""
         changes = self._changes
@@ -126,7 +130,7 @@ class LogState:
         changes = self._changes
         version = self.stored.version
         try:
-            await asyncio.to_thread(self.sync)
+            await self._storage.threads.call(self.sync)
         except OSError:
             self._has_deferred_sync_failed = True  # the append then writes the file again, and reports an error
             return

@@ -12,6 +12,7 @@ from typing import Protocol
 from ...cluster.process.file_system import FileSystem, is_out_of_space
 from ...proto.errors import KafkaStorageError
 from ...proto.identifiers import TopicPartition
+from .disk_calls import DiskThreads
 from .errors import DescriptorsExhaustedError, DiskFullError, lacks_descriptors
 from .rebuilt_files import RebuiltFiles
 from .segments.descriptor_pool import DescriptorPool
@@ -31,6 +32,9 @@ class StorageListener(Protocol):
     def note_change(self) -> None:
         """Signals a change that the checkpoints or the housekeeping must see."""
 
+    def note_flushed(self) -> None:
+        """Signals that a flush has ended, and may have moved the recovery point."""
+
 
 class LogStorage:
     """One per log. `failure` says why the log cannot be used; None while it can."""
@@ -44,6 +48,7 @@ class LogStorage:
         "is_offline",
         "pool",
         "rebuilt",
+        "threads",
         "topic_partition",
     )
 
@@ -59,6 +64,7 @@ class LogStorage:
         self.directory = directory
         self.file_system = file_system
         self.pool = pool
+        self.threads = DiskThreads(file_system)
         self.rebuilt = rebuilt or RebuiltFiles()
         self.failure: str | None = None
         self.is_offline = False  # its whole log directory has failed, so not even emptying it ends the failure
@@ -72,6 +78,10 @@ class LogStorage:
     def detach(self) -> None:
         """Stops reporting, because the log was removed."""
         self._listener = None
+
+    def use_threads(self, threads: DiskThreads) -> None:
+        """Syncs in the threads of the log's directory from now on."""
+        self.threads = threads
 
     def relocate(self, directory: str) -> None:
         """Goes on with a copy of the log's folder."""
@@ -116,6 +126,11 @@ class LogStorage:
         """Reports a change to the open log; see `PartitionLog.note_change`."""
         if self._listener is not None:
             self._listener.note_change()
+
+    def note_flushed(self) -> None:
+        """Reports the end of a flush to the open log."""
+        if self._listener is not None:
+            self._listener.note_flushed()
 
     def note_rebuilt(self, damage: object, source: str = "the batches") -> None:
         """Reports that a small file of this log is being rebuilt; see `RebuiltFiles.note`."""

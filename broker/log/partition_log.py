@@ -1,7 +1,7 @@
 """One partition's log, with appends, reads and truncation.
 
-All calls come from one thread. Appends go to the page cache. `rolling.py` and `deferred_reads.py` say how rolls and
-large reads avoid waiting for the disk.
+All calls come from one thread. Appends go to the page cache, and `flusher.py` syncs them. `rolling.py` and
+`deferred_reads.py` say how rolls and large reads avoid waiting for the disk.
 
 A log is a sequence of segments. It knows nothing about leaders, followers or the high watermark; `replication/` decides
 who may append what. This class moves the log's start and end, and updates everything that is derived from the batches:
@@ -46,7 +46,7 @@ from .deferred_reads import DeferredReads
 from .disk_gauge import DiskGauge
 from .epoch_cache import EpochEntry
 from .errors import CorruptFileError
-from .flusher import Flusher
+from .flusher import FlushEnded, Flusher
 from .follower_run import LogEnd, checked_headers
 from .inactive_segments import InactiveSegments
 from .leader_epochs import LeaderEpochs
@@ -182,6 +182,8 @@ class PartitionLog:
         self.disk = DiskGauge()
         self.is_moving = False  # True during a move to another log directory, when compaction skips the log
 
+        self._flush_messages = config.flush_messages
+        self._is_full_flush_wanted = False
         self._flush_at = self._next_flush_offset()
         # These steps failed on disk and must be repeated, although the log in memory looks as if they were done.
         self._owes_log_start = False  # write the log start to a checkpoint
@@ -240,6 +242,7 @@ class PartitionLog:
         self._directory_listener = listener
         self.disk = disk
         self._is_append_reported = False
+        self._apply_flush_settings()
 
     def begin_move(self) -> None:
         """Keeps compaction away from the log while it is copied to another log directory."""
@@ -1041,52 +1044,62 @@ class PartitionLog:
 
     @property
     def flush_due(self) -> bool:
-        """True if flush.messages records, a rolled segment or a postponed roll are waiting for a flush."""
+        """True if flush.messages records, a rolled segment, a postponed roll or flush.ms call for a flush."""
         has_rolled = self.segments.active.base_offset > self.flusher.recovery_point
-        return self.log_end_offset >= self._flush_at or has_rolled or self.flusher.is_first_name_wanted
+        return has_rolled or self._needs_full_flush()
+
+    def _needs_full_flush(self) -> bool:
+        return self.log_end_offset >= self._flush_at or self.flusher.is_first_name_wanted or self._is_full_flush_wanted
 
     @property
     def owes_flush(self) -> bool:
         """True if flush.messages requires a flush before the newest records are acknowledged or served."""
         return self.log_end_offset >= self._flush_at
 
-    def owes_flush_of(self, offset: int) -> bool:
-        """Returns the same as `owes_flush`, but only for the record at `offset`."""
-        return self.log_end_offset >= self._flush_at and self.flusher.recovery_point <= offset < self.log_end_offset
-
     def _next_flush_offset(self) -> int:
-        limit = self.config.flush_messages
+        limit = self._flush_messages
         return 2**63 if limit is None else self.flusher.recovery_point + limit
 
-    async def flush(self) -> None:
+    async def flush(self, *, is_awaited: bool = False) -> None:
         """Returns once the log's current content is on disk. Only then does the recovery point move.
 
+        :param is_awaited: True if a client waits for it, even if the topic does not sync its records.
         :raises KafkaStorageError: the disk failed. The log is marked as failed, because it is unknown how much of it is
             on disk.
         :raises DescriptorsExhaustedError: nothing has changed; try again.
         """
-        await self.flusher.flush(self.log_end_offset)
-        self._move_flush_offset()
+        await self.flusher.flush(self.log_end_offset, is_awaited=is_awaited or self._flush_messages is not None)
 
-    def _move_flush_offset(self) -> None:
+    def want_full_flush(self) -> None:
+        """Asks for a flush of all records in the background."""
+        self._is_full_flush_wanted = True
+        self.want_flush()
+
+    def begin_due_flush(self, ended: FlushEnded) -> None:
+        """Begins the flush that is due, as `Flusher.begin` does. After a roll, that may leave out the new segment."""
+        target = self.log_end_offset if self._needs_full_flush() else Offset(self.segments.active.base_offset)
+        self._is_full_flush_wanted = False
+        self.flusher.begin(target, ended, self._flush_messages is not None)
+
+    def note_flushed(self) -> None:
+        """Lets the requests go on that have waited for the recovery point (`StorageListener`)."""
         self._flush_at = self._next_flush_offset()
+        self.note_change()
         if self._role_listener is not None:
             self._role_listener.log_flushed()
-
-    async def flush_if_due(self) -> None:
-        """Flushes the whole log after flush.messages records; otherwise only the segments that were rolled."""
-        if self.flusher.is_first_name_wanted:
-            await self.flusher.sync_first_name()
-        if self.log_end_offset >= self._flush_at:
-            await self.flush()
-        elif self.segments.active.base_offset > self.flusher.recovery_point:
-            await self.flusher.flush(Offset(self.segments.active.base_offset))
 
     def update_config(self, config: LogConfig) -> None:
         """Applies a new configuration, beginning with the next append and the next retention run."""
         self.config = config
-        self.note_change()
-        self._move_flush_offset()
+        self._apply_flush_settings()
+
+    def _apply_flush_settings(self) -> None:
+        limit = self.config.flush_messages
+        directory = self._directory_listener
+        if limit != 1 and self.config.is_known and directory is not None and not directory.allow_unsynced_acks():
+            limit = 1
+        self._flush_messages = limit
+        self.note_flushed()
         if self.owes_flush:
             self.want_flush()
 

@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 
 from ...cluster.memory_scale import MEMORY_SCALE
 from .deferred_reads import DeferredReads, FileRange
+from .disk_calls import DiskCalls
 
 THREADS: Final = 4
 BYTES_MAX: Final = 64 << 20
@@ -19,7 +20,7 @@ BYTES_MAX: Final = 64 << 20
 FILES_MAX: Final = 16
 """A thread gets this many files at a time. They must stay open, and a fetch may name thousands of partitions."""
 
-# In asyncio's own pool, a read would wait behind the syncs of all logs that have just rolled.
+# In a pool that it shared with syncs, a read would wait behind those of all logs.
 _POOL: Final = ThreadPoolExecutor(THREADS, "fetch")
 
 
@@ -39,7 +40,8 @@ class _Job(NamedTuple):
 class ReadThreads:
     """One per broker. Fetches are served in the order of their arrival."""
 
-    def __init__(self) -> None:
+    def __init__(self, calls: DiskCalls | None = None) -> None:
+        self._calls = calls or DiskCalls()
         self._waiting: deque[_Job] = deque()
         self._running = 0
         self._running_bytes = 0
@@ -80,7 +82,7 @@ class ReadThreads:
             if file_range.is_current():
                 with suppress(OSError):  # the next pass opens the file itself, and handles the error
                     pinned.append((file_range, file_range.file.pin()))
-        thread = asyncio.get_running_loop().run_in_executor(_POOL, _read_all, pinned)
+        thread = asyncio.get_running_loop().run_in_executor(_POOL, _read_all, self._calls, pinned)
         thread.add_done_callback(partial(self._go_on, job, end, pinned))
 
     def _go_on(self, job: _Job, end: int, pinned: list[tuple[FileRange, int]], thread: asyncio.Future[None]) -> None:
@@ -120,6 +122,6 @@ class ReadThreads:
         self._finished = [*kept, job]
 
 
-def _read_all(pinned: list[tuple[FileRange, int]]) -> None:
+def _read_all(calls: DiskCalls, pinned: list[tuple[FileRange, int]]) -> None:
     for file_range, descriptor in pinned:
-        file_range.read(descriptor)
+        calls.run(partial(file_range.read, descriptor))

@@ -82,6 +82,7 @@ class BrokerLifecycle:
         disk: Callable[[], BrokerDisk | None] = lambda: None,
         problems: Callable[[], ProblemReport | None] = lambda: None,
         fill_heartbeat: Callable[[BrokerHeartbeat, bool], None] = lambda *_: None,
+        disk_hangs: Callable[[], bool] = lambda: False,
     ) -> None:
         """Creates the lifecycle.
 
@@ -91,6 +92,7 @@ class BrokerLifecycle:
             a new object is sent to the controller.
         :param fill_heartbeat: adds what elections need to a heartbeat. Its second argument is True for the first
             heartbeat of a stream.
+        :param disk_hangs: returns True while the broker should be fenced, because a disk does not respond.
         """
         self._client = controller_client
         self._clock = clock if isinstance(clock, ConfirmedClock) else ConfirmedClock(clock)
@@ -101,6 +103,7 @@ class BrokerLifecycle:
             make_heartbeat=self._make_heartbeat,
             on_response=self._heartbeat_answered,
             on_fatal=on_fatal,
+            is_held_back=disk_hangs,
         )
         self._on_fatal = on_fatal
         self._duplicate_timeout_ms = duplicate_timeout_ms

@@ -37,6 +37,10 @@ from .transaction_watch import TransactionWatch
 if TYPE_CHECKING:
     from ..tiering.tiering import Tiering
 
+_DISK_HANGS: Final = (
+    "A read or a sync of its disk does not return, so it has stopped its heartbeats, and other brokers take over. "
+    "It returns by itself when the disk responds."
+)
 _NO_BUCKET: Final = "The broker has no bucket, but other nodes or tiered topics do. Set remote.log.storage.url."
 
 
@@ -79,6 +83,7 @@ class BrokerChecks:
         loop = asyncio.get_running_loop()
         checks = [
             Check("disk-check", self._check_log_dirs, pause_s=0.5),
+            Check("disk-hang-check", self._check_disk_calls, pause_s=1),
             Check("link-check", self._link_watch.check, pause_s=1),
             Check("reader-watch", self.readers.check, pause_s=1),
             Check("queue-retention-check", self.queues.check, pause_s=1),
@@ -115,6 +120,10 @@ class BrokerChecks:
 
     def _check_log_dirs(self) -> Iterable[Finding]:
         return check_log_dirs(self._log_dirs)
+
+    def _check_disk_calls(self) -> Iterable[Finding]:
+        if self._log_dirs.disk_calls.stuck_ms(self._partitions.clock.monotonic_ms()) > self._config.disk_hang_ms:
+            yield Finding(ProblemKind.NODE_STALLS, _DISK_HANGS, detail="disk")
 
     async def _check_transactions(self) -> list[Finding]:
         return await self._transactions.check(self._partitions.clock.monotonic_ms())

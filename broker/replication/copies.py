@@ -29,7 +29,7 @@ from ..log.rolling import Rolling, UnpreparedAppend
 from ..log.segments.segment import RELATIVE_OFFSET_MAX
 from .leader_replica import LeaderReplica
 from .partition import Partition
-from .partition_request import ProduceOutcome
+from .partition_request import ACKS_ALL, ProduceOutcome
 from .record_deletion import RecordDeletion
 from .replica_manager import ReplicaManager
 
@@ -90,8 +90,8 @@ async def _committed_end(replicas: ReplicaManager, leader: LeaderReplica, timeou
     end_offset = leader.state.log_end_offset
     if leader.state.high_watermark < end_offset:
         committed: asyncio.Future[list[ProduceOutcome]] = asyncio.get_running_loop().create_future()
-        replicas.appender.wait_for_isr(
-            [ProduceOutcome(ErrorCode.NONE)], [(0, leader, end_offset)], timeout_ms, committed
+        replicas.appender.wait_for_acks(
+            [ProduceOutcome(ErrorCode.NONE)], [(0, leader, end_offset)], ACKS_ALL, timeout_ms, committed
         )
         if error := (await committed)[0].error:
             raise error_for(error)

@@ -21,6 +21,8 @@ class EpochState:
         """The follower's pauses between failed fetches, or None if the last fetch succeeded."""
         self.waits_for_space = False
         """True while a follower copies nothing because its disk is full."""
+        self.waits_for_flush = False
+        """True while a follower must send its position as soon as its log is flushed."""
         self.offers_role = False
         """True while the controllers must be asked to move this replica's role, because its disk is full."""
         self.next_offer_ms = 0
@@ -51,6 +53,9 @@ class EpochState:
 
     def stop_waiting_for_space(self) -> None:
         self.waits_for_space = False
+
+    def set_waiting_for_flush(self, is_waiting: bool) -> None:
+        self.waits_for_flush = is_waiting
 
     def offer_role(self, *, next_offer_ms: int) -> None:
         self.offers_role = True

@@ -79,9 +79,6 @@ class PartitionHost(LeaderHost, Protocol):
     def fetch_again(self, partition: Partition) -> None:
         """Makes this follower send its position again, if it is fetching."""
 
-    def flush_first(self, partition: Partition) -> None:
-        """Flushes this follower's log before its leader learns the log end offset."""
-
     def checkpoint_first(self, partition: Partition) -> None:
         """Stops fetching until the checkpoints of this follower's log directory have been written."""
 
@@ -218,7 +215,7 @@ class Partition:
     def _begin_leadership(self, image: PartitionImage, now_ms: int, log_level: int) -> None:
         produces = None
         if self.leader is not None and self.leader_epoch == image.leader_epoch - 1:
-            # No other broker has led in between, so these requests may continue to wait for the ISR.
+            # No other broker has led in between, so these requests may continue to wait.
             produces = self.leader.hand_over_produces()
         self._resign(ErrorCode.NOT_LEADER_OR_FOLLOWER)
         if self.bucket.overrules_log():
@@ -367,6 +364,9 @@ class Partition:
     def log_flushed(self) -> None:
         if self.leader is not None:
             self.leader.flushed()
+        elif self.epoch_state.waits_for_flush and not self.log.owes_flush:
+            self.epoch_state.set_waiting_for_flush(False)
+            self.fetch_again()
 
     def retention_applied(self) -> None:
         if self.leader is not None:
@@ -483,6 +483,17 @@ class Partition:
         """True if this replica is a follower that has begun to fetch, and is not closed."""
         return self.closed is None and self.leader is None and self.epoch_state.may_fetch
 
+    def holds_position_back(self) -> bool:
+        """Returns True if this follower must flush its log before it sends its position, which it then does.
+
+        The leader counts every record below a position as replicated, so flush.messages applies to them (rule 3).
+        """
+        owes_flush = self.log.owes_flush
+        if owes_flush:
+            self.epoch_state.set_waiting_for_flush(True)
+            self.log.want_flush()
+        return owes_flush
+
     def fetch_succeeded(self, confirm_round: int) -> None:
         """Notes that a response was applied. If it asked for a confirmation, the next fetch sends that."""
         self.epoch_state.fetch_succeeded(confirm_round)
@@ -524,8 +535,6 @@ class Partition:
                 raise
             log.disk.note_written(len(records))
             self.failure = None
-            if log.owes_flush:
-                self.host.flush_first(self)
         else:
             self._note_epoch(response.leader_epoch)
         old_high_watermark = self._high_watermark

@@ -84,7 +84,7 @@ class Deadlines(Generic[W]):
 
 
 class WaitingProduce(Waiting):
-    """A produce request with acks=all. It is done once each of its partitions has a result."""
+    """A produce request that waits for replicas or a disk. It is done once each of its partitions has a result."""
 
     __slots__ = ("_complete", "errors", "undecided")
 
@@ -119,7 +119,7 @@ class WaitingProduce(Waiting):
 
 
 class ProduceQueue:
-    """Produce requests that wait for one partition's high watermark, lowest offset first."""
+    """Produce requests that wait for one partition's high watermark or recovery point, lowest offset first."""
 
     __slots__ = ("_heap", "_number", "_tidy_at")
 
@@ -132,7 +132,7 @@ class ProduceQueue:
         return len(self._heap)
 
     def add(self, required_offset: Offset, produce: WaitingProduce, index: int) -> None:
-        """Adds a request that waits for the high watermark to reach `required_offset`, one past its last record.
+        """Adds a request that waits for `required_offset`, one past its last record.
 
         Offsets usually arrive in rising order, so the push takes constant time. A duplicate batch may have a lower one.
         """
@@ -147,10 +147,10 @@ class ProduceQueue:
         heapify(self._heap)
         self._tidy_at = max(_TIDY_AT_LEAST, 2 * len(self._heap))
 
-    def high_watermark_advanced(self, high_watermark: Offset, error: ErrorCode = ErrorCode.NONE) -> None:
-        """Gives `error` as the result to all requests whose offset the high watermark has reached."""
+    def advanced_to(self, offset: Offset, error: ErrorCode = ErrorCode.NONE) -> None:
+        """Gives `error` as the result to all requests that wait for this offset or a lower one."""
         heap = self._heap
-        while heap and heap[0][0] <= high_watermark:
+        while heap and heap[0][0] <= offset:
             _, _, produce, index = heappop(heap)
             produce.decide(index, error)
 

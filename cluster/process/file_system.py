@@ -13,6 +13,8 @@ import os
 import shutil
 import struct
 import sys
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from typing import Final, NamedTuple, Protocol
 
@@ -27,6 +29,7 @@ _READ_BYTES: Final = 64 * 1024
 _NO_ACCESS_TIME: Final[int] = getattr(os, "O_NOATIME", 0)
 """Otherwise the first read after each write changes the inode, and a start would write tens of thousands of them."""
 _NO_WAIT: Final[int] = getattr(os, "RWF_NOWAIT", 0)
+_FULL_SYNC: Final[int | None] = getattr(fcntl, "F_FULLFSYNC", None)
 _FILE_MODE: Final = 0o600
 _FOLDER_MODE: Final = 0o700
 """Data belongs to the user of the node. It includes what helps to guess passwords."""
@@ -74,6 +77,9 @@ class FileSystem(Protocol):
     def sync_folder(self, path: str) -> None:
         """Returns once the names in the folder are on disk."""
 
+    def thread_pool(self, name: str, size: int) -> Callable[[Callable[[], object]], object]:
+        """Returns a function that hands work on this disk to one of at most `size` new threads."""
+
     def status(self, path: str) -> FileStatus | None:
         """Returns None if there is no such file."""
 
@@ -115,6 +121,23 @@ class FileSystem(Protocol):
         """Returns an id that a file keeps until it is changed, and that no copy of it has; None if there is no file."""
 
 
+def sync_fully(descriptor: int, /) -> None:
+    """Returns once a file or folder is on disk, with all its attributes.
+
+    On macOS, fsync leaves the data in the drive's cache. Only F_FULLFSYNC empties that, which some network file systems
+    do not offer.
+    """
+    if _FULL_SYNC is None:
+        os.fsync(descriptor)
+        return
+    try:
+        fcntl.fcntl(descriptor, _FULL_SYNC)
+    except OSError as error:
+        if error.errno not in (errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOTTY, errno.EINVAL):
+            raise
+        os.fsync(descriptor)
+
+
 class RealFileSystem:
     """The file system of the operating system."""
 
@@ -122,7 +145,7 @@ class RealFileSystem:
     pread = staticmethod(os.pread)
     pwrite = staticmethod(os.pwrite)
     truncate = staticmethod(os.ftruncate)
-    sync = staticmethod(getattr(os, "fdatasync", os.fsync))
+    sync = staticmethod(getattr(os, "fdatasync", os.fsync) if _FULL_SYNC is None else sync_fully)
     replace = staticmethod(os.replace)
     remove = staticmethod(os.remove)
     remove_empty_folder = staticmethod(os.rmdir)
@@ -149,9 +172,12 @@ class RealFileSystem:
     def sync_folder(self, path: str) -> None:
         descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         try:
-            os.fsync(descriptor)
+            sync_fully(descriptor)
         finally:
             os.close(descriptor)
+
+    def thread_pool(self, name: str, size: int) -> Callable[[Callable[[], object]], object]:
+        return ThreadPoolExecutor(size, name).submit
 
     def status(self, path: str) -> FileStatus | None:
         try:

@@ -7,10 +7,11 @@ so old data may lie before new data and behind it.
 
 from __future__ import annotations
 
+import asyncio
 import errno
 import os
 import threading
-from collections.abc import Container
+from collections.abc import Callable, Container
 from dataclasses import dataclass, field
 from random import Random
 
@@ -307,6 +308,10 @@ class FakeFileSystem:
             name: file for name, file in files.items() if name.startswith(start) and "/" not in name[len(start) :]
         }
         self._durable_folders |= {folder for folder in folders if folder == path or _parent(folder) == path}
+
+    def thread_pool(self, name: str, size: int) -> Callable[[Callable[[], object]], object]:
+        """The event loop decides when threads run, because it may be a simulated one."""
+        return lambda work: asyncio.get_running_loop().run_in_executor(None, work)
 
     def status(self, path: str) -> FileStatus | None:
         file = self.files.get(path)

@@ -133,7 +133,10 @@ class OneBroker:
             clock=clock,
             broker_epoch=lambda: BrokerEpoch(self.cluster.epoch(1)),
             submit=self._submit,
-            config=ReplicaConfig(validates_records=settings.validates_records),
+            config=ReplicaConfig(
+                validates_records=settings.validates_records,
+                topic_defaults={"log.flush.interval.messages": str(2**63 - 1)},  # no background work runs here
+            ),
             verifier=verifier or self.transactions.verifier,
             transport=_NoLeaders(),
         )

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
+from functools import partial
 from uuid import UUID
 
 from harness.fake_file_system import FakeFileSystem
 from harness.record_batches import record_batch
+from klamm.broker.log.disk_calls import set_outcome
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.partition_log import AppendedBatch, PartitionLog
 from klamm.broker.log.producers.producer_state import ProducerStates
@@ -48,6 +51,14 @@ def reopened(
         ),
         now_ms=NOW_MS,
     )
+
+
+async def flush_if_due(log: PartitionLog) -> None:
+    """Does what the log's directory would do in the background."""
+    while log.flush_due:
+        ended = asyncio.get_running_loop().create_future()
+        log.begin_due_flush(partial(set_outcome, ended))
+        await ended
 
 
 def expire(states: ProducerStates, monotonic_ms: int, expiration_ms: int) -> int:

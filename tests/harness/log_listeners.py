@@ -26,6 +26,7 @@ class FakeDirectory:
     log_failed: OnLog = _ignore
     log_changed: OnLog = _ignore
     prepare_cut: Callable[[PartitionLog, int], bool] = lambda *_: False
+    allow_unsynced_acks: Callable[[], bool] = lambda: True
 
 
 @dataclass

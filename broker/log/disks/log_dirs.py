@@ -79,6 +79,7 @@ class LogDirs:
         self.set_aside_folders: Final = AllSetAside(self.managers)
         self.mover: Final = LogMover(self.managers, self._suspect)
         self.rebuilt: Final = managers[0].rebuilt  # all have the same
+        self.disk_calls: Final = managers[0].disk_calls
         self.is_for_tests: Final = managers[0].is_for_tests
         self.outdated: Final = frozenset(outdated)
         """The logs whose successors may be in a missing directory (`replaced_logs.py`)."""
@@ -241,9 +242,13 @@ class LogDirs:
         return is_free and any(manager.checkpointer.is_name_in_use(name) for manager in self.working)
 
     async def checkpoint(self) -> None:
-        """Returns when each working directory has tried to write its checkpoints."""
+        """Returns when each working directory has tried to write its checkpoints, which a new log waits for."""
         for manager in self.working:
-            await manager.checkpoint()
+            number = self.disk_calls.begin()
+            try:
+                await manager.checkpoint()
+            finally:
+                self.disk_calls.end(number)
 
     def take_short_log(self, log: PartitionLog) -> ShortLog | None:
         """Returns what the start has found wrong with this log, or with the one whose place it takes.

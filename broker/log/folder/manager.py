@@ -36,6 +36,7 @@ from ..checkpoints import (
 )
 from ..compaction.cleaner_config import LogCleanerConfig
 from ..compaction.log_cleaner import LogCleaner
+from ..disk_calls import DiskCalls, DiskThreads
 from ..disk_gauge import DiskGauge
 from ..errors import DirectoryFailedError, DiskFullError
 from ..log_config import UNKNOWN_CONFIG, LogConfig
@@ -53,6 +54,7 @@ from .config import LogManagerConfig
 from .copied_folders import sort_out_folders
 from .cut_tails import set_aside_tail
 from .disk_watch import DiskWatch
+from .flushes import Flushes
 from .housekeeping import LogHousekeeping
 from .names import FoundLog, deleted_name, is_partition_folder, may_be_log, partition_folders, scan_folders, stray_name
 from .offset_checkpoints import CheckpointedOffsets
@@ -86,11 +88,13 @@ class SharedParts(NamedTuple):
     pool: DescriptorPool
     rebuilt: RebuiltFiles
     compaction: asyncio.Lock  # one log at a time, because its map of keys takes much memory
+    disk_calls: DiskCalls
 
     @classmethod
     def of(cls, config: LogManagerConfig) -> SharedParts:
         """Creates the parts for a broker with this configuration."""
-        return cls(DescriptorPool(config.open_segments_max or _open_segments_max()), RebuiltFiles(), asyncio.Lock())
+        pool = DescriptorPool(config.open_segments_max or _open_segments_max())
+        return cls(pool, RebuiltFiles(), asyncio.Lock(), DiskCalls())
 
 
 class LogManager:
@@ -121,6 +125,9 @@ class LogManager:
         self._config = config
         self.file_system: Final = file_system
         self._pool = shared.pool
+        self.disk_calls: Final = shared.disk_calls
+        self._threads = DiskThreads(file_system, shared.disk_calls)
+        self._flushes = Flushes()
         self.logs: Final = LogTable()
         self._undeleted: set[TopicIdPartition] = set()  # logs to delete whose folders could not be renamed
         self._outvoted_ids: dict[TopicPartition, TopicId] = {}  # what the start has found in `partition.metadata`
@@ -150,7 +157,8 @@ class LogManager:
         self.previous_broker_epoch = previous_broker_epoch
         """The broker epoch at the last clean stop; None if the last stop was not clean (KIP-966)."""
         self.killed_broker_epoch = killed_broker_epoch
-        """The broker epoch of the last process if it was killed while the machine kept running, so no data is missing.
+        """The broker epoch of the last process if it did not stop cleanly, but no acknowledged record is missing: the
+        machine has kept running, or the process had synced all that it acknowledged.
         """
         self.marked_broker_epoch: BrokerEpoch | None = None
         """The same, but also if that process has stopped cleanly."""
@@ -195,9 +203,9 @@ class LogManager:
             previous_broker_epoch = read_clean_shutdown(file_system, folder)
             run_marker = RunMarker(file_system, folder)
             marked = run_marker.read()
-            remove_clean_shutdown(file_system, folder)
             # There is no marker while recovery cuts the logs. If it is killed, the next start must not trust them.
-            run_marker.take()
+            run_marker.take(is_synced=previous_broker_epoch is not None or not marked.may_be_unsynced)
+            remove_clean_shutdown(file_system, folder)  # this syncs the removal of both
             marked_epoch = marked.broker_epoch
             killed_broker_epoch = marked_epoch if previous_broker_epoch is None else None
             manager = cls(
@@ -412,6 +420,7 @@ class LogManager:
 
     def _add(self, log: PartitionLog) -> None:
         self.logs.add(log)
+        log.storage.use_threads(self._threads)
         log.join_directory(self, self.disk.gauge)
 
     def _take_shortage(self, log: PartitionLog) -> None:
@@ -528,7 +537,10 @@ class LogManager:
         self.logs.note_change(log)
 
     def flush_wanted(self, log: PartitionLog) -> None:
-        self._housekeeping.flush_if_due(log)
+        self._flushes.add(log)
+
+    def allow_unsynced_acks(self) -> bool:
+        return self.run_marker.clear_synced()
 
     def log_failed(self, log: PartitionLog) -> None:
         if self.failure is None:
@@ -568,7 +580,10 @@ class LogManager:
         began_ms = self.clock.monotonic_ms()
         now_ms = self.clock.wall_ms()
         of_all = LastRun(
-            self.was_clean, kept_power=marked.kept_power, committed=None if files.is_checked_lost else Offset(0)
+            self.was_clean,
+            kept_power=marked.kept_power,
+            committed=None if files.is_checked_lost else Offset(0),
+            sync_may_have_failed=marked.is_missing and not self.was_clean,
         )
         checkpoints = (*(other.known for other in others), known)
         topics = {facts.topic_id: name.topic for checkpoint in checkpoints for name, facts in checkpoint.facts.items()}
@@ -715,6 +730,7 @@ class LogManager:
         self.logs.attach_replicas(high_watermark_of)
         self._on_log_failure = on_log_failure
         self.disk.measure()
+        self._flushes.start()
         self._housekeeping.start(on_fatal)
         self.cleaner.start()
         self.scrubber.start()
@@ -734,6 +750,7 @@ class LogManager:
         await self.scrubber.stop()
         await self.cleaner.stop()
         await self._housekeeping.stop()
+        await self._flushes.stop()
 
     async def shutdown(self, *, clean: bool = True, broker_epoch: BrokerEpoch | None = None) -> bool:
         """Ends the background work and unlocks the folder. Returns True if the clean-shutdown marker was written.

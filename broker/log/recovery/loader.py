@@ -9,6 +9,8 @@ A start has four steps. `start_table.py` makes the decisions in each of them.
    aside, unless it is only a half-written batch.
 4. The epochs, the producers and the state file are made to match the batches that are left.
 
+If a sync may have failed, the batches beyond the recovery point are then written again (`unsynced_tail.py`).
+
 A log that was cut may be short, so the broker reports its last stop as unclean (rule 19).
 """
 
@@ -21,7 +23,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import NamedTuple
 
-from ....cluster.process.file_system import FileSystem, sync_file, write_all
+from ....cluster.process.file_system import FileSystem, is_out_of_space, sync_file, write_all
 from ....proto.identifiers import Offset, TopicId, TopicPartition
 from ....proto.records.batch import HEADER_SIZE, parse_header
 from ..checkpoints import DAMAGE_FILE, write_topic_id
@@ -57,6 +59,7 @@ from .file_check import FileCheck, LastRun
 from .log_files import INDEX_SUFFIXES, LogFiles
 from .segment_recovery import ScannedSegment, SegmentRecovery, TrustedFront
 from .start_table import DamageFacts, State, Verdict, decide
+from .unsynced_tail import rewrite_segment, rewrite_small_files
 
 logger = logging.getLogger(__name__)
 
@@ -131,6 +134,12 @@ def load_log(
     files = files or LogFiles(file_system, place.directory, place.topic_partition)
     loader = LogLoader(storage, place, config, last_run, now_ms, set_aside, files)
     parts = loader.load()
+    if last_run.sync_may_have_failed and not loader.rewrite_tail(parts):
+        files = LogFiles(file_system, place.directory, place.topic_partition)
+        last_run = last_run._replace(sync_may_have_failed=False)
+        shortening = parts.shortening
+        parts = LogLoader(storage, place, config, last_run, now_ms, set_aside, files).load()
+        parts = parts._replace(shortening=parts.shortening or shortening)
     log = PartitionLog(storage, config, parts)
     log.damage.load(parts.damage)
     for segment in parts.segments:  # an open log knows its files by their first batches
@@ -247,6 +256,35 @@ class LogLoader:
             epochs_unsynced=not is_synced and bool(self._epochs.on_disk),
             damage=FoundDamage(scanned_ranges, unknown_from, aborts_unknown, DAMAGE_FILE in self._files.names),
         )
+
+    def rewrite_tail(self, parts: LogParts) -> bool:
+        """Writes and syncs the batches of the loaded log that are not known to be on the disk.
+
+        Returns False if the disk is too full for that, as with Btrfs or ZFS. They are then dropped from the page cache
+        and synced, so that a second load finds what the disk has.
+        """
+        synced_to = self._last_run.recovery_point
+        if parts.log_end_offset <= synced_to:
+            return True
+        tail = parts.segments.from_offset(synced_to)
+        is_written = True
+        try:
+            for segment in tail:
+                if (scanned := self._scanned.get(segment.base_offset)) is not None:
+                    rewrite_segment(self._file_system, segment, scanned, synced_to)
+            rewrite_small_files(self._file_system, self._place.directory)
+        except OSError as error:
+            if not is_out_of_space(error):
+                raise
+            logger.warning("log_tail_not_rewritten partition=%s error=%s", self._name, error)
+            is_written = False
+        self._sync_from(tail[0].base_offset)
+        if not is_written:
+            for segment in tail:
+                self._file_system.drop_cache(segment.descriptor(), 0, segment.size)
+            for segment in parts.segments:
+                segment.close_file()
+        return is_written
 
     def _was_read_from_start(self, segment: Segment) -> bool:
         scanned = self._scanned.get(segment.base_offset)

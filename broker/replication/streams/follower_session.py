@@ -93,20 +93,21 @@ class FollowerSession:
 
         It withdraws the partitions that are no longer followed here, and those that wait for disk space or for their
         guard. Otherwise a leader with a small ISR would take them back into it, although they cannot copy records.
+        It leaves out those that wait for a flush.
         """
         request = ReplicaFetchRequest(
             broker_id=self._broker_id, broker_epoch=broker_epoch, credit_bytes=credit_bytes, window_bytes=window_bytes
         )
         for key in keys:
-            position = request.positions.add(topic_id=key[0], partition=key[1])
             partition = self.partitions.get(key)
             if partition is None or partition.leader_epoch is None or partition.guard.waits_for is not None:
-                position.remove = True
+                request.positions.add(topic_id=key[0], partition=key[1], remove=True)
             elif partition.epoch_state.waits_for_space:
                 # It still needs the leader's log start offset, which is its only way to delete records and free space.
-                position.remove = position.wants_log_start = True
+                position = request.positions.add(topic_id=key[0], partition=key[1], remove=True, wants_log_start=True)
                 position.current_leader_epoch = partition.leader_epoch
-            else:
+            elif not partition.holds_position_back():
+                position = request.positions.add(topic_id=key[0], partition=key[1])
                 _fill(position, partition)
                 position.throttled = key in self.throttled
         return request
@@ -170,7 +171,8 @@ class FollowerSession:
             self._back_off(key, partition, first_ms, action.error.name, received, level)
             return
         partition.fetch_succeeded(data.confirm_round)
-        received.ask.append(key)
+        if not partition.holds_position_back():
+            received.ask.append(key)
         if records and self._quota is not None and partition.throttled_as_follower:
             self._quota.record(len(records), in_sync=partition.in_isr)
             pause_ms = 0 if partition.in_isr else self._quota.pause_ms()

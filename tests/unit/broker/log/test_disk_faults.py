@@ -9,7 +9,7 @@ from random import Random
 
 import pytest
 from harness.fake_file_system import FakeFileSystem
-from harness.log_builder import DIRECTORY, SMALL, append, content, new_log, offsets, reopened
+from harness.log_builder import DIRECTORY, SMALL, append, content, flush_if_due, new_log, offsets, reopened
 from harness.log_listeners import listen
 from harness.record_batches import record_batch
 from klamm.broker.log.log_config import LogConfig
@@ -244,7 +244,7 @@ def test_flush_messages_asks_for_a_flush(disk: FakeFileSystem) -> None:
     assert not wanted and not log.flush_due
     append(log, b"3")
     assert wanted == [3] and log.flush_due
-    asyncio.run(log.flush_if_due())
+    asyncio.run(flush_if_due(log))
     assert log.recovery_point == 3 and not log.flush_due
     append(log, b"4")
     assert wanted == [3]
@@ -257,7 +257,7 @@ def test_a_roll_asks_for_the_old_segment_to_be_flushed(disk: FakeFileSystem) -> 
     while log.segment_count == 1:
         append(log, b"x" * 20)
     assert wanted and log.flush_due
-    asyncio.run(log.flush_if_due())
+    asyncio.run(flush_if_due(log))
     assert log.recovery_point == log.segments.active.base_offset < log.log_end_offset
     assert disk.files[f"{DIRECTORY}/{0:020d}.index"].durable == bytes(disk.files[f"{DIRECTORY}/{0:020d}.index"].data)
     assert not log.flush_due

@@ -11,7 +11,7 @@ from random import Random
 import pytest
 from harness.fake_file_system import FakeFileSystem
 from harness.held_threads import HeldThreads
-from harness.log_builder import DIRECTORY, NOW_MS, PLACE, append, end, new_log, reopened, write
+from harness.log_builder import DIRECTORY, NOW_MS, PLACE, append, end, flush_if_due, new_log, reopened, write
 from harness.record_batches import record_batch
 from harness.virtual_loop import run_virtual
 from klamm.broker.log.log_config import LogConfig
@@ -51,7 +51,7 @@ def test_no_power_cut_leaves_the_second_segment_without_the_first(rolling: Rolli
         else:
             add(log, rolling)
             assert log.flush_due
-            syncing = asyncio.ensure_future(log.flush_if_due())
+            syncing = asyncio.ensure_future(flush_if_due(log))
         await asyncio.sleep(1)  # of virtual time, in which all gets as far as it can
         assert threads.held
         add(log, Rolling.WHEN_SYNCED)

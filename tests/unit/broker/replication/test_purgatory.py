@@ -72,10 +72,10 @@ def test_a_produce_is_done_once_all_its_partitions_are() -> None:
     waiting = WaitingProduce(2, done.produce)
     one.add(Offset(10), waiting, 0)
     other.add(Offset(5), waiting, 1)
-    one.high_watermark_advanced(Offset(9))
-    other.high_watermark_advanced(Offset(5))
+    one.advanced_to(Offset(9))
+    other.advanced_to(Offset(5))
     assert not done.produces
-    one.high_watermark_advanced(Offset(12))
+    one.advanced_to(Offset(12))
     assert done.produces == [[ErrorCode.NONE, ErrorCode.NONE]]
     one.decide_all(ErrorCode.NOT_LEADER_OR_FOLLOWER)
     assert len(done.produces) == 1 and len(one) == 0
@@ -85,9 +85,9 @@ def test_a_duplicate_waits_for_its_own_lower_offset() -> None:
     done, queue = Done(), ProduceQueue()
     for offset in (10, 20, 5):
         queue.add(Offset(offset), WaitingProduce(1, done.produce), 0)
-    queue.high_watermark_advanced(Offset(5))
+    queue.advanced_to(Offset(5))
     assert len(done.produces) == 1
-    queue.high_watermark_advanced(Offset(10))
+    queue.advanced_to(Offset(10))
     assert len(done.produces) == 2
 
 
@@ -97,10 +97,10 @@ def test_what_times_out_is_unknown_and_what_was_decided_stays() -> None:
     waiting = WaitingProduce(2, done.produce)
     queue.add(Offset(5), waiting, 0)
     queue.add(Offset(9), waiting, 1)
-    queue.high_watermark_advanced(Offset(5))
+    queue.advanced_to(Offset(5))
     waiting.time_out()
     assert done.produces == [[ErrorCode.NONE, ErrorCode.REQUEST_TIMED_OUT]]
-    queue.high_watermark_advanced(Offset(9))
+    queue.advanced_to(Offset(9))
     assert done.produces == [[ErrorCode.NONE, ErrorCode.REQUEST_TIMED_OUT]]
 
 
@@ -114,7 +114,7 @@ def test_a_request_that_has_given_up_does_not_pile_up_while_the_high_watermark_s
         queue.add(Offset(10), waiting, 0)
         waiting.time_out()
     assert len(queue) <= 1_000
-    queue.high_watermark_advanced(Offset(9))
+    queue.advanced_to(Offset(9))
     assert last.errors == [ErrorCode.NONE]
 
 

@@ -15,6 +15,7 @@ from harness.fetching import fetch_from
 from harness.grpc_service import Call, grpc_service
 from harness.record_batches import record_batch
 from harness.three_replicas import cut_off, fetch, led, manager, partition, produce, replica, simulated, topic
+from harness.virtual_loop import VirtualLoop
 from klamm.broker.log.consumer_read import read_for_consumer
 from klamm.broker.replication import fetch as fetch_module
 from klamm.broker.replication.partition import Partition
@@ -33,6 +34,7 @@ from simulator.worlds.replication_oracles import read_log
 _CRC = 17  # its position in a batch; it covers everything after it
 _ATTRIBUTES_LOW_BYTE = 22
 _CONTROL = 0x20
+NO_SYNCS = str(2**63 - 1)
 
 Test = Callable[[ReplicaWorld], Awaitable[None]]
 
@@ -528,19 +530,22 @@ def test_a_new_leader_reports_no_end_below_that_of_its_predecessor() -> None:
 def slow_disks(monkeypatch: pytest.MonkeyPatch) -> None:
     """Makes work in threads take some time."""
 
-    async def to_thread(do: Callable[..., Any], *arguments: Any) -> Any:
-        await asyncio.sleep(0.05)
-        return do(*arguments)
+    def run_in_executor(loop: VirtualLoop, _: object, do: Callable[..., Any], *arguments: Any) -> Any:
+        async def later() -> Any:
+            await asyncio.sleep(0.05)
+            return do(*arguments)
 
-    monkeypatch.setattr(asyncio, "to_thread", to_thread)
+        return loop.create_task(later())
+
+    monkeypatch.setattr(VirtualLoop, "run_in_executor", run_in_executor)
 
 
 @pytest.mark.usefixtures("slow_disks")
 @pytest.mark.parametrize("acks", [1, -1])
 @pytest.mark.parametrize("replicas", [(1,), (1, 2, 3)])
-def test_flush_messages_has_a_record_on_the_disks_before_it_is_acked(replicas: tuple[int, ...], acks: int) -> None:
+def test_by_default_a_record_is_on_the_disks_before_it_is_acked(replicas: tuple[int, ...], acks: int) -> None:
     async def test(cluster: ReplicaWorld) -> None:
-        await topic(cluster, replicas=replicas, flush_messages="1")
+        await topic(cluster, replicas=replicas)
         for index in range(5):
             assert (await produce(cluster, 1, b"%d" % index, acks=acks)).error is ErrorCode.NONE
             for number in replicas if acks == -1 else (1,):
@@ -567,10 +572,55 @@ def test_with_flush_messages_a_record_cannot_be_read_before_it_is_on_the_leaders
 @pytest.mark.rules("47")
 def test_earlier_records_are_flushed_as_soon_as_flush_messages_is_set() -> None:
     async def test(cluster: ReplicaWorld) -> None:
-        await topic(cluster)
+        await topic(cluster, flush_messages=NO_SYNCS)
         assert (await produce(cluster, 1, b"a")).error is ErrorCode.NONE
+        assert partition(cluster, 1).log.recovery_point == 0
         cluster.configure("t", {"flush.messages": "1"})
         await cluster.until(lambda: all(partition(cluster, n).log.recovery_point == 1 for n in (1, 2, 3)))
+
+    simulated(test)
+
+
+@pytest.mark.usefixtures("slow_disks")
+def test_one_sync_on_each_replica_covers_all_that_arrives_while_the_last_one_runs() -> None:
+    async def test(cluster: ReplicaWorld) -> None:
+        await topic(cluster)
+        await produce(cluster, 1, b"the first flush also syncs names")
+        await asyncio.sleep(2)
+        disks = [broker.disk for broker in cluster.brokers.values()]
+        before = [disk.syncs for disk in disks]
+        sent = []
+        for _ in range(20):
+            sent.append(asyncio.ensure_future(produce(cluster, 1, b"a")))
+            await asyncio.sleep(0.001)
+        assert {outcome.error for outcome in await asyncio.gather(*sent)} == {ErrorCode.NONE}
+        assert [disk.syncs - count for disk, count in zip(disks, before, strict=True)] == [2, 2, 2]
+
+    simulated(test)
+
+
+@pytest.mark.usefixtures("slow_disks")
+def test_acks_1_waits_for_the_disk_whatever_the_timeout() -> None:
+    async def test(cluster: ReplicaWorld) -> None:
+        await topic(cluster, replicas=(1,))
+        request = PartitionProduce("t", None, 0, None, bytes(record_batch([b"a"], timestamps=cluster.now_ms)))
+        (outcome,) = await manager(cluster, 1).appender.produce([request], 1, 0)
+        assert (outcome.error, partition(cluster, 1).log.recovery_point) == (ErrorCode.NONE, 1)
+
+    simulated(test)
+
+
+@pytest.mark.usefixtures("slow_disks")
+@pytest.mark.parametrize("acks", [0, 1])
+def test_a_batch_that_waits_for_a_roll_is_appended_after_its_client_has_left(acks: int) -> None:
+    async def test(cluster: ReplicaWorld) -> None:
+        await topic(cluster, replicas=(1,), segment_bytes="200")
+        for _ in range(3):
+            request = PartitionProduce("t", None, 0, None, bytes(record_batch([bytes(90)], timestamps=cluster.now_ms)))
+            outcomes = manager(cluster, 1).appender.append([request], acks, 5_000)
+            if not isinstance(outcomes, list):
+                outcomes.cancel()
+        await cluster.until(lambda: partition(cluster, 1).high_watermark == 3)
 
     simulated(test)
 
@@ -591,7 +641,7 @@ def test_a_record_that_could_not_be_flushed_as_flush_messages_asks_is_not_acked(
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster, flush_messages="1")
         cluster.brokers[1].disk.fail_next("sync", path_end=".log")  # type: ignore[index]
-        assert (await produce(cluster, 1, b"a", acks=1)).error is ErrorCode.KAFKA_STORAGE_ERROR
+        assert (await produce(cluster, 1, b"a", acks=1)).error is ErrorCode.NOT_LEADER_OR_FOLLOWER
         await cluster.until(lambda: led(cluster, 2))
         assert (await produce(cluster, 2, b"a")).error is ErrorCode.NONE
 
@@ -610,9 +660,8 @@ def test_a_sync_that_failed_is_not_made_good_by_the_next(acks: int) -> None:
         records = bytes(record_batch([b"a"], timestamps=cluster.now_ms))
         requests = [PartitionProduce("t", None, number, None, records) for number in range(2)]
         outcomes = await found.appender.produce(requests, acks, 5_000)
-        # With acks=all, the request waits for the high watermark, and is answered when the leader resigns.
-        refusal = ErrorCode.KAFKA_STORAGE_ERROR if acks == 1 else ErrorCode.NOT_LEADER_OR_FOLLOWER
-        assert [outcome.error for outcome in outcomes] == [ErrorCode.NONE, refusal]
+        # The request is answered when the leader resigns.
+        assert [outcome.error for outcome in outcomes] == [ErrorCode.NONE, ErrorCode.NOT_LEADER_OR_FOLLOWER]
         second = found.partitions.get("t", 1)
         assert second is not None
         assert (second.log.failure is None, second.log.recovery_point) == (False, 0)
@@ -642,7 +691,7 @@ def test_a_follower_that_owes_a_flush_asks_its_new_leader_right_after_it() -> No
 @pytest.mark.usefixtures("slow_disks")
 def test_flush_messages_holds_when_it_is_set_later_and_for_what_is_prepared_aside() -> None:
     async def test(cluster: ReplicaWorld) -> None:
-        await topic(cluster, replicas=(1, 2), min_insync_replicas="1", compression_type="gzip")
+        await topic(cluster, replicas=(1, 2), min_insync_replicas="1", compression_type="gzip", flush_messages=NO_SYNCS)
         assert (await produce(cluster, 1, b"a")).error is ErrorCode.NONE
         assert partition(cluster, 1).log.recovery_point == 0
         cluster.configure("t", {"flush.messages": "1"})
@@ -880,7 +929,7 @@ def test_a_failed_flush_counts_as_a_failed_append_though_nobody_writes(number: i
     until its log has been recovered."""
 
     async def test(cluster: ReplicaWorld) -> None:
-        await topic(cluster)
+        await topic(cluster, flush_messages=NO_SYNCS)
         await produce(cluster, 1, b"a")
         await cluster.until(lambda: partition(cluster, number).log.log_end_offset == 1)
         broker = cluster.brokers[number]  # type: ignore[index]
@@ -904,7 +953,7 @@ def test_a_failed_flush_counts_as_a_failed_append_though_nobody_writes(number: i
 
 def test_a_replica_whose_log_failed_says_so_again_to_whoever_elected_it_meanwhile() -> None:
     async def test(cluster: ReplicaWorld) -> None:
-        await topic(cluster)
+        await topic(cluster, flush_messages=NO_SYNCS)
         await produce(cluster, 1, b"a")
         await cluster.until(lambda: partition(cluster, 2).high_watermark == 1)
         second = cluster.brokers[2]  # type: ignore[index]

@@ -43,8 +43,8 @@ class Desk:
     def refusal(self, error: KafkaError) -> ProduceOutcome:
         return ProduceOutcome(error.error_code, str(error))
 
-    def wait_for_isr(
-        self, outcomes: Outcomes, waits: Sequence[Wait], timeout_ms: int, future: asyncio.Future[Outcomes]
+    def wait_for_acks(
+        self, outcomes: Outcomes, waits: Sequence[Wait], acks: int, timeout_ms: int, future: asyncio.Future[Outcomes]
     ) -> None:
         raise AssertionError("nothing waits for acks here")
 

@@ -17,7 +17,7 @@ from harness.damaged_folder import KEY, base_of, ranges, segments_of, set_aside
 from harness.fake_clock import FakeClock
 from harness.fake_file_system import FakeFileSystem
 from harness.keyed_logs import append_keyed, run_in_line
-from harness.log_builder import append, content, end, offsets, write
+from harness.log_builder import append, content, end, flush_if_due, offsets, write
 from klamm.broker.log.checkpoints import write_topic_id
 from klamm.broker.log.errors import LogCorruptError, LogDirectoryError
 from klamm.broker.log.folder.manager import LogManager
@@ -65,7 +65,7 @@ def fill(manager: LogManager, rounds: range) -> None:
     log.advance_log_start_to(Offset(2))
     manager.logs.high_watermark_of = lambda key: manager.logs[key].log_end_offset
     for each in (log, compacted):
-        run_in_line(each.flush_if_due())
+        run_in_line(flush_if_due(each))
     compacted.compaction.will_be_cleaned_by(compacted.log_end_offset)
     if rounds.start == 0:
         assert run_in_line(manager.cleaner.clean_filthiest())
