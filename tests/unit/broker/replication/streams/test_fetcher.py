@@ -61,6 +61,7 @@ def replica(number: int) -> Any:
         compaction=SimpleNamespace(recopy_reason=None),
         key=(bytes(16), number),
         leader_epoch=1,
+        holds_position_back=lambda: False,
         log=log,
         high_watermark=0,
         epoch_state=EpochState(),
