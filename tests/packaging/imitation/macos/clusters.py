@@ -51,6 +51,20 @@ def test_nodes_are_killed_paused_and_cut_off(cluster: LocalCluster) -> None:
         assert producer.send("orders", b"after").get().offset == 1
 
 
+@pytest.mark.skipif("IMITATED_FULL_SYNCS" not in os.environ, reason="only the imitation notes full syncs")
+def test_an_acknowledged_record_has_left_the_cache_of_each_drive(cluster: LocalCluster) -> None:
+    settings = cluster.client_settings("klamm", "admin")
+    with Admin(**settings) as admin, Producer(**settings) as producer:
+        admin.create_topics([NewTopic("payments", 1, 2, topic_configs={"min.insync.replicas": "2"})])
+        producer.send("payments", b"first").get()
+        with open(os.environ["IMITATED_FULL_SYNCS"]) as noted:
+            noted.read()
+            producer.send("payments", b"second").get()
+            synced = set(map(int, noted))
+    segments = {path.stat().st_ino for path in cluster.data_folder.glob("**/payments-0/*.log")}
+    assert len(segments) == 2 and segments <= synced
+
+
 def test_metrics_are_complete(cluster: LocalCluster) -> None:
     with urllib.request.urlopen(cluster.metrics_urls[0], timeout=WAIT_S) as response:
         lines = dict(line.rsplit(" ", 1) for line in response.read().decode().splitlines() if line)

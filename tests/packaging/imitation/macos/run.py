@@ -52,6 +52,7 @@ def main() -> int:
         temporary.mkdir()
         resource.setrlimit(resource.RLIMIT_NOFILE, (OPEN_FILES, resource.getrlimit(resource.RLIMIT_NOFILE)[1]))
         imitation = {"LD_PRELOAD": str(library), "PYTHONPATH": str(HERE), "TMPDIR": str(temporary)}
+        imitation["IMITATED_FULL_SYNCS"] = f"{folder}/full-syncs"
         return subprocess.run([*pytest, HERE / "rules_hold.py"], env=os.environ | imitation, check=False).returncode
 
 

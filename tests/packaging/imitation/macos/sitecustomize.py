@@ -1,6 +1,7 @@
-"""Takes from Python and psutil what they lack on macOS. `rules.c` has the rules of the kernel."""
+"""Takes from Python and psutil what they lack on macOS, and adds F_FULLFSYNC. `rules.c` has the rules of the kernel."""
 
 import ctypes
+import fcntl
 import importlib.machinery
 import os
 import resource
@@ -31,6 +32,23 @@ def _set_limit_but_of_memory(kind, limits):
 
 
 resource.setrlimit = _set_limit_but_of_memory
+
+_control_file = fcntl.fcntl
+_FULL_SYNCS = os.environ.get("IMITATED_FULL_SYNCS")
+
+
+def _control_file_or_sync_fully(file, command, argument=0, /):
+    """Notes the inode of each full sync in a file, because nothing else tells it from fsync on Linux."""
+    if command != fcntl.F_FULLFSYNC:
+        return _control_file(file, command, argument)
+    os.fsync(file)
+    if _FULL_SYNCS:
+        with open(_FULL_SYNCS, "a") as noted:
+            noted.write(f"{os.fstat(file if isinstance(file, int) else file.fileno()).st_ino}\n")
+    return 0
+
+
+vars(fcntl).update(F_FULLFSYNC=51, fcntl=_control_file_or_sync_fully)
 
 
 class _PsutilOfMacos:
