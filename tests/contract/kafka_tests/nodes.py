@@ -34,6 +34,7 @@ BASE_SETTINGS: Final = {
     "default.replication.factor": "1",
     "min.insync.replicas": "1",
     "broker.session.timeout.ms": "9000",
+    "log.flush.interval.messages": "9223372036854775807",
 }
 
 

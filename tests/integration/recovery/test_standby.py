@@ -204,6 +204,19 @@ def test_the_plan_warns_of_a_retention_that_declarations_lack(primary: Site, sta
     assert "retention.ms" not in warnings("invoices")
 
 
+def test_only_a_topics_own_setting_turns_off_the_syncs_of_its_copy(primary: Site, standby: Site) -> None:
+    def flush_messages(site: Site) -> list[str]:
+        described = site.admin.describe_configs([ConfigResource("TOPIC", name) for name in ("orders", "invoices")])
+        return [entry.value for entries in described.values() for entry in entries if entry.name == "flush.messages"]
+
+    primary.admin.alter_configs([ConfigResource("BROKER", "", {"log.flush.interval.messages": "10000"})])
+    for own, at_source, in_copy in (("500", "500", "500"), (None, "10000", "1")):
+        primary.admin.alter_configs([ConfigResource("TOPIC", "invoices", {"flush.messages": own})])
+        wait_for(lambda: flush_messages(primary) == ["10000", at_source])  # noqa: B023
+        standby.migrate("copy --once", primary)
+        wait_for(lambda: flush_messages(standby) == ["1", in_copy])  # noqa: B023
+
+
 def test_locking_programs_out_of_the_source_spares_promoted_topics(primary: Site, standby: Site) -> None:
     kept = {
         MAY_WRITE,
