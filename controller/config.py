@@ -205,8 +205,8 @@ class ControllerConfig:
         "unclean.recovery.timeout.ms",
         TIMEOUT_MS,
         parse_int(minimum=0),
-        "If no replica of a partition is known to be complete, as after a power failure, how long its election waits "
-        "for replicas that are missing. Then the best log among the others leads.",
+        "If no replica of a partition is known to be complete, as after a power failure with syncs off, how long its "
+        "election waits for replicas that are missing. Then the best log among the others leads.",
     )
     raft: RaftConfig = section(QuorumConfig)
     metadata_tail_records_max: int = setting(

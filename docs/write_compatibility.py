@@ -18,6 +18,7 @@ from kio.schema.index import schema_name_map
 from klamm.broker.config import BROKER_DEFINITION
 from klamm.broker.kafka.derived_schemas import DERIVED
 from klamm.broker.kafka.table import APIS
+from klamm.cluster.topic_config import CLUSTER_CONFIG_KEYS
 from klamm.controller.config import CONTROLLER_DEFINITION
 
 PAGE: Final = Path(__file__).parent / "reference" / "compatibility.md"
@@ -60,6 +61,12 @@ _MISSING: Final = {
 
 # By key: Kafka's default, Klamm's default in words if it depends on the cluster, and the effect of the difference.
 _DEFAULTS: Final = {
+    "log.flush.interval.messages": (
+        "no limit",
+        "",
+        "a record is [synced to disk](../operations/disks.md#power-failures-and-fsync) before it is acknowledged or "
+        "read; a topic's `flush.messages` has the same default",
+    ),
     "min.insync.replicas": (
         "1",
         "2 for topics with 3 or more replicas, otherwise 1",
@@ -167,9 +174,12 @@ def defaults() -> str:
     rows = ["| setting | Kafka 4 | Klamm | effect |", "| --- | --- | --- | --- |"]
     for name, (of_kafka, in_words, effect) in _DEFAULTS.items():
         key = CONTROLLER_DEFINITION.keys.get(name) or BROKER_DEFINITION.keys[name]
-        if (key.default is None) != bool(in_words) or str(key.default) == of_kafka:
-            raise ValueError(f"the default of {name} is {key.default}; correct the list of differences from Kafka")
-        rows.append(f"| `{name}` | {of_kafka} | {in_words or key.default} | {effect} |")
+        default = key.default
+        if default is None and not in_words:  # a broker's default for topics is declared with the topics' setting
+            default = CLUSTER_CONFIG_KEYS[name].default
+        if (default is None) != bool(in_words) or str(default) == of_kafka:
+            raise ValueError(f"the default of {name} is {default}; correct the list of differences from Kafka")
+        rows.append(f"| `{name}` | {of_kafka} | {in_words or default} | {effect} |")
     return "\n".join(rows) + "\n"
 
 

@@ -13,8 +13,8 @@ in Empty and Complete*, with a tombstone (Kafka's state Dead).
 Each end of a transaction under KIP-890 (protocol 2) raises the producer's epoch. The highest epoch is kept for markers,
 and no client ever gets it: before that, the transactional id moves to a new producer id.
 
-It also moves if the log may have lost its end, as in a power failure. Epochs are not synced before they are given out,
-so any of the later ones may be in use. Producer ids are, by the controllers.
+It also moves if the log may have lost its end, as in a power failure with syncs off. Epochs are then not synced before
+they are given out, so any of the later ones may be in use. Producer ids always are, by the controllers.
 """
 
 from __future__ import annotations

@@ -10,8 +10,9 @@ elected
     else, if no holder has answered      likewise; see best_log.py for holders
     else                                 after `timeout_ms`
 
-A broker leaves the ELR when it comes back from a power failure, so one that never comes back stays there. That is why
-its place in the ELR counts for nothing if those that were in sync with it have lost power.
+A broker that had not synced all that it acknowledged leaves the ELR when it comes back from a power failure, so one
+that never comes back stays there. That is why its place in the ELR counts for nothing if those that were in sync with
+it have lost power in this way.
 
 The time counts from the last replica that answered. All replicas with the elected log go straight into the ISR. A
 partition whose leader was deposed has been going on without the brokers that are down, and does not wait for them.
