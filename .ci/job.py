@@ -38,6 +38,7 @@ DEBIAN_PACKAGES: Final = {
     "javac": "default-jdk-headless",
     "kcat": "kcat",
     "mariadb-install-db": "mariadb-server-core mariadb-client-core",
+    "mkfs.ext4": "e2fsprogs",
     "mvn": "maven",
     "nginx": "nginx",
     "npm": "npm",

@@ -65,6 +65,15 @@ def network(job: Job) -> None:
 
 
 @job_in("areas")
+def power(job: Job) -> None:
+    """Power cuts of a real file system, and disks that hang."""
+    job.require("ip")
+    job.require("mkfs.ext4")
+    job.python("-m harness.loop_disk")
+    job.tests()
+
+
+@job_in("areas")
 def sdk(job: Job) -> None:
     """The SDK, services, the examples and plain gRPC."""
     job.install("haproxy", "ip", "nginx", "npm", POSTGRESQL)

@@ -42,6 +42,7 @@ JOB_OF_FOLDER: Final = {
     "integration/console": "console",
     "integration/network": "network",
     "integration/operations": "operations",
+    "integration/power": "power",
     "integration/queues": "queues",
     "integration/recovery": "recovery",
     "integration/schemas": "schemas",
