@@ -1,8 +1,8 @@
 """The faults of a run: each does one thing to a world, and none exceeds what the cluster promises to survive.
 
-If all replicas of a partition lose power at once, acked records may be lost, as with Kafka. So `power_broker` spares
-the last broker that holds the data. A fault that lacks its target, such as a stopped broker to start, does nothing and
-says so.
+In a run without syncs, acked records may be lost if all replicas of a partition lose power, as with Kafka. So there,
+power cuts spare the last broker that holds the data. A fault that lacks its target, such as a stopped broker to start,
+does nothing and says so.
 """
 
 from __future__ import annotations
@@ -185,8 +185,8 @@ def _may_lose_its_disk(world: ClusterWorld, victim: BrokerNode) -> bool:
 
 
 def power_broker(world: ClusterWorld, random: Random) -> None:
-    """Cuts a broker's power. It may lose acked records that another ISR member of the partition still has (rule 19)."""
-    found = [broker for broker in running(world.brokers) if _may_lose_its_disk(world, broker)]
+    """Cuts a broker's power. Without syncs, it may lose acked records that another ISR member still has (rule 19)."""
+    found = [each for each in running(world.brokers) if world.unsynced is None or _may_lose_its_disk(world, each)]
     if found:
         broker = random.choice(found)
         broker.cut_power()
@@ -218,11 +218,14 @@ def power_controller(world: ClusterWorld, random: Random) -> None:
 
 
 def power_all(world: ClusterWorld, _: Random) -> None:
-    """Cuts the controllers' power, and kills the brokers. Everything that the controllers acked is on their disks."""
+    """Cuts the power of all machines, also of those whose process is down. Brokers without syncs are only killed."""
     for controller in world.controllers.values():
         controller.cut_power()
-    for broker in running(world.brokers):
-        broker.kill()
+    for broker in world.brokers.values():
+        if world.unsynced is None:
+            broker.cut_power()
+        else:
+            broker.kill()
 
 
 # --- the network ---------------------------------------------------------------------------------------------

@@ -72,6 +72,9 @@ class Run:
         world.network.delays_ms, world.network.between_nodes_ms = plan.delays_ms, plan.between_nodes_ms
         world.broker_properties |= plan.broker_settings
         world.controller_settings |= plan.controller_settings
+        world.sync_delays_ms = plan.sync_delays_ms
+        if plan.unsynced is not None:
+            world.turn_syncs_off(plan.unsynced)
         if plan.has_bucket:
             world.bucket.misbehave()
         if plan.has_permissions:
@@ -126,7 +129,12 @@ class Run:
     async def _create_topics(self) -> None:
         async def create() -> None:
             topics = [
-                NewTopic(each.name, each.partitions, each.replication_factor, topic_configs=dict(each.configs))
+                NewTopic(
+                    each.name,
+                    each.partitions,
+                    each.replication_factor,
+                    topic_configs={**each.configs, **self.world.sync_configs(each.name)},
+                )
                 for each in self.plan.topics
             ]
             await create_topics(self.world.bootstrap_servers, topics)
@@ -187,6 +195,8 @@ def run_script(
         "faults": (),
         "has_damage": True,
         "memory_limit_mib": None,
+        "unsynced": None,
+        "sync_delays_ms": (0.0,),
         **changes,
         "broker_settings": {**drawn.broker_settings, **SCRUB_SETTINGS, **changes.get("broker_settings", {})},
     }

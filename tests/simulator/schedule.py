@@ -13,6 +13,7 @@ from typing import Final
 
 from simulator.damage import blackout, scripts
 from simulator.disk_moves import LOG_DIRS
+from simulator.worlds.cluster import ALL_TOPICS
 
 PROFILES: Final[Mapping[str, tuple[str, ...]]] = {
     "kills": ("kill_broker", "kill_broker", "kill_controller", "restart", "restart", "kill_all", "crash_client"),
@@ -163,6 +164,9 @@ BAD_LINKS: Final = (
 SMALL_MEMORY: Final = 0.3
 """The share of runs in which the brokers have one of `MEMORY_LIMITS_MIB`, also drawn independently."""
 MEMORY_LIMITS_MIB: Final = (192, 256, 1024)
+UNSYNCED: Final = 0.25
+"""The share of runs in which the brokers or one topic turn syncs off, also drawn independently."""
+SYNC_DELAYS_MS: Final = ((0.1, 0.5), (0.1, 1.0, 5.0), (1.0, 5.0, 20.0))
 _PAUSES_MS: Final = (3, 10, 25, 100, 250, 500, 500, 1_000)
 
 
@@ -204,6 +208,10 @@ class Plan:
     """What each message between two nodes takes in addition. This is no fault: the bounds on progress hold."""
     memory_limit_mib: int | None = None
     """The memory limit of each broker."""
+    unsynced: str | None = None
+    """The topic that does not sync its records, or `ALL_TOPICS`. Without one, a power cut excuses no loss."""
+    sync_delays_ms: tuple[float, ...] = (0.0,)
+    """Each sync that a client waits for takes one of these times."""
 
     @property
     def has_permissions(self) -> bool:
@@ -271,7 +279,7 @@ def draw(seed: int, prefer: tuple[str, ...] = ()) -> Plan:
         faults.sort(key=lambda fault: fault.at_ms)
     if not prefer and Random(f"{seed} lasting").random() < LASTING:
         faults.append(Fault(faults[-1].at_ms + LASTING_MS, "calm", 0))
-    memory = Random(f"{seed} memory")
+    memory, syncs = Random(f"{seed} memory"), Random(f"{seed} has syncs")
     plan = Plan(
         seed=seed,
         brokers=brokers,
@@ -282,6 +290,8 @@ def draw(seed: int, prefer: tuple[str, ...] = ()) -> Plan:
         broker_settings=_drawn(random, BROKER_SETTINGS) | (AUTHORIZER if has_permissions else {}),
         controller_settings=_drawn(random, CONTROLLER_SETTINGS) | (AUTHORIZER if has_permissions else {}),
         memory_limit_mib=memory.choice(MEMORY_LIMITS_MIB) if memory.random() < SMALL_MEMORY else None,
+        unsynced=syncs.choice((ALL_TOPICS, ALL_TOPICS, "t", "compacted")) if syncs.random() < UNSYNCED else None,
+        sync_delays_ms=syncs.choice(SYNC_DELAYS_MS),
     )
     has_default_value = plan.broker_settings[LAG_TIME] == "10000"
     return with_unset_lag_time(plan) if has_default_value and Random(f"{seed} lag").random() < UNSET_LAG_TIME else plan

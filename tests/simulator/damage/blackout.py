@@ -12,10 +12,10 @@ CONTROLLER_SETTINGS: Final = {"unclean.recovery.grace.ms": "300", "unclean.recov
 
 
 def blackout(world: ClusterWorld, random: Random) -> None:
-    """The others start again by themselves. Their disks may lack the newest records of "t", if the dead one has them.
+    """The others start again by themselves. With syncs, every disk may lose all that was not synced.
 
-    The coordinators' topics lose nothing, so that the oracles of groups and transactions still apply.
-    worlds/power_failure.py spares nothing.
+    Without syncs, only the newest records of "t" may be lost, if the dead one has them. The coordinators' topics lose
+    nothing then, so that the oracles of groups and transactions still apply. worlds/power_failure.py spares nothing.
     """
     dead = random.choice(list(world.brokers.values()))
     partitions = list(world.damage.image.partitions())
@@ -30,8 +30,11 @@ def blackout(world: ClusterWorld, random: Random) -> None:
         exposed.clear()
     survivors: list[Node] = []
     for broker in world.brokers.values():
-        losable = () if broker is dead else broker.disk.files
-        broker.disk.write_back([path for path in losable if is_segment(path) and partition_named_by(path) in exposed])
+        if world.unsynced is not None:
+            losable = () if broker is dead else broker.disk.files
+            broker.disk.write_back(
+                [path for path in losable if is_segment(path) and partition_named_by(path) in exposed]
+            )
         broker.cut_power()
         if broker is not dead:
             survivors.append(broker)

@@ -6,6 +6,7 @@ import itertools
 import os
 import signal
 from collections.abc import Iterable
+from dataclasses import replace
 from functools import cache
 from typing import Final, NamedTuple
 
@@ -14,6 +15,7 @@ from harness.repository import ROOT
 from simulator.mutants import MUTANTS_BY_NAME, Mutant
 from simulator.oracles.breach import Breach
 from simulator.schedule import draw, with_damage, with_slow_links
+from simulator.worlds.cluster import ALL_TOPICS
 from simulator.worlds.table import WORLDS, play_plan
 
 SCRIPTED_TEST: Final = "scripted test"
@@ -41,6 +43,7 @@ class Conditions(NamedTuple):
     prefer: tuple[str, ...]
     damage: tuple[str, ...]
     round_trip_ms: int
+    syncs: bool | None
 
     def play(self, seed: int) -> None:
         """Runs a seed, and raises an error if it breaks a rule."""
@@ -48,6 +51,8 @@ class Conditions(NamedTuple):
             WORLDS[self.world].play(seed)
             return
         plan = draw(seed, self.prefer)
+        if self.syncs is not None:
+            plan = replace(plan, unsynced=None if self.syncs else ALL_TOPICS)
         if self.round_trip_ms:
             plan = with_slow_links(plan, self.round_trip_ms)
         if self.damage:
@@ -86,7 +91,7 @@ def hunt_with_test(mutant: Mutant) -> Result:
 
 def hunt_with_seeds(mutant: Mutant, seeds: Iterable[int], cpu_s_max: float) -> Result:
     """Runs seeds until one finds the mutant, or the processor time is used up."""
-    conditions = Conditions(mutant.world, mutant.prefer, mutant.damage, mutant.round_trip_ms)
+    conditions = Conditions(mutant.world, mutant.prefer, mutant.damage, mutant.round_trip_ms, mutant.syncs)
     deadline = _cpu_s() + cpu_s_max
     tried = 0
     for seed in seeds:

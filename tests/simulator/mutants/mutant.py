@@ -98,6 +98,7 @@ class Mutant:
     world: str = "cluster"  # where it is hunted; `worlds/table.py` names the others
     damage: tuple[str, ...] = ()  # the kinds of damage (`damage/scripts.py`) that it needs; every run then has some
     round_trip_ms: int = 0  # between nodes, if it needs slow links (`with_slow_links`)
+    syncs: bool | None = None  # whether all topics must sync their records, or none; otherwise each seed decides
 
     @contextmanager
     def planted(self) -> Iterator[None]:

@@ -4,8 +4,12 @@ from __future__ import annotations
 
 from typing import Final
 
+from klamm.broker.log.folder.manager import LogManager
+from klamm.broker.log.folder.run_marker import RunMarker
 from klamm.broker.replication.guard import ReplicaGuard
 from klamm.broker.replication.leader_replica import LeaderReplica
+from klamm.broker.replication.partition import Partition
+from klamm.broker.replication.produce import Appender
 from klamm.broker.transactions.coordinator import TransactionCoordinator
 from klamm.broker.transactions.replay import TransactionReplay
 from klamm.controller.decisions.election import PartitionChange
@@ -14,12 +18,46 @@ from simulator.mutants.mutant import Mutant, rewrite
 
 MUTANTS: Final = (
     Mutant(
+        "position_sent_before_sync",
+        "A follower reports its log end to the leader before its records are on its disk.",
+        "Rule 3: if all machines lose power, it may lead without acknowledged records.",
+        (3,),
+        (rewrite(Partition, "holds_position_back", ("return owes_flush", "return False")),),
+        world="power",
+    ),
+    Mutant(
+        "acks_1_answered_before_sync",
+        "The leader acknowledges acks=1 while the batch is only in its page cache.",
+        "Rule 3: a power cut takes the record.",
+        (3,),
+        (rewrite(Appender, "_append", ("must_wait = acks == 1 and", "must_wait = False and")),),
+        world="power",
+    ),
+    Mutant(
+        "synced_flag_not_cleared",
+        "The run marker goes on saying that the run has synced all it acknowledged, although a topic does not sync.",
+        "Rule 19: after a power cut, the broker stays eligible without the records that it has lost.",
+        (19, 3),
+        (rewrite(LogManager, "allow_unsynced_acks", ("self.run_marker.clear_synced()", "True")),),
+        damage=("blackout",),
+        syncs=False,
+    ),
+    Mutant(
+        "synced_flag_ignored",
+        "After a power cut, a broker counts as incomplete although it had synced all that it acknowledged.",
+        "Rule 37: its partitions wait five minutes for a machine that stays dead.",
+        (37, 0),
+        (rewrite(RunMarker, "read", ("if not kept_power and not is_synced", "if not kept_power")),),
+        world="power",
+    ),
+    Mutant(
         "dead_machine_awaited_for_ever",
         "After a power failure of all machines, a broker that does not come back is still presumed complete.",
         "Rule 37: its partitions never get a leader.",
         (37,),
         (rewrite(Leaderless, "choose", (" and not self._may_all_have_lost_power()", "")),),
         damage=("blackout",),
+        syncs=False,
     ),
     Mutant(
         "survivors_of_a_large_isr_forgotten",
@@ -28,6 +66,7 @@ MUTANTS: Final = (
         (37,),
         (rewrite(Leaderless, "_may_all_have_lost_power", (" or replica in self.lost_power", "")),),
         damage=("blackout",),
+        syncs=False,
     ),
     Mutant(
         "dead_machine_yields_its_records",
@@ -36,6 +75,7 @@ MUTANTS: Final = (
         (45, 36, 3),
         (rewrite(ReplicaGuard, "take", ("image.must_keep_log(broker_id)", "False")),),
         damage=("blackout",),
+        syncs=False,
     ),
     Mutant(
         "lost_producer_epochs_given_again",
@@ -43,7 +83,7 @@ MUTANTS: Final = (
         "Rule 47: later epochs were given out, and partitions that have seen them refuse the new producer.",
         (47,),
         (rewrite(TransactionReplay, "_read", ("may_lack_epochs=True", "may_lack_epochs=False")),),
-        world="power",
+        world="power_unsynced",
     ),
     Mutant(
         "only_replica_loses_nothing",
@@ -51,7 +91,7 @@ MUTANTS: Final = (
         "Rule 47: its coordinator gives out the lost epochs again.",
         (47,),
         (rewrite(PartitionChange, "build", ("self.is_lossy or ", "")),),
-        world="power",
+        world="power_unsynced",
     ),
     Mutant(
         "take_over_not_flushed",
@@ -59,7 +99,7 @@ MUTANTS: Final = (
         "Rule 47: after a power failure, the fenced producer has the id again.",
         (47,),
         (rewrite(TransactionCoordinator, "init_producer_id", (" and takes_over", " and False")),),
-        world="power",
+        world="power_unsynced",
     ),
     Mutant(
         "read_before_flush",
@@ -67,6 +107,6 @@ MUTANTS: Final = (
         "Rule 47: a schema registry serves an id that a power failure can take back.",
         (47,),
         (rewrite(LeaderReplica, "_note_unflushed", ("if self._log.owes_flush", "if False")),),
-        world="power",
+        world="power_unsynced",
     ),
 )

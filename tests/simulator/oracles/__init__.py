@@ -98,6 +98,9 @@ class Oracles:
         self._decay_seen: dict[tuple[int, TopicIdPartition], int] = {}  # broker epoch before the recovery that found it
         self.faulty_disks: set[int] = set()
         self.power_cuts: set[int] = set()  # brokers that have not opened their logs since a power cut
+        self.has_cut_power = False
+        self.unconfirmed_after_power_cut: set[str] = set()  # partitions whose leader was not presumed complete
+        self.unsynced_runs: set[tuple[int, int]] = set()  # broker and process that have had a replica without syncs
         self._runs: dict[str, int] = {}
         self._was_clean: dict[int, bool] = {}
         self._incarnations: set[bytes] = set()
@@ -408,6 +411,16 @@ class Oracles:
             folders = self.world.broker_properties.get("log.dirs", LOG_DIRS[0]).split(",")
             self._was_clean[node.broker_id] = all(f"{each}/.kafka_cleanshutdown" in node.disk.files for each in folders)
 
+    def may_lose_acked_records(self, node: BrokerNode) -> bool:
+        """True if a power cut is an excuse for this broker: its last process has had a replica without syncs, or an
+        earlier one has left records of such a topic in the page cache."""
+        if (node.broker_id, self.run_of(node.name)) in self.unsynced_runs:
+            return True
+        unwritten = (
+            path for path, file in node.disk.files.items() if path.endswith(".log") and file.data != file.durable
+        )
+        return not all(self.world.syncs(path.split("/")[-2].partition("-")[0]) for path in unwritten)
+
     def run_of(self, name: str) -> int:
         """How many processes this node has had."""
         return self._runs.get(name, 0)
@@ -546,7 +559,8 @@ class Oracles:
     def log_missing(self, node: BrokerNode, partition: TopicIdPartition, known: ReplicaLog) -> None:
         """A broker started without a log that it had before."""
         gone = partition.topic_id in self.metadata.removed or (node.broker_id, partition) in self.metadata.unassigned
-        is_explained = node.broker_id in self.power_cuts or self.world.damage.has_hit(node, self.logs.name(partition))
+        is_new = node.broker_id in self.power_cuts and not known.synced_end  # its folder may not have reached the disk
+        is_explained = is_new or self.world.damage.has_hit(node, self.logs.name(partition))
         if known.batches and not gone and not is_explained:
             self.findings.report(
                 24, f"broker {node.broker_id} started without the log of {self.logs.name(partition)} that it had"
@@ -601,6 +615,8 @@ class Oracles:
         if self.durability is not None:
             self.durability.changed(name, old, new, image)
         self.commits.changed(name, old, new, image, self.now_s)
+        if new.evidence.is_unconfirmed and self.has_cut_power:
+            self.unconfirmed_after_power_cut.add(f"{name}-{new.partition}")
         self.log_oracle.first_epochs[new.topic_id_partition] = new.first_leader_epoch
         committed = self.commits.of(new.topic_id_partition)
         if committed.given_up:

@@ -11,8 +11,9 @@ It sees leaders' high watermarks, and partitions as the controllers have committ
     13  a leader has its epoch in its cache
     19  a replica that lost its disk is not elected
 
-A broker that lost unsynced data (a power cut, a decayed disk) is judged by these rules only from its next registration
-on: until then, the others cannot know of the loss and rightly count on the broker.
+A broker that lost data (a power cut without syncs, a decayed disk) is judged by these rules only from its next
+registration on: until then, the others cannot know of the loss and rightly count on the broker. For a broker that syncs
+all its topics, a power cut excuses nothing.
 """
 
 from __future__ import annotations
@@ -110,7 +111,7 @@ class CommitOracle:
         return max(self.lost_power_in(broker_id), self._lost.get((broker_id, partition), -1))
 
     def lost_power_in(self, broker_id: int) -> int:
-        """The last broker epoch that ended with a power cut."""
+        """The last broker epoch that ended with a power cut without syncs."""
         return self._lost.get((broker_id, None), -1)
 
     def is_bound(self, broker_id: int, partition: TopicIdPartition, image: MetadataImage) -> bool:
@@ -122,8 +123,8 @@ class CommitOracle:
         return registered is None or registered.broker_epoch > lost_in
 
     def disk_lost(self, broker_id: int, broker_epoch: int, now_s: float) -> None:
-        """After a power cut a broker's logs are unknown until it opens them. If no other replica holds the committed
-        records, the guarantee ends: the cluster does not promise to survive this many lost disks."""
+        """After a power cut without syncs, a broker's logs are unknown until it opens them. If no other replica holds
+        the committed records, the guarantee ends: the cluster does not promise to survive this many lost disks."""
         self.lost_data(broker_id, broker_epoch)
         for partition, log in self._logs.on(broker_id):
             log.intact = False

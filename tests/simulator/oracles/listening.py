@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from harness.fake_file_system import FakeFileSystem
@@ -28,6 +29,7 @@ from klamm.broker.replication.leader_replica import LeaderReplica
 from klamm.broker.replication.partition import Partition
 from klamm.broker.replication.partitions import Partitions
 from klamm.broker.replication.produce import Appender
+from klamm.broker.replication.streams import follower_session
 from klamm.controller.state_machine import MetadataStateMachine
 from klamm.proto.errors import ErrorCode, KafkaStorageError
 from klamm.proto.identifiers import ProducerId, TopicIdPartition, TopicPartition
@@ -71,10 +73,13 @@ class _Nodes:
 
     def _cut_power(self, cut_power: Callable[..., None], node: BrokerNode) -> None:
         oracles = self._oracles
-        epoch = node.epoch
+        epoch = max(node.epoch, oracles.registered_epoch(node.broker_id))
+        is_excused = oracles.may_lose_acked_records(node)
         cut_power(node)
         oracles.power_cuts.add(node.broker_id)
-        oracles.commits.disk_lost(node.broker_id, max(epoch, oracles.registered_epoch(node.broker_id)), oracles.now_s)
+        oracles.has_cut_power = True
+        if is_excused:
+            oracles.commits.disk_lost(node.broker_id, epoch, oracles.now_s)
 
     def _flipped(self, _: None, disk: FakeFileSystem, path: str, bit: int) -> None:
         for node in self._oracles.world.brokers.values():
@@ -339,6 +344,8 @@ class _Replicas:
         oracles, broker_id = self._oracles, partition.host.broker_id
         oracles.hosted.add((broker_id, oracles.run_of(f"broker-{broker_id}"), partition.topic_id_partition))
         oracles.logs.names[partition.topic_id_partition] = str(partition)
+        if not oracles.world.syncs(partition.topic):
+            oracles.unsynced_runs.add((broker_id, oracles.run_of(f"broker-{broker_id}")))
         if partition.log.config.compacted:
             oracles.logs.compacted.add(partition.topic_id_partition)
 
@@ -352,11 +359,12 @@ class _Replicas:
 
 
 class _Responses:
-    """Reports produce and fetch requests."""
+    """Reports produce and fetch requests, and the positions that followers send."""
 
     def __init__(self, oracles: Oracles, hooks: Hooks) -> None:
         self._oracles = oracles
         hooks.after(Appender, "append", self._appended)
+        hooks.after(follower_session, "_fill", self._sent_position)
         hooks.after(Reader, "read", self._read)
         hooks.around(ProducerIds, "next_id", self._next_id)
 
@@ -385,28 +393,36 @@ class _Responses:
                     broker_id, str(partition), "produce", request.current_leader_epoch, partition.leader_epoch
                 )
         self._serves(broker_id)
-        if acks != -1:
+        if not acks:
             return
+        check = partial(self._check_acks, appender._partitions, requests, acks)
         if known is not None:
-            self._check_acks(appender._partitions, requests, known)
+            check(known)
         else:
-            outcomes.add_done_callback(
-                lambda done: (
-                    None if done.cancelled() else self._check_acks(appender._partitions, requests, done.result())
-                )
-            )
+            outcomes.add_done_callback(lambda done: None if done.cancelled() else check(done.result()))
 
-    def _check_acks(self, partitions: Partitions, requests: Any, outcomes: Any) -> None:
+    def _check_acks(self, partitions: Partitions, requests: Any, acks: int, outcomes: Any) -> None:
         for request, outcome in zip(requests, outcomes, strict=True):
             partition = partitions.get(request.topic, request.partition)
             if outcome.error is ErrorCode.NONE and partition is not None and outcome.base_offset is not None:
                 last_offset = outcome.base_offset + parse_header(request.records).last_offset_delta
+                self._promised(partitions.broker_id, partition, last_offset + 1)
+                if acks == 1:
+                    continue
                 if partition.topic_id_partition in self._oracles.unclean_elections:
                     committed = self._oracles.metadata.image.partition(*partition.topic_id_partition)
                     if committed is not None and committed.leader_epoch != partition.leader_epoch:
                         continue  # deposed without knowing it, and all of its old ISR has the records
                 whom = f"a producer at broker {partitions.broker_id}"
                 self._oracles.commits.acked(partition.topic_id_partition, last_offset, whom)
+
+    def _sent_position(self, _: None, position: Any, partition: Partition) -> None:
+        self._promised(current_node_id(), partition, partition.log.log_end_offset)
+
+    def _promised(self, broker_id: int, partition: Partition, end_offset: int) -> None:
+        """A leader has acknowledged the records below this offset, or a follower has reported them."""
+        if self._oracles.world.syncs(partition.topic):
+            self._oracles.logs.of(broker_id, partition.topic_id_partition).promise(end_offset)
 
     def _read(self, outcomes: Any, reader: Reader, fetch: Any, *_client: Any, **_named: Any) -> None:
         broker_id = reader._partitions.broker_id

@@ -204,6 +204,13 @@ class LogOracle:
         must be complete. `damaged`: the disk has decayed, so the log may hold anything.
         """
         log = self._logs.of(broker_id, partition)
+        if not damaged and end_offset < log.synced_end:
+            self._report(
+                3,
+                f"broker {broker_id} has acknowledged {self._logs.name(partition)} as synced up to offset "
+                f"{log.synced_end}, and found it up to {end_offset} only",
+            )
+        log.synced_end = min(log.synced_end, end_offset)
         if not damaged and partition not in self._logs.compacted:
             self._check_prefix(broker_id, partition, log, found, end_offset, complete=complete)
         if damaged or partition in self._logs.compacted:

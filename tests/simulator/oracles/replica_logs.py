@@ -56,6 +56,7 @@ class ReplicaLog:
         self.begins_at = start_offset  # nothing before it is known
         self.end_offset = self.highest_end = start_offset
         self.deleted_below = 0  # the highest log start that it ever had, which a crash may make the broker forget
+        self.synced_end = 0  # the broker has told others that all records below this offset are on its disk
         self.intact = True  # False: the disk may have lost some of it, and nobody has checked yet
         self.cut_off: dict[int, Batch] = {}  # truncated by this process: a power cut may bring these back
         self.batches: list[Batch] = []
@@ -76,6 +77,11 @@ class ReplicaLog:
             self._sequences[batch.producer_id, batch.producer_epoch, batch.base_sequence] = batch.base_offset
             self._last[batch.producer_id] = (batch.producer_epoch, batch.last_sequence)
 
+    def promise(self, end_offset: int) -> None:
+        """From now on, no power cut may take a record below this offset."""
+        if self.batches:
+            self.synced_end = max(self.synced_end, min(end_offset, self.end_offset))
+
     def truncate(self, end_offset: int) -> list[Batch]:
         """Removes and returns all batches that reach past `end_offset`."""
         keep = len(self.batches)
@@ -86,6 +92,7 @@ class ReplicaLog:
             self.cut_off.update((batch.base_offset, batch) for batch in cut)
             self.replace(self.batches[:keep])
         self.end_offset = end_offset
+        self.synced_end = min(self.synced_end, end_offset)
         return cut
 
     def bring_back(self, found: Sequence[Batch]) -> None:
@@ -101,7 +108,7 @@ class ReplicaLog:
     def restart(self, offset: int) -> list[Batch]:
         """Empties the log, and lets the next batch start at `offset`; returns the removed batches."""
         cut = self.batches
-        self.deleted_below = 0
+        self.deleted_below = self.synced_end = 0
         self.replace(())
         self.begins_at = self.end_offset = offset
         return cut

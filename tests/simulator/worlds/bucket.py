@@ -83,10 +83,9 @@ class BucketWorld:
     def __init__(self, world: ClusterWorld, hooks: Hooks) -> None:
         self.world, self.bucket, self._hooks = world, world.bucket, hooks
         random = self.random = Random(f"{world.seed} bucket world")
-        self.is_lossy = random.random() < 0.3  # unclean elections and power cuts, and therefore no transactions
+        self.is_lossy = random.random() < 0.3  # unclean elections and no syncs, and therefore no transactions
         self.replicas = min(len(world.brokers), random.choice((1, 2, 2, 2, 3)))
         self.min_isr = 1 if self.is_lossy else min(self.replicas, random.choice((1, 2)))
-        self.power_cuts = 9 if self.is_lossy else self.min_isr - 1
         self.oracle = BucketOracle(world, hooks, may_fork=self.is_lossy)
         self.local = random.choice(({"local.retention.bytes": "300"},) * 2 + ({"local.retention.ms": "500"}, _WHOLE))
         self.flips_bits = random.random() < 0.2  # then tiering stays on: the bucket may have the last intact copy
@@ -118,6 +117,8 @@ class BucketWorld:
         """Starts the nodes, and waits until the brokers serve."""
         world = self.world
         world.broker_properties |= _BROKER_SETTINGS
+        if self.is_lossy:
+            world.turn_syncs_off()
         world.broker_properties["remote.log.backup.retention.ms"] = "100000" if self.keeps_objects else "500"
         world.damage.on_recovered = lambda image: setattr(self.oracle, "image", image)
         world.controller_settings |= _CONTROLLER_SETTINGS
@@ -294,10 +295,8 @@ class BucketWorld:
             node.start()
 
     async def cut_power(self) -> None:
-        if self.power_cuts:
-            self.power_cuts -= 1
-            (node := self.leader(self.random.choice(TOPICS))).cut_power()
-            await self.kill(node)
+        (node := self.leader(self.random.choice(TOPICS))).cut_power()
+        await self.kill(node)
 
     async def pause(self) -> None:
         (node := self.victim()).pause()

@@ -65,6 +65,9 @@ _RANDOM_MODULES: Final = (
     "klamm.client.network.cluster_client",
 )
 _NO_HANDLE: Final = MagicMock()
+NO_SYNCS: Final = "9223372036854775807"
+"""Kafka's default of flush.messages."""
+ALL_TOPICS: Final = "*"
 
 
 class Node:
@@ -182,6 +185,20 @@ class ControllerNode(Node):
 class _BrokerDisk(FakeFileSystem):
     """Stamps files by the clock of whoever writes them. Retention goes by that if a record's time is in the future."""
 
+    def __init__(self, world: ClusterWorld) -> None:
+        super().__init__()
+        self._world = world
+
+    def thread_pool(self, name: str, size: int) -> Callable[[Callable[[], object]], object]:
+        """A sync that a client waits for takes time, so that the power can fail between an append and its sync."""
+        world, start_now = self._world, super().thread_pool(name, size)
+
+        def start(work: Callable[[], object]) -> object:
+            delay_ms = world.sync_random.choice(world.sync_delays_ms)
+            return world.loop.call_later(delay_ms / 1000, work) if delay_ms else start_now(work)
+
+        return start
+
     @property
     def now_ms(self) -> int:
         return time.time_ns() // 1_000_000
@@ -197,7 +214,7 @@ class BrokerNode(Node):
     def __init__(self, world: ClusterWorld, broker_id: int) -> None:
         super().__init__(world, f"broker-{broker_id}", f"10.0.1.{broker_id}")
         self.broker_id = broker_id
-        self.disk = _BrokerDisk()
+        self.disk = _BrokerDisk(world)
         self.server: BrokerServer | None = None
         self.serving = False
         self.is_log_dir_lost = False  # it is started with --log-dir-lost, until a start succeeds
@@ -233,7 +250,7 @@ class BrokerNode(Node):
 
     def replace_disk(self) -> None:
         """Gives the stopped broker an empty disk."""
-        self.disk = _BrokerDisk()
+        self.disk = _BrokerDisk(self.world)
         self.is_log_dir_lost = True
 
     @property
@@ -262,6 +279,9 @@ class ClusterWorld:
         self.random = Random(seed)
         self.disk_random = Random(self.random.getrandbits(64))
         self.network = loop.network = Network(loop, Random(self.random.getrandbits(64)))
+        self.sync_random = Random(f"{seed} syncs")
+        self.sync_delays_ms: tuple[float, ...] = (0.0,)
+        self.unsynced: str | None = None  # see `turn_syncs_off`
         self.transcript = Transcript(loop)
         self.ledger = Ledger(loop)
         self.failures: list[tuple[str, BaseException]] = []
@@ -296,6 +316,20 @@ class ClusterWorld:
         return node
 
     # --- configuration ---------------------------------------------------------------------------------------
+
+    def turn_syncs_off(self, topic: str = ALL_TOPICS) -> None:
+        """Lets the brokers acknowledge without a sync. Call it before they start. Whoever creates a single such topic
+        must give it the `sync_configs`."""
+        self.unsynced = topic
+        if topic == ALL_TOPICS:
+            self.broker_properties["log.flush.interval.messages"] = NO_SYNCS
+
+    def syncs(self, topic: str) -> bool:
+        """True if a record of this topic must be on the disk before it is acknowledged."""
+        return self.unsynced not in (ALL_TOPICS, topic)
+
+    def sync_configs(self, topic: str) -> dict[str, str]:
+        return {"flush.messages": NO_SYNCS} if topic == self.unsynced else {}
 
     def controller_properties(self, node_id: int) -> str:
         voters = ",".join(f"{number}@10.0.0.{number}:{CONTROLLER_PORT}" for number in self.controllers)

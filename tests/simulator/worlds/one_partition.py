@@ -152,9 +152,6 @@ class Broker:
     def unsettled(self, *_: object) -> None:
         """Does nothing: `tick` steps come anyway."""
 
-    def flush_first(self, *_: object) -> None:
-        """Does nothing: `flush` steps come anyway."""
-
     def checkpoint_first(self, partition: Partition) -> None:
         """Writes the checkpoints. The follower's next fetch gets the same answer."""
         run_in_line(partition.log.checkpoint())

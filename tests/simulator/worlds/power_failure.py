@@ -1,8 +1,11 @@
 """A cluster in which all machines lose power, again and again, with everything that their disks had not written.
 
-Records may be lost then, so most oracles do not apply. What must hold is that nothing is given out twice (rule 47):
-no broker epoch, leader epoch or producer id, and no epoch of a transactional producer. A fenced producer stays fenced.
-A record of a topic with flush.messages=1, as the schema registry has, stays once anybody has seen it.
+With the default settings, nothing that was acknowledged may be lost (rule 3, `power_clients.py`), and the partitions
+get leaders while one machine is still dead (rule 37).
+
+If the brokers do not sync, records may be lost. In both cases, nothing is given out twice (rule 47): no broker epoch,
+leader epoch or producer id, and no epoch of a transactional producer. A fenced producer stays fenced. A record of a
+topic with flush.messages=1, as the schema registry has, stays once anybody has seen it.
 """
 
 from __future__ import annotations
@@ -22,25 +25,27 @@ from simulator.faults import image_of
 from simulator.machine.process import Process, current_process
 from simulator.oracles.breach import Findings
 from simulator.oracles.hooks import Hooks
+from simulator.schedule import SYNC_DELAYS_MS
 from simulator.topic_creation import create_topics
 from simulator.worlds.cluster import ClusterWorld, simulate
+from simulator.worlds.power_clients import Writers
 
 RULE: Final = 47
 _ID: Final = "writer"
 _FLUSHED: Final = "flushed"
-_SETTINGS: Final = {
-    "broker.session.timeout.ms": "1000",
-    "unclean.recovery.grace.ms": "300",
-    "unclean.recovery.timeout.ms": "1000",
-}
+_SETTINGS: Final = {"broker.session.timeout.ms": "1000"}
+_SHORT_RECOVERY: Final = {"unclean.recovery.grace.ms": "300", "unclean.recovery.timeout.ms": "1000"}
+_LEADERS_WITHIN_S: Final = 30.0
+"""Replicas that may have lost records would wait 300 s for a dead one."""
 
 
 class PowerFailures:
     """One history. Its clients lose power with the cluster."""
 
-    def __init__(self, world: ClusterWorld, hooks: Hooks) -> None:
+    def __init__(self, world: ClusterWorld, hooks: Hooks, *, syncs: bool) -> None:
         self._world, self._random = world, Random(world.seed)
         self._findings = Findings()
+        self._writers = Writers(world, self._findings.report) if syncs else None
         self._round = 0
         self._given: dict[str, int] = {}  # by what was given out, the round in which it was
         self._producers: list[tuple[ProducerId, ProducerEpoch]] = []  # those that the current process has had
@@ -53,14 +58,20 @@ class PowerFailures:
         hooks.around(LeaderReplica, "_high_watermark_advanced", self._advanced)
 
     async def play(self) -> None:
-        """:raises Breach: something was given out twice."""
-        world, random = self._world, self._random
+        """:raises Breach: something was lost, or given out twice."""
+        world, random, writers = self._world, self._random, self._writers
         world.controller_settings |= _SETTINGS
+        if writers is None:
+            world.turn_syncs_off()
+            world.controller_settings |= _SHORT_RECOVERY
+        else:
+            world.sync_delays_ms = random.choice(SYNC_DELAYS_MS)
         world.broker_properties["broker.heartbeat.interval.ms"] = "250"
         world.start()
         await world.until(lambda: all(broker.serving for broker in world.brokers.values()), "the brokers start")
         factor = len(world.brokers)
         topics = [NewTopic("t", 1, factor), NewTopic(_FLUSHED, 1, factor, topic_configs={"flush.messages": "1"})]
+        topics += [] if writers is None else writers.topics
         await self._in_client(create_topics(world.bootstrap_servers, topics))
         for self._round in range(3):
             for broker in world.brokers.values():
@@ -71,8 +82,15 @@ class PowerFailures:
                 if random.random() < 0.4:
                     for broker in world.brokers.values():
                         broker.disk.write_back()
-            await self._cut_power()
+            if writers is None:
+                self._cut_power()
+            else:
+                await writers.write_until(random.randint(1, 40), self._cut_power)
+                await self._start_all_but_one()
+            await self._start_all()
             await self._check_fenced()
+            if writers is not None:
+                await self._in_client(writers.check())
             self._findings.raise_first()
         assert not world.failures, world.failures
 
@@ -85,13 +103,37 @@ class PowerFailures:
         self._findings.raise_first()
         task.result()
 
-    async def _cut_power(self) -> None:
+    def _cut_power(self) -> None:
         world = self._world
         for broker in world.brokers.values():
             broker.cut_power()
         for controller in world.controllers.values():
             controller.cut_power()
-        world.start()
+
+    async def _start_all_but_one(self) -> None:
+        world = self._world
+        if len(world.brokers) == 1:
+            return
+        dead = self._random.choice(list(world.brokers.values()))
+        for node in world.nodes:
+            if node is not dead:
+                node.start()
+
+        def have_leaders() -> bool:
+            image = image_of(world)
+            survivors = [each for each in world.brokers.values() if each is not dead]
+            replicated = (state for _, state in image.partitions() if len(state.replicas) > 1)
+            return all(each.serving for each in survivors) and all(
+                state.leader not in (None, dead.broker_id) for state in replicated
+            )
+
+        await world.until(have_leaders, f"the partitions get leaders without {dead.name}", _LEADERS_WITHIN_S)
+
+    async def _start_all(self) -> None:
+        world = self._world
+        for node in world.nodes:
+            if not node.running:
+                node.start()
 
         def is_back() -> bool:
             image = image_of(world)
@@ -141,7 +183,7 @@ class PowerFailures:
 
     async def _responded(self, respond: Callable[..., Any], coordinator: Any, request: Any) -> ProducerResult:
         result: ProducerResult = await respond(coordinator, request)
-        if not result.error:
+        if not result.error and request.transactional_id == _ID:
             if isinstance(request, InitProducerIdRequest) and request.producer_id is None:
                 self._fenced += self._producers
                 self._producers = []
@@ -164,15 +206,15 @@ class PowerFailures:
                 )
 
 
-def play(seed: int) -> list[str]:
+def play(seed: int, *, syncs: bool = True) -> list[str]:
     """Runs the history of a seed, with one broker or three, and returns its events.
 
-    :raises Breach: something was given out twice.
+    :raises Breach: something was lost, or given out twice.
     """
 
     async def main(world: ClusterWorld) -> list[str]:
         with world.transcript.attached_to_errors():
-            await PowerFailures(world, hooks).play()
+            await PowerFailures(world, hooks, syncs=syncs).play()
         return world.transcript.lines
 
     hooks = Hooks()

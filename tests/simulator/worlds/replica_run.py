@@ -17,7 +17,9 @@ from klamm.broker.replication.streams.leader_session import HIGH_WATERMARK_DELAY
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import LeaderEpoch, Offset
 from klamm.proto.records.batch import batches, set_offset_and_epoch
+from simulator.schedule import UNSYNCED
 from simulator.worlds import replicas
+from simulator.worlds.cluster import NO_SYNCS
 from simulator.worlds.replicas import ReplicaWorld, SimulatedBroker
 from simulator.worlds.replication_oracles import Oracles, read_log
 
@@ -33,6 +35,7 @@ class Run:
 
     def __init__(self, loop: VirtualLoop, seed: int) -> None:
         self.random = Random(seed)
+        self.syncs = Random(f"{seed} has syncs").random() >= UNSYNCED
         self.cluster = self.make_world(loop)
         self.oracles = self.make_oracles()
         self.running = True
@@ -58,7 +61,7 @@ class Run:
     async def run(self) -> None:
         cluster, random = self.cluster, self.random
         await cluster.start()
-        configs = self.topic_configs()
+        configs = self.topic_configs() | ({} if self.syncs else {"flush_messages": NO_SYNCS})
         cluster.create_topic(TOPIC, [random.sample([1, 2, 3], 3) for _ in range(2)], **configs)
         cluster.loss = random.choice((0.0, 0.0, 0.2))
         cluster.delays_ms = random.choice((cluster.delays_ms, (0.2, 1.0, 30.0), (1.0, 20.0, 150.0)))
@@ -100,6 +103,9 @@ class Run:
             await random.choice(stopped).start()
         elif kind == "stop" and running:
             await random.choice(running).stop()
+        elif kind == "power" and running and self.syncs:
+            for broker in random.sample(running, random.choice((1, len(running)))):
+                await broker.cut_power(has_synced=True)
         elif kind == "power" and running:
             await self._cut_power(random.choice(running))
         elif kind == "cut":
@@ -117,13 +123,13 @@ class Run:
         elif kind == "preferred":
             cluster.elect_preferred()
         elif kind == "reassign":
-            # Never to a single replica: a power cut may empty that one without breaking any promise.
+            # Never to a single replica: without syncs, a power cut may empty that one and break no promise.
             cluster.reassign(TOPIC, random.randrange(2), random.sample([1, 2, 3], random.choice((2, 3))))
         elif kind == "min_isr":
             cluster.configure(TOPIC, {"min.insync.replicas": random.choice(("1", "2", "3", None))})
 
     async def _cut_power(self, victim: SimulatedBroker) -> None:
-        """Rule 19: the broker may lose what it acked, as long as another member of each partition's ISR does not."""
+        """Rule 19: without syncs, the broker may lose what it acked, as long as another member of each ISR does not."""
         others = {
             broker.broker_id
             for broker in self.cluster.brokers.values()

@@ -179,9 +179,11 @@ class SimulatedBroker:
         await log_manager.shutdown(clean=False)
         self.disk.crash()
 
-    async def cut_power(self) -> None:
-        """Like `kill`, but data that was not synced to the disk may be lost."""
-        self.lost_data_in_epoch = self.epoch
+    async def cut_power(self, *, has_synced: bool = False) -> None:
+        """Like `kill`, but data that was not synced to the disk may be lost. If the broker `has_synced` all that it
+        acknowledged, the oracles do not excuse any loss."""
+        if not has_synced:
+            self.lost_data_in_epoch = self.epoch
         await self.kill()
         self.disk.power_cut(self.cluster.random)
 

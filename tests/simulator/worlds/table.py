@@ -8,6 +8,7 @@ import math
 import multiprocessing
 from collections.abc import Callable, Sequence
 from concurrent.futures import ProcessPoolExecutor
+from functools import partial
 from typing import Final, NamedTuple
 
 from simulator.oracles.breach import Breach
@@ -84,6 +85,7 @@ WORLDS: Final = {
     "programs": World(lambda seed: sdk_programs.play(seed).story, rate=0.2),
     "recovery": World(recovery.play, rate=0.2),
     "power": World(power_failure.play, rate=0.2),
+    "power_unsynced": World(partial(power_failure.play, syncs=False), rate=0.1),
     "restore": World(lambda seed: restore.play(seed).story, rate=0.1),
 }
 
