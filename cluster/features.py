@@ -24,7 +24,9 @@ Earlier versions can read a merged object, but after `klamm recover` they may go
 """
 KEPT_MARKS_VERSION: Final = 36
 """From this level on, AlterConfigs also keeps `klamm.delays.paused` and `delay.topic.id` if it does not name them."""
-METADATA_VERSION: Final = MERGED_OBJECTS_VERSION
+SYNCED_LEADERS_VERSION: Final = 37
+"""From this level on, a late replica gives up the records that a power cut has kept its leader from syncing."""
+METADATA_VERSION: Final = SYNCED_LEADERS_VERSION
 """The newest level that this release supports."""
 
 UNKNOWN_FORMAT: Final = (

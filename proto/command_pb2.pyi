@@ -503,6 +503,7 @@ class LogElection(_message.Message):
     CONFLICTING_REPLICAS_FIELD_NUMBER: _builtins.int
     HAS_COMPLETE_REPLICA_FIELD_NUMBER: _builtins.int
     UNCLEAN_FIELD_NUMBER: _builtins.int
+    LAST_LEADER_LOST_POWER_FIELD_NUMBER: _builtins.int
     topic_id: _builtins.bytes
     partition: _builtins.int
     partition_epoch: _builtins.int
@@ -511,6 +512,8 @@ class LogElection(_message.Message):
     """a replica that is presumed complete was among those compared"""
     unclean: _builtins.bool
     """committed records may be lost: only if somebody has asked for that"""
+    last_leader_lost_power: _builtins.bool
+    """it has all that it committed, but others may have later records of its epoch"""
     @_builtins.property
     def isr(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """the replicas that have the best log; the first one leads"""
@@ -532,10 +535,11 @@ class LogElection(_message.Message):
         conflicting_replicas: _abc.Iterable[_builtins.int] | None = ...,
         has_complete_replica: _builtins.bool = ...,
         unclean: _builtins.bool = ...,
+        last_leader_lost_power: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["conflicting_replicas", b"conflicting_replicas", "has_complete_replica", b"has_complete_replica", "isr", b"isr", "partition", b"partition", "partition_epoch", b"partition_epoch", "topic_id", b"topic_id", "unclean", b"unclean", "uncompared_replicas", b"uncompared_replicas"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["conflicting_replicas", b"conflicting_replicas", "has_complete_replica", b"has_complete_replica", "isr", b"isr", "last_leader_lost_power", b"last_leader_lost_power", "partition", b"partition", "partition_epoch", b"partition_epoch", "topic_id", b"topic_id", "unclean", b"unclean", "uncompared_replicas", b"uncompared_replicas"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -273,6 +273,8 @@ class PartitionChange:
         old = self.partition
         if self.comparison is None:
             return old.evidence.complete_leader_epoch
+        if self.comparison.last_leader_lost_power:
+            return NO_LEADER_EPOCH
         last = old.last_known_leader
         return (
             old.last_led_epoch

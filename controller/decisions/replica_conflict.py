@@ -7,7 +7,7 @@
 
 A conflict that stands deposes nobody again. The records of a replica that was not compared count as committed if no
 replica was presumed complete, or if they disprove that presumption: the replica in question had appended them as
-leader.
+leader, and has not lost power before it could sync them.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Decides for one partition without a leader: elect the best log now, or wait, and for whom (rule 37, KIP-966).
 
 A replica is *presumed complete* if it is in the ELR, and nothing shows that it lacks records: neither a high watermark,
-nor a record that it has appended as leader. While some replica has not answered, the best log among the others is
-elected
+nor a record that it has appended as leader, unless a power cut explains that. While some replica has not answered, the
+best log among the others is elected
 
     if one of them is presumed complete     after `grace_ms`, because a restarted broker cannot see every loss
     else, if all may have lost power     after `timeout_ms`
@@ -12,7 +12,7 @@ elected
 
 A broker that had not synced all that it acknowledged leaves the ELR when it comes back from a power failure, so one
 that never comes back stays there. That is why its place in the ELR counts for nothing if those that were in sync with
-it have lost power in this way.
+it have lost power.
 
 The time counts from the last replica that answered. All replicas with the elected log go straight into the ISR. A
 partition whose leader was deposed has been going on without the brokers that are down, and does not wait for them.
@@ -78,12 +78,29 @@ class Leaderless:
     away: Logs  # of replicas that have answered, and are not active
     failed: AbstractSet[BrokerId] = frozenset()  # their logs cannot be written to
     shunned: AbstractSet[int] = frozenset()  # lead only if no replica with the same log can
+    unclean_starts: AbstractSet[BrokerId] = frozenset()  # have lost power, or may lack records for another reason
     lost_power: AbstractSet[BrokerId] = frozenset()  # and were in sync when the ELR's brokers were last heard from
     successors: Sequence[BrokerId] = ()  # those that the last leader must give way to
     is_alive: Callable[[BrokerId], bool] = lambda _: False
     may_be_unclean: bool = False
     grace_ms: int = GRACE_MS
     timeout_ms: int = TIMEOUT_MS
+
+    @property
+    def last_leader_lost_power(self) -> bool:
+        """True if the last leader has all that it committed, but may lack later records that it appended.
+
+        Followers copy records before their leader has synced them. After an unclean start, a broker is still eligible
+        only if it had synced all that it acknowledged.
+        """
+        partition = self.partition
+        last = partition.last_known_leader
+        return (
+            last is not None
+            and last in self.unclean_starts
+            and last in partition.eligible_leader_replicas
+            and self.live.has_restarted(last, partition)
+        )
 
     def decide(self) -> Choice | Wait:
         """Elects, or says what to wait for."""
@@ -118,7 +135,8 @@ class Leaderless:
         )
         complete = [replica for replica in partition.eligible_leader_replicas if agreed.get(replica, -1) >= committed]
         last = partition.last_known_leader
-        if last in complete and best.last_epoch == partition.last_led_epoch and agreed[last] < best.log_end_offset:
+        should_have_best = best.last_epoch == partition.last_led_epoch and not self.last_leader_lost_power
+        if last in complete and should_have_best and agreed[last] < best.log_end_offset:
             complete.remove(last)
         if not complete and not partition.evidence.is_deposed:
             wait = self._wait_for_holders()

@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
+from ...cluster.features import SYNCED_LEADERS_VERSION
 from ...cluster.image import MetadataImage, PartitionImage, TopicImage
 from ...cluster.problems import Finding, Problems
 from ...proto.command_pb2 import Command, DeposeLeadersCommand, ElectByLogsCommand, ElectLeadersCommand
@@ -291,7 +292,7 @@ class UncleanRecovery:
         The metadata cannot tell this: while the ISR is large enough, it forgets those that leave it.
         """
         partition = vacancy.partition
-        unclean = {replica for replica, answer in vacancy.answers.items() if answer.is_unclean_start}
+        unclean = _unclean_starts(vacancy)
         for eligible in partition.eligible_leader_replicas:
             then = self._last_heard.get(eligible, self._image)
             state = then.partition(partition.topic_id, partition.partition)
@@ -334,6 +335,7 @@ class UncleanRecovery:
             away,
             failed,
             shunned=shunned,
+            unclean_starts=_unclean_starts(vacancy),
             lost_power=self._lost_power(vacancy),
             successors=successors,
             may_be_unclean=config.unclean_leader_election_enable,
@@ -359,6 +361,8 @@ class UncleanRecovery:
             conflicting_replicas=choice.conflicting,
             has_complete_replica=choice.has_complete_replica,
             unclean=choice.is_unclean,
+            last_leader_lost_power=self._image.metadata_version >= SYNCED_LEADERS_VERSION
+            and leaderless.last_leader_lost_power,
         )
         message = what_was_chosen(choice, leaderless.logs)
         vacancy.result = None if message is None else (choice.isr[0], message)
@@ -392,3 +396,7 @@ class UncleanRecovery:
             message = why_it_is_unreachable(self._reachability.cut_off_from(broker_id, self._image.brokers))
             findings.append(Finding(ProblemKind.LEADER_UNREACHABLE, message, broker_id=broker_id))
         self._problems.update(self, findings)
+
+
+def _unclean_starts(vacancy: _Vacancy) -> set[BrokerId]:
+    return {replica for replica, answer in vacancy.answers.items() if answer.is_unclean_start}

@@ -48,11 +48,16 @@ class Scene(ComparedLogs):
             self.cluster.fence(broker_id)
         return self
 
-    def start(self, logs: Mapping[int, pb.ReplicaLog], *, is_clean: bool = True, wiped: bool = False) -> None:
-        """New processes of these brokers register, describe their logs and are unfenced, one after the other."""
+    def start(
+        self, logs: Mapping[int, pb.ReplicaLog], *, is_clean: bool = True, wiped: bool = False, has_synced: bool = False
+    ) -> None:
+        """New processes of these brokers register, describe their logs and are unfenced, one after the other.
+
+        Without `is_clean`, they have lost power. With `has_synced`, their logs are complete all the same.
+        """
         cluster = self.cluster
         for broker_id, log in logs.items():
-            killed = cluster.epoch(broker_id) if is_clean else None
+            killed = cluster.epoch(broker_id) if is_clean or has_synced else None
             assert not cluster.register(broker_id, killed_epoch=killed, log_dir=wiped, log_dir_lost=wiped).error_code
             (self.lost_power.discard if is_clean else self.lost_power.add)(broker_id)
             self.answer({broker_id: log})
@@ -540,6 +545,24 @@ def test_a_late_replica_does_not_yield_records_that_the_leader_has_appended_and_
     scene.start({2: log_of(9)})
     scene.refuse(2, log_of(9), 5, leader_hw=7)
     assert (scene.state, scene.cluster.partition("a").conflicting_replicas) == ((1, [1, 3]), (2,))
+
+
+@pytest.mark.rules("37")
+def test_a_last_leader_is_complete_without_the_records_that_a_power_cut_has_kept_it_from_syncing() -> None:
+    scene = Scene().stop(3, 2, 1)
+    scene.start({1: log_of(5), 3: log_of(7)}, is_clean=False, has_synced=True)
+    scene.wait(GRACE_MS)
+    assert (scene.state, scene.kinds) == ((3, [3]), [])
+
+
+@pytest.mark.rules("37")
+def test_a_late_replica_yields_records_that_a_power_cut_has_kept_the_leader_from_syncing() -> None:
+    scene = Scene().stop(3, 2, 1)
+    scene.start({1: log_of(5), 3: log_of(5)}, is_clean=False, has_synced=True)
+    scene.wait(GRACE_MS)
+    scene.start({2: log_of(9)}, is_clean=False, has_synced=True)
+    scene.refuse(2, log_of(9), 5, leader_hw=7)
+    assert (scene.state, scene.must_keep(2)) == ((1, [1, 3]), False)
 
 
 def test_a_late_replica_yields_records_of_a_leader_before_the_last_one() -> None:
