@@ -71,7 +71,7 @@ class BrokerHeartbeat(_message.Message):
     want_shutdown: _builtins.bool
     want_fence: _builtins.bool
     unclean_start: _builtins.bool
-    """its logs were not known to be complete when it started, as after a power failure"""
+    """it has lost power, or its logs were not known to be complete when it started"""
     @_builtins.property
     def problems(self) -> _problems_pb2.ProblemReport:
         """in the first heartbeat of a stream, and then only if they have changed"""

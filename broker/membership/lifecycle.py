@@ -153,12 +153,15 @@ class BrokerLifecycle:
         previous_broker_epoch: BrokerEpoch | None,
         *,
         killed_broker_epoch: BrokerEpoch | None = None,
+        may_have_lost_power: bool = False,
         on_registered: Callable[[BrokerEpoch], Awaitable[None]] | None = None,
     ) -> str:
         """Waits for an active controller, registers and begins to send heartbeats. Returns the id of the cluster.
 
         :param previous_broker_epoch: the broker's last epoch if it was shut down cleanly, and otherwise None (KIP-966).
         :param killed_broker_epoch: the broker's last epoch if it was not shut down cleanly, but its logs are complete.
+        :param may_have_lost_power: True even if the logs are complete. The controllers then do not wait without limit
+            for a broker that may have lost power together with this one (rule 37).
         :param on_registered: awaited after every registration, before the new epoch is used.
         :raises DuplicateBrokerRegistrationError: another running process has this id
         :raises InconsistentClusterIdError: the log folder belongs to another cluster
@@ -166,7 +169,7 @@ class BrokerLifecycle:
         """
         self._registration = registration
         self._on_registered = on_registered
-        self._is_unclean_start = previous_broker_epoch is None and killed_broker_epoch is None
+        self._is_unclean_start = previous_broker_epoch is None and (killed_broker_epoch is None or may_have_lost_power)
         self._enter(BrokerState.STARTING)
         cluster_id = await self._register(previous_broker_epoch, killed_broker_epoch)
         self._task = start_task(self._run(), name="broker-heartbeats", on_fatal=self._on_fatal)

@@ -102,6 +102,7 @@ class LogDirs:
         # A process may be killed when it has closed some of them.
         marked = _common([manager.marked_broker_epoch for manager in used]) if is_known else None
         self.killed_broker_epoch: Final = marked if self.previous_broker_epoch is None else None
+        self.may_have_lost_power: Final = any(manager.may_have_lost_power for manager in used)
 
     # -- identity
 

@@ -162,6 +162,8 @@ class LogManager:
         """
         self.marked_broker_epoch: BrokerEpoch | None = None
         """The same, but also if that process has stopped cleanly."""
+        self.may_have_lost_power = False
+        """True if the last process did not stop cleanly, and nothing shows that the machine has kept running."""
 
     @classmethod
     def open(
@@ -219,6 +221,7 @@ class LogManager:
                 shared or SharedParts.of(config),
             )
             manager._load(log_config_of or (lambda _: UNKNOWN_CONFIG), on_progress, marked, others)
+            manager.may_have_lost_power = not manager.was_clean and not marked.kept_power
             if marked_epoch is not None and (manager.was_clean or manager.killed_broker_epoch is not None):
                 run_marker.write(marked_epoch)
                 manager.marked_broker_epoch = marked_epoch
@@ -583,6 +586,7 @@ class LogManager:
             self.was_clean,
             kept_power=marked.kept_power,
             committed=None if files.is_checked_lost else Offset(0),
+            synced_acks=marked.broker_epoch is not None and not marked.may_be_unsynced,
             sync_may_have_failed=marked.is_missing and not self.was_clean,
         )
         checkpoints = (*(other.known for other in others), known)

@@ -39,6 +39,7 @@ class LastRun(NamedTuple):
     latest_epoch: EpochEntry | None = None
     committed: Offset | None = Offset(0)  # the end of the committed records; None: the checkpoints are lost
     state_version: StateVersion | None = None
+    synced_acks: bool = False  # it synced every record before it acknowledged it
     sync_may_have_failed: bool = False  # then the page cache may have bytes that will never reach the disk
 
 

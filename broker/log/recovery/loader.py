@@ -11,7 +11,8 @@ A start has four steps. `start_table.py` makes the decisions in each of them.
 
 If a sync may have failed, the batches beyond the recovery point are then written again (`unsynced_tail.py`).
 
-A log that was cut may be short, so the broker reports its last stop as unclean (rule 19).
+A log that was cut may be short, so the broker reports its last stop as unclean (rule 19). The exception is the
+half-written end that a power cut leaves after a run that synced all it acknowledged.
 """
 
 from __future__ import annotations
@@ -204,6 +205,7 @@ class LogLoader:
         self._scanned: dict[int, ScannedSegment] = {}  # by base offset
         self._aborts_loaded: set[int] = set()
         self._shortening: Shortening | None = None
+        self._may_lack_acked_records = False
 
     def load(self) -> LogParts:
         """Recovers the log, and returns its parts."""
@@ -224,7 +226,7 @@ class LogLoader:
             self._end_offset = start
         end = Offset(self._end_offset)
         if (was_at := max(offsets[SNAPSHOT_SUFFIX][-1:] + offsets[SUMMARY_SUFFIX][-1:], default=0)) > end:
-            self._shorten(f"there are files for offset {was_at}")
+            self._shorten(f"there are files for offset {was_at}", may_be_unsynced=True)
         rows = SegmentList(segments)
         self._aborted.segments_recovered(partial(self._snapshots.aborts_in, self._replay, rows))
         is_synced = last_run.clean and (rows.active.base_offset not in self._scanned or end == last_run.recovery_point)
@@ -251,7 +253,7 @@ class LogLoader:
             end,
             end if ranges else recovery_point,  # or a later start might take the damage for that of a power cut
             self._state,
-            self._shortening,
+            self._shortening if self._may_lack_acked_records else None,
             self._epochs.is_owed,
             epochs_unsynced=not is_synced and bool(self._epochs.on_disk),
             damage=FoundDamage(scanned_ranges, unknown_from, aborts_unknown, DAMAGE_FILE in self._files.names),
@@ -564,7 +566,9 @@ class LogLoader:
         if not is_torn and self._set_aside is not None:
             reached = max(self._end_offset, self._segments[-1].base_offset)
             self._set_aside(self._place, Tail(self._segments[index:], position, end_offset, reached))
-        self._shorten(f"it was cut at offset {end_offset} ({reason})", drops_records=not is_torn)
+        self._shorten(
+            f"it was cut at offset {end_offset} ({reason})", drops_records=not is_torn, may_be_unsynced=is_torn
+        )
         self._remove(dropped)
         del self._segments[index + 1 :]
         if position < segment.size:
@@ -580,7 +584,17 @@ class LogLoader:
         is_longer = parse_header(rest).size_bytes > segment.size - position
         return is_longer and not self._is_bit_flip(segment, position, segment.size)
 
-    def _shorten(self, reason: str, *, drops_records: bool = False, uncertain_from: int | None = None) -> None:
+    def _shorten(
+        self,
+        reason: str,
+        *,
+        drops_records: bool = False,
+        uncertain_from: int | None = None,
+        may_be_unsynced: bool = False,
+    ) -> None:
+        """Notes that the log was longer. `may_be_unsynced` is True if a power cut during an append explains that."""
+        if not (may_be_unsynced and self._last_run.synced_acks and self._unsynced_from is not None):
+            self._may_lack_acked_records = True
         if self._shortening is None:
             self._shortening = Shortening(reason, drops_records)
         if uncertain_from is not None:

@@ -94,6 +94,27 @@ def test_a_run_that_synced_all_is_trusted_after_power_cuts(seed: int) -> None:
 
 @pytest.mark.rules("19")
 @pytest.mark.parametrize("seed", SEEDS)
+def test_a_batch_that_the_power_cut_has_torn_before_its_sync_does_not_end_the_trust(seed: int) -> None:
+    disk = FakeFileSystem()
+    _, log = running(disk)
+    append(log, b"not acknowledged")
+    disk.overwrite(LOG, disk.contents()[LOG][:-5])
+    disk.power_cut(Random(seed))
+    manager = opened(disk)
+    assert (manager.killed_broker_epoch, manager.may_have_lost_power) == (7, True)
+
+
+@pytest.mark.rules("19")
+def test_a_torn_batch_ends_the_trust_if_the_checkpoint_knows_it_as_synced() -> None:
+    disk = FakeFileSystem()
+    manager, _ = running(disk)
+    run_in_line(manager.checkpoint())
+    disk.overwrite(LOG, disk.contents()[LOG][:-5])
+    assert epoch_after_power_cut(disk, 0) is None
+
+
+@pytest.mark.rules("19")
+@pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("flush_messages", [None, 2])
 def test_one_log_without_syncs_clears_the_flag_for_the_rest_of_the_run(seed: int, flush_messages: int | None) -> None:
     disk = FakeFileSystem()
