@@ -172,7 +172,7 @@ MUTANTS: Final = (
         "The recovery point advances without a sync of the data before it.",
         "Rule 18: recovery does not check the data before this point.",
         (18, 19, 3),
-        (rewrite(Flusher, "_sync", ("await asyncio.to_thread(self._file_system.sync, descriptor)", "pass")),),
+        (rewrite(Flusher, "_plan_segment", ("partial(self._file_system.sync, descriptor)", "lambda: None")),),
         prefer=("power",),
     ),
     Mutant(
@@ -182,6 +182,7 @@ MUTANTS: Final = (
         (19, 3, 18),
         (rewrite(PartitionLog, "close", ("self.flusher.flush_now(self.log_end_offset)", "pass")),),
         prefer=("power", "operator"),
+        syncs=False,
     ),
     Mutant(
         "recreated_topic_takes_the_folder",

@@ -40,7 +40,7 @@ MUTANTS: Final = (
             rewrite(
                 Appender,
                 "_append",
-                ("if acks != ACKS_ALL or state.high_watermark >= required:", "if True:"),
+                ("must_wait = state.high_watermark < required", "must_wait = False"),
             ),
         ),
     ),

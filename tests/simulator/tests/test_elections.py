@@ -15,7 +15,7 @@ from simulator.damage.copies import BROKER_FOLDER
 from simulator.faults import image_of, reconnect
 from simulator.oracles.sight import problems_of, replicas
 from simulator.run import run_script
-from simulator.worlds.cluster import BrokerNode, ClusterWorld
+from simulator.worlds.cluster import ALL_TOPICS, BrokerNode, ClusterWorld
 
 GRACE_S = 2.0
 SETTINGS = {
@@ -145,7 +145,7 @@ def test_the_operator_resolves_a_conflict_that_an_election_finds_in_a_late_repli
         await start(world, [late.broker_id, *other_ids])
         await world.until(lambda: late.broker_id in state_of(world).conflicting_replicas, "the conflict is found")
 
-    outcome = run_script(script, controller_settings=SETTINGS | blackout.CONTROLLER_SETTINGS)
+    outcome = run_script(script, unsynced=ALL_TOPICS, controller_settings=SETTINGS | blackout.CONTROLLER_SETTINGS)
     assert "unclean t-0" in outcome.transcript
 
 

@@ -14,7 +14,7 @@ from klamm.client.structs import ClusterInfo
 from klamm.proto.errors import KafkaError
 from klamm.proto.identifiers import TopicPartition
 from simulator.topic_creation import create_topics
-from simulator.worlds.cluster import ClusterWorld, simulate
+from simulator.worlds.cluster import NO_SYNCS, ClusterWorld, simulate
 from simulator.worlds.reported_problems import as_client, flip_bit, problems_of, seen_at_broker_1, start
 
 
@@ -64,7 +64,9 @@ def test_verify_compares_all_replicas_and_names_a_broker_that_is_down() -> None:
 @pytest.mark.rules("44")
 def test_a_failed_log_is_reported_even_if_it_is_the_only_replica() -> None:
     async def write(world: ClusterWorld) -> None:
-        topic = NewTopic("alone", replica_assignments={0: [2]}, topic_configs={"flush.ms": "100"})
+        topic = NewTopic(
+            "alone", replica_assignments={0: [2]}, topic_configs={"flush.messages": NO_SYNCS, "flush.ms": "100"}
+        )
         await create_topics(world.bootstrap_servers, [topic])
         async with AsyncProducer(bootstrap_servers=world.bootstrap_servers) as producer:
             await producer.send_and_wait("alone", b"record")

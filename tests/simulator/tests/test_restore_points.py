@@ -30,7 +30,7 @@ from klamm.deploy.node.restore import _describe
 from klamm.proto.identifiers import TopicPartition
 from klamm.proto.restores import RESTORES
 from simulator.worlds.bucket_backup import Cluster, numbered, run
-from simulator.worlds.cluster import ClusterWorld, simulate
+from simulator.worlds.cluster import NO_SYNCS, ClusterWorld, simulate
 from simulator.worlds.restore import as_client, empty_cluster, machine_of, play, restore_points_of, start
 from simulator.worlds.tiered_topic import TIERED, T
 
@@ -156,7 +156,7 @@ def test_settings_permissions_and_offsets_come_back_and_a_topic_without_copies_i
 @pytest.mark.job("recovery")
 def test_records_that_a_power_cut_has_replaced_do_not_come_back_from_an_earlier_tail() -> None:
     async def scenario(it: Cluster) -> None:
-        await it.create(on=2)
+        await it.create({"flush.messages": NO_SYNCS}, on=2)
         await it.write(range(20))
         await it.back_up()
         it.world.disk_random = Mock(random=lambda: 0.0, randint=min)  # the files stay, without their unsynced data

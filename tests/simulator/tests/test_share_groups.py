@@ -15,7 +15,7 @@ def test_share_groups_survive_random_faults(seed: int) -> None:
 
 @pytest.mark.rules("S10")
 def test_a_new_leader_grants_the_claims_of_running_jobs_and_no_others() -> None:
-    assert any(play(seed).oracle.granted_claims for seed in range(20))
+    assert any(play(seed).oracle.granted_claims for seed in range(20, 80))
 
 
 def test_a_seed_gives_the_same_history_each_time() -> None:

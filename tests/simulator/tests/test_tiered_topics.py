@@ -34,7 +34,8 @@ from klamm.proto.problems_pb2 import ProblemKind
 from klamm.proto.records.batch import batches
 from simulator.damage.lost_quorum import recover, recover_from_brokers
 from simulator.machine.bucket import SimulatedBucket
-from simulator.worlds.tiered_topic import KEPT, T, Tiered, with_topic
+from simulator.worlds.cluster import NO_SYNCS
+from simulator.worlds.tiered_topic import KEPT, TIERED, T, Tiered, with_topic
 
 EPOCH_POSITION: Final = 12  # of the leader epoch in a batch; the CRC does not cover it
 
@@ -201,7 +202,7 @@ def test_a_leader_that_has_lost_uploaded_records_goes_on_after_them() -> None:
         await it.write(1)
         assert it.leader.log.log_start_offset == 20 and await it.read() == list(range(21))
 
-    with_topic(scenario, {"remote.storage.enable": "true"}, brokers=1)
+    with_topic(scenario, {"remote.storage.enable": "true", "flush.messages": NO_SYNCS}, brokers=1)
 
 
 @pytest.mark.rules("17")
@@ -216,7 +217,7 @@ def test_a_power_cut_does_not_cost_the_producers_of_the_history() -> None:
         await asyncio.sleep(5)
         assert it.leader.log.log_start_offset > 0 and len(it.leader.log.producer_states) == 2
 
-    with_topic(scenario, brokers=1)
+    with_topic(scenario, TIERED | {"flush.messages": NO_SYNCS}, brokers=1)
 
 
 def test_the_copy_of_a_compacted_topic_does_not_grow() -> None:

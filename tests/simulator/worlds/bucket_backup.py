@@ -28,7 +28,11 @@ class Cluster:
         return await as_client(self.world, work())
 
     async def create(self, settings: dict[str, str] | None = None, name: str = "t", on: int | None = None) -> None:
-        topic = NewTopic(name, 1, 1, {}, settings or {}) if on is None else NewTopic(name, -1, -1, {0: [on]})
+        topic = (
+            NewTopic(name, 1, 1, {}, settings or {})
+            if on is None
+            else NewTopic(name, -1, -1, {0: [on]}, settings or {})
+        )
         await self.admin(lambda admin: admin.create_topics([topic]))
 
     async def write(self, numbers: range, topic: str = "t", *, in_one_batch: bool = False) -> None:
