@@ -14,7 +14,7 @@ from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from ..proto.identifiers import NONE_ID
-from ..proto.problems import EVENT_KINDS, by_importance, declared_traits, traits_of
+from ..proto.problems import EVENT_KINDS, by_importance, declared_traits
 from ..proto.problems_pb2 import Problem, ProblemKind, ProblemReport
 from ..proto.severity import EVENT_IS_RECENT_MS
 from .clock import Clock
@@ -181,7 +181,7 @@ class Problems:
 def bounded_report(problems: Iterable[Problem], count_max: int) -> ProblemReport:
     """Returns a report with the most important problems, which counts the others."""
     ordered = by_importance(problems)
-    left_out = Counter(traits_of(problem).is_fault for problem in ordered[count_max:])
+    left_out = Counter(problem.traits.is_fault for problem in ordered[count_max:])
     return ProblemReport(problems=ordered[:count_max], faults_left_out=left_out[True], notices_left_out=left_out[False])
 
 

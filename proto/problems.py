@@ -13,9 +13,6 @@ from .problems_pb2 import Problem, ProblemKind, ProblemTraits
 from .severity import Severity as Severity
 from .turns import in_turns
 
-_FIRST_NOTICE: Final = 32
-"""If a kind is neither declared here nor described by its node, a lower number makes it a fault."""
-
 CRITICAL: Final = Severity.CRITICAL
 WARNING: Final = Severity.WARNING
 INFO: Final = Severity.INFO
@@ -36,8 +33,8 @@ class Urgency(NamedTuple):
         return f"docs/{self.section}"
 
 
-_UNKNOWN: Final = Urgency(WARNING, "operations/troubleshooting.md#what-the-status-says")
 _FAULTS: Final = {
+    ProblemKind.UNKNOWN_PROBLEM: Urgency(WARNING, "operations/troubleshooting.md#what-the-status-says"),
     ProblemKind.DAMAGED: Urgency(WARNING, "internals/durability.md#damaged-records-are-repaired"),
     ProblemKind.UNREPAIRABLE: Urgency(CRITICAL, "internals/durability.md#damaged-records-are-repaired"),
     ProblemKind.CONFLICT: Urgency(CRITICAL, "internals/durability.md#records-that-were-set-aside"),
@@ -108,19 +105,19 @@ _EVENTS: Final = {
     ProblemKind.SET_ASIDE_DROPPED: Urgency(INFO, "internals/durability.md#records-that-were-set-aside"),
     ProblemKind.RECORDS_GIVEN_UP: Urgency(INFO, "internals/durability.md#damaged-records-are-repaired"),
 }
-URGENCIES: Final = {ProblemKind.UNKNOWN_PROBLEM: _UNKNOWN, **_FAULTS, **_NOTICES, **_EVENTS}
+URGENCIES: Final = {**_FAULTS, **_NOTICES, **_EVENTS}
 EVENT_KINDS: Final = frozenset({*_EVENTS, ProblemKind.SET_ASIDE})
 """They are over when they are reported. Setting records aside is an event, and a check also finds them later."""
 
 
 def is_fault(kind: int) -> bool:
-    """Returns True if this version declares the kind as a fault. For another node's problem, use `traits_of`."""
-    return kind in _FAULTS if kind and kind in URGENCIES else kind < _FIRST_NOTICE
+    """Returns True if this version declares the kind as a fault. For another node's problem, read its `traits`."""
+    return kind in _FAULTS
 
 
 def declared_traits(kind: ProblemKind.ValueType) -> ProblemTraits:
     """Returns what a node sends with each problem of a kind."""
-    urgency = URGENCIES.get(kind, _UNKNOWN)
+    urgency = URGENCIES[kind]
     return ProblemTraits(
         name=kind_name(kind),
         is_fault=is_fault(kind),
@@ -130,15 +127,10 @@ def declared_traits(kind: ProblemKind.ValueType) -> ProblemTraits:
     )
 
 
-def traits_of(problem: Problem) -> ProblemTraits:
-    """Returns how a problem describes itself. One from an older node does not, and is judged by its number."""
-    return problem.traits if problem.HasField("traits") else declared_traits(problem.kind)
-
-
 def severity_of(problem: Problem) -> Severity:
     """Returns the severity of a problem. One that only a newer version knows counts as a warning."""
     try:
-        return Severity(traits_of(problem).severity)
+        return Severity(problem.traits.severity)
     except ValueError:
         return WARNING
 
@@ -147,12 +139,12 @@ def by_importance(problems: Iterable[Problem]) -> list[Problem]:
     """Orders problems for a bounded list: faults first, and then so that no kind, group or topic hides the others."""
     by_severity = sorted(problems, key=lambda problem: severity_of(problem).rank)
     in_order = in_turns(by_severity, "kind", "group_id", "topic")
-    return sorted(in_order, key=lambda problem: not traits_of(problem).is_fault)
+    return sorted(in_order, key=lambda problem: not problem.traits.is_fault)
 
 
 def kind_name(kind: ProblemKind.ValueType) -> str:
     """Returns the name of a kind in JSON and in the labels of metrics, such as "damaged"."""
-    return ProblemKind.Name(kind if kind in ProblemKind.values() else ProblemKind.UNKNOWN_PROBLEM).lower()
+    return ProblemKind.Name(kind).lower()
 
 
 def retention_warnings(queue: str, deleted: int, *, is_expiring: bool) -> list[str]:

@@ -156,9 +156,7 @@ class _ProblemKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ProblemKi
     """an operator has discarded damaged offsets that no replica had"""
 
 class ProblemKind(_ProblemKind, metaclass=_ProblemKindEnumTypeWrapper):
-    """problems.py declares what each kind is. A number belongs to one kind for good.
-    A reader of 0.1.0 takes the numbers below 32 for faults, so new faults take the free ones among those first.
-    """
+    """problems.py declares what each kind is. A number belongs to one kind for good."""
 
 UNKNOWN_PROBLEM: ProblemKind.ValueType  # 0
 DAMAGED: ProblemKind.ValueType  # 1
@@ -365,7 +363,7 @@ class Problem(_message.Message):
     """the group that the message names, if any; a very long id is cut"""
     @_builtins.property
     def traits(self) -> Global___ProblemTraits:
-        """missing from a node of 0.1.0"""
+        """so that a reader need not know the kind"""
 
     def __init__(
         self,

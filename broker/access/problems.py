@@ -8,7 +8,6 @@ from ...cluster.image import MetadataImage, TopicImage
 from ...cluster.problems import GROUP_ID_LENGTH_MAX
 from ...proto.broker_pb2 import HiddenTopics
 from ...proto.identifiers import NONE_ID
-from ...proto.problems import traits_of
 from ...proto.problems_pb2 import Problem, ProblemReport
 
 
@@ -39,7 +38,7 @@ def hide_groups(report: ProblemReport, sees_group: Callable[[str], bool] | None)
 
 def _hidden_message(problem: Problem, resource: str) -> str:
     """Names the kind of problem, which is all that a user for monitoring has to go by."""
-    return f"It reports {traits_of(problem).name} for a {resource} that you may not describe. Ask a user who may."
+    return f"It reports {problem.traits.name} for a {resource} that you may not describe. Ask a user who may."
 
 
 def count_hidden_topic(hidden: HiddenTopics, image: MetadataImage, topic: TopicImage) -> None:

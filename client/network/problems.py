@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from ...proto import problems_pb2 as pb
 from ...proto.identifiers import NONE_ID
 from ...proto.links import LinkMap, broken_links_message
-from ...proto.problems import severity_of, traits_of
+from ...proto.problems import declared_traits, severity_of
 from ..structs import HiddenTopics, Problem, ProblemList
 
 if TYPE_CHECKING:
@@ -53,8 +53,8 @@ def problem_list(
     has_active = quorum is not None and quorum.active_controller_id != NONE_ID
     unheard = collected.unheard_brokers if has_active else ()
     return ProblemList(
-        faults=tuple(_problem(problem) for problem in problems if traits_of(problem).is_fault),
-        notices=tuple(_problem(problem) for problem in problems if not traits_of(problem).is_fault),
+        faults=tuple(_problem(problem) for problem in problems if problem.traits.is_fault),
+        notices=tuple(_problem(problem) for problem in problems if not problem.traits.is_fault),
         events=tuple(map(_problem, sorted(joined("events"), key=lambda event: event.time_ms))),
         faults_left_out=max(collected.faults_left_out, sum(report.faults_left_out for report in direct.values())),
         notices_left_out=max(collected.notices_left_out, sum(report.notices_left_out for report in direct.values())),
@@ -74,6 +74,7 @@ def _link_problems(links: LinkMap) -> list[pb.Problem]:
     return [
         pb.Problem(
             kind=pb.ProblemKind.LINK_BROKEN,
+            traits=declared_traits(pb.ProblemKind.LINK_BROKEN),
             partition=NONE_ID,
             broker_id=NONE_ID if source.is_controller else source.node_id,
             controller_id=source.node_id if source.is_controller else NONE_ID,
@@ -87,7 +88,7 @@ def _link_problems(links: LinkMap) -> list[pb.Problem]:
 
 
 def _problem(problem: pb.Problem) -> Problem:
-    traits = traits_of(problem)
+    traits = problem.traits
     return Problem(
         kind=traits.name,
         message=problem.message,

@@ -9,7 +9,7 @@ from harness.fake_clock import FakeClock
 from klamm.cluster.problems import EVENTS_MAX, MESSAGE_LENGTH_MAX, PROBLEMS_MAX, Finding, Problems
 from klamm.cluster.process.monitoring.metrics import text_of
 from klamm.cluster.process.monitoring.problem_metrics import problem_families
-from klamm.proto.problems import URGENCIES, is_fault, kind_name
+from klamm.proto.problems import URGENCIES, is_fault
 from klamm.proto.problems_pb2 import ProblemKind
 from klamm.proto.severity import EVENT_IS_RECENT_MS, Severity
 
@@ -46,10 +46,6 @@ def test_a_report_is_bounded_and_notices_never_push_out_a_fault() -> None:
     ] * PROBLEMS_MAX
     assert (report.faults_left_out, report.notices_left_out) == (7, PROBLEMS_MAX)
     assert [each.partition for each in report.events] == list(range(PROBLEMS_MAX - EVENTS_MAX, PROBLEMS_MAX))
-
-
-def test_a_kind_of_a_newer_version_has_a_name_and_is_a_fault() -> None:
-    assert (kind_name(ProblemKind.ValueType(31)), is_fault(31)) == ("unknown_problem", True)
 
 
 def test_metrics_count_all_problems_even_those_that_a_report_leaves_out() -> None:

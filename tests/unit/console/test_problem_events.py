@@ -12,7 +12,7 @@ from klamm.console.watch.problem_events import problem_events, with_last_known
 from klamm.console.watch.view import ClusterView
 from klamm.proto import problems_pb2 as pb
 from klamm.proto.controller_pb2 import DescribeQuorumResponse
-from klamm.proto.problems import kind_name
+from klamm.proto.problems import declared_traits, kind_name
 from klamm.proto.problems_pb2 import ProblemKind
 from klamm.proto.severity import Severity
 
@@ -88,6 +88,7 @@ def test_every_kind_is_explained(kind: str) -> None:
 
 
 def from_controllers(kind: int, *controller_ids: int, traits: pb.ProblemTraits | None = None) -> ProblemList:
+    traits = traits or declared_traits(kind)
     problems = [
         pb.Problem(kind=ProblemKind.ValueType(kind), message="Look.", broker_id=-1, controller_id=number, traits=traits)
         for number in controller_ids

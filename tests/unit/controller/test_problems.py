@@ -79,7 +79,7 @@ def test_a_single_controller_is_noted_only_under_several_brokers() -> None:
     assert own.current() == []
 
 
-def test_the_share_of_a_broker_has_each_kind_even_if_an_older_broker_sends_it_last() -> None:
+def test_the_share_of_a_broker_has_each_kind_even_if_the_broker_sends_it_last() -> None:
     ids = range(1, 21)
     sent = ProblemReport(
         problems=[*[Problem(kind=ProblemKind.JOBS_EXPIRE)] * 99, Problem(kind=ProblemKind.CERTIFICATE_NOT_RENEWED)],

@@ -12,6 +12,7 @@ from klamm.client.structs import Problem, ProblemList
 from klamm.proto import problems_pb2 as pb
 from klamm.proto.broker_pb2 import DescribeClusterResponse
 from klamm.proto.controller_pb2 import DescribeQuorumResponse
+from klamm.proto.problems import declared_traits
 from klamm.proto.severity import Severity
 
 DAMAGED = Problem("damaged", "Offsets 5 to 9 are damaged.", "orders", 0, broker_id=2)
@@ -22,7 +23,8 @@ def status(reported: ProblemList) -> ClusterStatus:
 
 
 def sent(message: str, *, broker_id: int = -1, controller_id: int = -1) -> pb.Problem:
-    return pb.Problem(kind=pb.DAMAGED, message=message, broker_id=broker_id, controller_id=controller_id)
+    traits = declared_traits(pb.DAMAGED)
+    return pb.Problem(kind=pb.DAMAGED, traits=traits, message=message, broker_id=broker_id, controller_id=controller_id)
 
 
 @pytest.mark.rules("44")
@@ -119,23 +121,6 @@ def test_an_unknown_kind_is_shown_as_it_describes_itself(number: int, is_fault: 
 def test_an_unknown_severity_counts_as_a_warning() -> None:
     (notice,) = received(pb.Problem(traits=pb.ProblemTraits(severity="dire"))).notices
     assert notice.severity is Severity.WARNING
-
-
-@pytest.mark.rules("44")
-@pytest.mark.parametrize(
-    ("number", "name", "is_fault", "severity"),
-    [
-        (22, "disk_is_full", True, Severity.CRITICAL),
-        (40, "single_controller", False, Severity.INFO),
-        (0, "unknown_problem", True, Severity.WARNING),
-    ],
-)
-def test_a_problem_of_an_older_node_is_judged_by_its_number(
-    number: int, name: str, is_fault: bool, severity: Severity
-) -> None:
-    reported = received(pb.Problem(kind=pb.ProblemKind.ValueType(number)))
-    (problem,) = reported.faults if is_fault else reported.notices
-    assert (problem.kind, problem.severity) == (name, severity)
 
 
 def test_no_kind_and_no_group_takes_all_lines_of_the_status() -> None:
