@@ -14,11 +14,11 @@ import shutil
 import struct
 import sys
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from typing import Final, NamedTuple, Protocol
 
 from ...proto.records.batch import Buffer
+from .thread_group import ThreadGroup
 
 _BOOT_ID: Final = "/proc/sys/kernel/random/boot_id"
 _SET_FILE_LOCK: Final = 37
@@ -177,7 +177,7 @@ class RealFileSystem:
             os.close(descriptor)
 
     def thread_pool(self, name: str, size: int) -> Callable[[Callable[[], object]], object]:
-        return ThreadPoolExecutor(size, name).submit
+        return ThreadGroup(name, size).run
 
     def status(self, path: str) -> FileStatus | None:
         try:

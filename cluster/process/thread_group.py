@@ -1,0 +1,38 @@
+"""Threads for many short calls, such as syncs. A `ThreadPoolExecutor` makes each of those cost two thirds more."""
+
+from __future__ import annotations
+
+import weakref
+from collections.abc import Callable
+from queue import SimpleQueue
+from threading import Thread
+
+Work = Callable[[], object]
+
+
+class ThreadGroup:
+    """Starts up to `size` threads when they are needed. They end when nothing refers to the group any more."""
+
+    def __init__(self, name: str, size: int) -> None:
+        self._name = name
+        self._threads_left = size
+        self._queue: SimpleQueue[Work | None] = SimpleQueue()
+        self._idle: list[None] = []  # one for each thread that has finished its work, and has not been given more
+        weakref.finalize(self, self._queue.put, None)
+
+    def run(self, work: Work) -> None:
+        """Has a thread call `work`, which must not raise. Only one thread may call this."""
+        if self._idle:
+            self._idle.pop()
+        elif self._threads_left:
+            Thread(target=_serve, args=(self._queue, self._idle), name=self._name, daemon=True).start()
+            self._threads_left -= 1
+        self._queue.put(work)
+
+
+def _serve(queue: SimpleQueue[Work | None], idle: list[None]) -> None:
+    while (work := queue.get()) is not None:
+        work()
+        del work  # an idle thread must keep nothing alive
+        idle.append(None)
+    queue.put(None)  # for the next thread
