@@ -23,7 +23,8 @@ MUTANTS: Final = (
         "Rule 3: if all machines lose power, it may lead without acknowledged records.",
         (3,),
         (rewrite(Partition, "holds_position_back", ("return owes_flush", "return False")),),
-        world="power",
+        damage=("blackout",),
+        syncs=True,
     ),
     Mutant(
         "acks_1_answered_before_sync",
