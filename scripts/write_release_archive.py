@@ -3,7 +3,8 @@
     PYTHONPATH=tests .venv/bin/python scripts/write_release_archive.py 1.2.3
 
 The archive has the folders of three secure nodes, one of which was killed, and the cluster's bucket and a backup.
-It goes into tests/releases, with the baseline of the gRPC contracts and the checksums of both.
+It goes into tests/releases, with the baseline of the gRPC contracts and the checksums of both. The archive of a build
+that is no release is named after the level at which it writes, as in metadata-version-36.
 
 tests/integration/recovery/test_releases.py states what an archive contains, so change both files together. The archives
 of earlier releases stay as they are, and the test must go on expecting from each what it was written with.
@@ -80,6 +81,7 @@ def create_topics_and_users(cluster: LocalCluster, admin: Admin) -> None:
             NewTopic("payments", 1, 3, topic_configs=FOREVER),
             NewTopic("jobs", 1, 3, topic_configs=FOREVER),
             NewTopic("history", 1, 3, topic_configs=TIERED),
+            NewTopic("readings", 1, 3, topic_configs=TIERED),
         ]
     )
     admin.ensure_queue("workers", topics=["jobs"], attempts=7)
@@ -99,13 +101,20 @@ def write_records(cluster: LocalCluster, admin: Admin, login: Login) -> None:
             producer.send("jobs", job).get(WAIT_S)
         producer.send("history", b"tiered").get(WAIT_S)
         producer.send("prices", b"4", b"rice").get(WAIT_S)  # the newest segment is never compacted
+        for count, reading in enumerate((b"cold", b"mild", b"warm", b"hot"), 1):  # later uploads merge the earlier ones
+            producer.send("readings", reading).get(WAIT_S)
+            wait_for_upload(cluster, admin, "readings", count)
 
-    def is_only_in_the_bucket() -> bool:
-        (first_on_disk,) = admin.list_offsets({TopicPartition("history", 0): FIRST_ON_DISK}).values()
-        return first_on_disk.offset == 1
-
-    cluster.wait_until(is_only_in_the_bucket, timeout_s=WAIT_S, what="the upload of the tiered record")
+    wait_for_upload(cluster, admin, "history", 1)
     cluster.wait_until(lambda: first_offset(login, "prices") == 2, timeout_s=WAIT_S, what="the compaction")
+
+
+def wait_for_upload(cluster: LocalCluster, admin: Admin, topic: str, end_offset: int) -> None:
+    def is_only_in_the_bucket() -> bool:
+        (first_on_disk,) = admin.list_offsets({TopicPartition(topic, 0): FIRST_ON_DISK}).values()
+        return first_on_disk.offset == end_offset
+
+    cluster.wait_until(is_only_in_the_bucket, timeout_s=WAIT_S, what=f"the upload of {topic}")
 
 
 def first_offset(login: Login, topic: str) -> int:
@@ -258,18 +267,18 @@ def add_checksum(file: Path) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description="Write the archive and the gRPC baseline of a release.")
-    parser.add_argument("version", help="such as 1.2.3")
+    parser.add_argument("name", help="such as 1.2.3 or metadata-version-36")
     arguments = parser.parse_args()
-    if not re.fullmatch(r"\d+\.\d+\.\d+", arguments.version):
-        parser.error(f"the version must look like 1.2.3, not {arguments.version}")
-    archive = RELEASES / f"{arguments.version}.tar.xz"
+    if not re.fullmatch(r"\d+\.\d+\.\d+|metadata-version-\d+", arguments.name):
+        parser.error(f"the name must look like 1.2.3 or metadata-version-36, not {arguments.name}")
+    archive = RELEASES / f"{arguments.name}.tar.xz"
     if archive.exists():
         raise SystemExit(f"{archive.name} exists, and the archive of a release is never rewritten.")
 
     with tempfile.TemporaryDirectory(prefix="klamm-") as folder:
         write_cluster(Path(folder))
         packed = pack(Path(folder))
-    baseline = RELEASES / f"{arguments.version}.binpb"
+    baseline = RELEASES / f"{arguments.name}.binpb"
     grpc_contracts.record(grpc_contracts.CONTRACTS, baseline)
     archive.write_bytes(packed)
     for file in (archive, baseline):

@@ -1,4 +1,7 @@
-"""Chooses the commit from which rolling_upgrade.py starts."""
+"""The previous release: the only earlier build that a node must be able to run beside.
+
+The rolling upgrade and the check of the contracts between nodes both start from it.
+"""
 
 from __future__ import annotations
 
@@ -6,32 +9,35 @@ import subprocess
 from pathlib import Path
 from typing import Final
 
-from benchmarks.builds import PRODUCT
+import pytest
 
-FIRST_ARCHIVE: Final = "tests/releases/0.1.0.tar.xz"
+PREVIOUS_RELEASE: Final = "tests/releases/PREVIOUS_RELEASE"
+"""The file with the full hash of its commit."""
 
 
 def earlier_build(repository: Path) -> str:
-    """Returns the tag of the previous release. If there is none, returns the commit that wrote the first archive.
+    """Returns the commit of the previous release, or skips the test if the clone lacks it.
 
-    A tag of the current commit does not count, or a release would be tested against itself.
-    If a shallow clone has neither, this returns its oldest commit. It then prints a line for the summary of CI, as it
-    does if the product has not changed since the archive.
+    :raises LookupError: a later commit has been released. The current commit does not count, or a release would be
+        tested against itself.
     """
-    if tag := _git(repository, "describe", "--tags", "--abbrev=0", "--match", "v[0-9]*", "HEAD^"):
-        return tag
-    commit = _git(repository, "log", "-1", "--format=%H", "--", FIRST_ARCHIVE)
-    if not commit:
-        raise LookupError(f"git knows no earlier build in {repository}. Run this test in a clone, with its history.")
-    if _git(repository, "rev-parse", "--is-shallow-repository") == "true":
-        print("NOT TESTED: this shallow clone may lack the previous release. Run: git fetch --unshallow --tags")
-    elif not _git(repository, "diff", "--name-only", commit, "--", *PRODUCT):
-        print("NOT TESTED: nodes of two versions, because the product has not changed since the archive of 0.1.0")
+    commit = (repository / PREVIOUS_RELEASE).read_text(encoding="ascii").strip()
+    if _git(repository, "cat-file", "-t", commit) != "commit":
+        pytest.skip(f"this clone lacks the previous release, {commit}. Run: git fetch --unshallow")
+    if later := _git(repository, "tag", "--list", "v[0-9]*", "--merged", "HEAD^", "--no-merged", commit):
+        raise LookupError(f"{PREVIOUS_RELEASE} is outdated. Write the commit of the newest of these into it: {later}")
     return commit
+
+
+def copy_contracts(repository: Path, commit: str, folder: Path) -> None:
+    """Writes the `.proto` files of a commit into a folder."""
+    for path in _git(repository, "ls-tree", "--name-only", commit, "proto/").splitlines():
+        if path.endswith(".proto"):
+            (folder / Path(path).name).write_text(_git(repository, "show", f"{commit}:{path}"), encoding="utf-8")
 
 
 def _git(repository: Path, *arguments: str) -> str:
     """Returns the output of git, which is empty if it finds nothing."""
     return subprocess.run(
-        ["git", *arguments], cwd=repository, capture_output=True, text=True, check=False
+        ["git", *arguments], cwd=repository, capture_output=True, encoding="utf-8", check=False
     ).stdout.strip()

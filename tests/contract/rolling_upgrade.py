@@ -1,12 +1,11 @@
 """A cluster of an earlier build becomes one of this build, node by node, and goes back, while every client works.
 
-At the end it becomes one of this build permanently, and metadata.version is raised. Once, brokers and controllers share
-their processes, and once they do not.
+At the end it becomes one of this build permanently, the upgrade is finalized, and every node restarts once more.
+Once, brokers and controllers share their processes, and once they do not.
 
     .ci/run upgrade
 
-The earlier build is the previous release, or the commit of the first archive while there is none (earlier_build.py).
-The variable BEFORE names another commit.
+The earlier build is the previous release (earlier_build.py). The variable BEFORE names another commit.
 
 No acked record is lost, duplicated or reordered, committed offsets stay, and no client drops a record. A transaction is
 open during each exchange, and ends as its producer wants. pytest does not find this file by itself, because it installs
@@ -27,6 +26,7 @@ from contract.earlier_build import earlier_build
 from contract.kafka_clients import NEVER_FENCED_ALIVE
 from contract.open_transactions import OpenTransactions
 from contract.share_consumers import accept, send, worker
+from harness.klamm_command import run_klamm
 from harness.waiting import WAIT_MS, WAIT_S
 from klamm.client import Admin, NewTopic, ShareConsumer
 from klamm.cluster.features import METADATA_VERSION
@@ -80,11 +80,22 @@ def join_queue(cluster: LocalCluster) -> ShareConsumer:
     return ShareConsumer("jobs", group_id="jobs", bootstrap_servers=cluster.bootstrap_servers)
 
 
-def raise_the_level(cluster: LocalCluster) -> None:
+def finalize(cluster: LocalCluster) -> None:
+    """Raises the level between two new topics, so that the controllers store one in each way."""
     with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
         admin.create_topics([NewTopic("jobs", 1, 3)])
         admin.update_features(METADATA_VERSION)
         assert admin.describe_cluster().metadata_version == METADATA_VERSION
+        admin.create_topics([NewTopic("finalized", 1, 3)])
+
+
+def check_the_finalized_cluster(cluster: LocalCluster) -> None:
+    with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
+        assert admin.describe_cluster().metadata_version == METADATA_VERSION
+        assert {"jobs", "finalized"} <= set(admin.list_topics())
+    cluster.wait_until(lambda: cluster.describe().healthy, timeout_s=WAIT_S, what="a healthy cluster")
+    verified = run_klamm("verify", "--bootstrap-servers", cluster.bootstrap_servers)
+    assert verified.returncode == 0, verified.stdout + verified.stderr
 
 
 def check_share_groups(cluster: LocalCluster) -> None:
@@ -118,12 +129,15 @@ def test_nodes_are_exchanged_one_by_one_and_back(before: Path, nodes: Sequence[i
                 exchange(cluster, node)
             print(f"node {node} is {'old' if node in versions.old else 'new'}", flush=True)
             load.wait_for_progress()
-        raise_the_level(cluster)
+        finalize(cluster)
         load.wait_for_progress()
         check_share_groups(cluster)
-        with transactions.one():
+        for node in dict.fromkeys(nodes):  # each one opens what it has stored at both levels
+            with transactions.one():
+                exchange(cluster, node)
             load.wait_for_progress()
         transactions.check()
         load.stop_and_check()
+        check_the_finalized_cluster(cluster)
         for producer in load.producers:
             assert not producer.doubtful, f"the producer of {producer.topic} gave up {len(producer.doubtful)} records"

@@ -1,12 +1,14 @@
-"""The rolling upgrade starts from the right commit, before and after the first release."""
+"""The checks of compatibility start from the commit that one file names."""
 
 from __future__ import annotations
 
+import re
 import subprocess
 from pathlib import Path
 
 import pytest
-from contract.earlier_build import earlier_build
+from contract.earlier_build import PREVIOUS_RELEASE, earlier_build
+from harness.repository import ROOT
 
 pytestmark = pytest.mark.job("tools")
 
@@ -26,38 +28,29 @@ def commit(repository: Path, name: str, content: str = "") -> str:
     return git(repository, "rev-parse", "HEAD")
 
 
-def test_it_is_the_archive_until_there_is_a_previous_release(tmp_path: Path) -> None:
+def test_the_file_has_a_full_hash() -> None:
+    assert re.fullmatch(r"[0-9a-f]{40}\n", (ROOT / PREVIOUS_RELEASE).read_text())
+
+
+def test_the_file_must_follow_a_release_from_the_next_commit_on(tmp_path: Path) -> None:
     git(tmp_path, "init")
-    commit(tmp_path, "tests/releases/0.1.0.tar.xz")
-    recorded_again = commit(tmp_path, "tests/releases/0.1.0.tar.xz", "another format")
-    commit(tmp_path, "fix.py")
-    assert earlier_build(tmp_path) == recorded_again
+    first = commit(tmp_path, "feature.py")
+    commit(tmp_path, PREVIOUS_RELEASE, first)
+    released = commit(tmp_path, "fix.py")
+    git(tmp_path, "tag", "v1.2.3")
+    assert earlier_build(tmp_path) == first
 
-    git(tmp_path, "tag", "v0.1.0")
-    assert earlier_build(tmp_path) == recorded_again
+    commit(tmp_path, "later.py")
+    with pytest.raises(LookupError, match=r"is outdated.* v1\.2\.3"):
+        earlier_build(tmp_path)
 
-    commit(tmp_path, "tests/releases/0.2.0.tar.xz")
-    git(tmp_path, "tag", "v0.2.0")
-    assert earlier_build(tmp_path) == "v0.1.0"
+    commit(tmp_path, PREVIOUS_RELEASE, released)
+    assert earlier_build(tmp_path) == released
 
 
-def test_a_squashed_history_says_that_it_has_no_other_build(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_shallow_clone_skips_and_says_why(tmp_path: Path) -> None:
     git(tmp_path, "init")
-    squashed = commit(tmp_path, "tests/releases/0.1.0.tar.xz")
-    commit(tmp_path, "docs/index.md")
-    assert earlier_build(tmp_path) == squashed
-    assert "NOT TESTED: " in capsys.readouterr().out
-
-    commit(tmp_path, "fix.py")
-    assert earlier_build(tmp_path) == squashed
-    assert not capsys.readouterr().out
-
-
-def test_a_shallow_clone_uses_its_oldest_commit_and_says_so(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    git(tmp_path, "init")
-    commit(tmp_path, "tests/releases/0.1.0.tar.xz")
-    oldest = commit(tmp_path, "fix.py")
-    commit(tmp_path, "feature.py")
-    git(tmp_path, "clone", "--depth=2", tmp_path.as_uri(), "shallow")
-    assert earlier_build(tmp_path / "shallow") == oldest
-    assert "NOT TESTED: " in capsys.readouterr().out
+    commit(tmp_path, PREVIOUS_RELEASE, commit(tmp_path, "feature.py"))
+    git(tmp_path, "clone", "--depth=1", tmp_path.as_uri(), "shallow")
+    with pytest.raises(pytest.skip.Exception, match="git fetch --unshallow"):
+        earlier_build(tmp_path / "shallow")

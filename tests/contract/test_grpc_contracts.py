@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import shutil
 from pathlib import Path
 
 import pytest
-from contract.grpc_contracts import CONTRACTS, breaking_changes, record
-from harness.repository import RELEASES
+from contract.earlier_build import copy_contracts, earlier_build
+from contract.grpc_contracts import CONTRACTS, broken_between_nodes, broken_for_good, record
+from harness.repository import RELEASES, ROOT
 
 pytestmark = pytest.mark.job("tools")
 
@@ -21,10 +23,45 @@ service Shop { rpc Buy(Order) returns (Receipt); }
 
 
 @pytest.mark.job("slow")
-def test_nothing_that_a_release_has_promised_is_broken() -> None:
-    broken = {baseline.stem: breaking_changes(CONTRACTS, baseline) for baseline in RELEASES.glob("*.binpb")}
-    assert "0.1.0" in broken
+def test_clients_and_stored_messages_fit_every_baseline() -> None:
+    broken = {baseline.stem: broken_for_good(CONTRACTS, baseline) for baseline in RELEASES.glob("*.binpb")}
+    assert broken.keys() >= {"metadata-version-35", "metadata-version-36"}
     assert not any(broken.values()), f"See 'Compatibility' in CONTRIBUTING.md: {broken}"
+
+
+@pytest.mark.job("slow")
+def test_messages_between_nodes_fit_the_previous_release(tmp_path: Path) -> None:
+    copy_contracts(ROOT, earlier_build(ROOT), tmp_path)
+    record(tmp_path, tmp_path / "previous.binpb")
+    assert broken_between_nodes(CONTRACTS, tmp_path / "previous.binpb") == [], "See 'Compatibility' in CONTRIBUTING.md."
+
+
+@pytest.mark.parametrize(
+    ("file", "message", "may_go"),
+    [
+        ("replication", "HighWatermarksResponse", True),
+        ("controller", "BrokerHeartbeat", True),
+        ("controller", "DescribeQuorumResponse", False),  # clients call it
+        ("links", "LinkEnd", False),  # clients get it inside other messages
+        ("raft", "Voter", False),  # it is stored
+        ("rounds", "RoundTail", False),
+        ("broker", "ListOffsetsResponse", False),
+    ],
+)
+def test_a_reserved_field_may_go_only_between_nodes(tmp_path: Path, file: str, message: str, may_go: bool) -> None:
+    for each in CONTRACTS.glob("*.proto"):
+        shutil.copy(each, tmp_path)
+    source = tmp_path / f"{file}.proto"
+    text = source.read_text()
+    opening = f"message {message} {{"
+    assert opening in text
+    source.write_text(text.replace(opening, f"{opening} bool unused = 999;"))
+    baseline = tmp_path / "baseline.binpb"
+    record(tmp_path, baseline)
+
+    source.write_text(text.replace(opening, f"{opening} reserved 999;"))
+    assert broken_between_nodes(tmp_path, baseline) == []
+    assert list(dict(broken_for_good(tmp_path, baseline))) == ([] if may_go else ["FIELD_NO_DELETE"])
 
 
 @pytest.fixture(scope="module")
@@ -52,7 +89,10 @@ def example_baseline(tmp_path_factory: pytest.TempPathFactory) -> Path:
 )
 def test_a_breaking_change_is_noticed(example_baseline: Path, tmp_path: Path, old: str, new: str, rule: str) -> None:
     (tmp_path / "shop.proto").write_text(EXAMPLE.replace(old, new))
-    assert rule in dict(breaking_changes(tmp_path, example_baseline))
+    assert rule in dict(broken_for_good(tmp_path, example_baseline))
+    if new != "reserved 2;":
+        between_nodes = rule.replace("FIELD_NO_DELETE", "FIELD_NO_DELETE_UNLESS_NUMBER_RESERVED")
+        assert between_nodes in dict(broken_between_nodes(tmp_path, example_baseline))
 
 
 def test_additions_pass(example_baseline: Path, tmp_path: Path) -> None:
@@ -68,4 +108,5 @@ def test_additions_pass(example_baseline: Path, tmp_path: Path) -> None:
         extended = extended.replace(declaration, f"{declaration} {addition}")
     (tmp_path / "shop.proto").write_text(extended)
     (tmp_path / "stock.proto").write_text('syntax = "proto3"; package shop; message Item {}')
-    assert breaking_changes(tmp_path, example_baseline) == []
+    assert broken_for_good(tmp_path, example_baseline) == []
+    assert broken_between_nodes(tmp_path, example_baseline) == []

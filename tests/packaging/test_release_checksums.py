@@ -7,6 +7,8 @@ import re
 
 from harness.repository import RELEASES, ROOT
 
+BEFORE_RELEASES = ("metadata-version-35", "metadata-version-36")
+"""The archives of development builds, whose data must stay readable too."""
 FILES = [*RELEASES.glob("*.tar.xz"), *RELEASES.glob("*.binpb")]
 
 
@@ -18,7 +20,6 @@ def test_the_files_of_each_release_are_unchanged() -> None:
 
 def test_each_release_in_the_changelog_has_its_files() -> None:
     changelog = (ROOT / "CHANGELOG.md").read_text(encoding="utf-8")
-    versions = re.findall(r"^## \[?(\d+\.\d+\.\d+)", changelog, re.MULTILINE)
-    assert "0.1.0" in versions
-    expected = {version + suffix for version in versions for suffix in (".tar.xz", ".binpb")}
+    published = re.findall(r"^## \[(\d+\.\d+\.\d+)\] - \d", changelog, re.MULTILINE)
+    expected = {name + suffix for name in (*BEFORE_RELEASES, *published) for suffix in (".tar.xz", ".binpb")}
     assert {file.name for file in FILES} == expected, "See 'Release' in CONTRIBUTING.md."

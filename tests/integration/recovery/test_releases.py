@@ -1,4 +1,4 @@
-"""Today's code reads the folders, the bucket and the backup that each release has written.
+"""Today's code reads the folders, the bucket and the backup that earlier builds have written.
 
 scripts/write_release_archive.py writes the archives. What they contain is spelled out here and not imported, so that
 it cannot change with the code. If a test fails, see "Compatibility" in CONTRIBUTING.md, and leave the archive alone.
@@ -32,6 +32,8 @@ from klamm.deploy.machine.security_files import create_secrets, user_folder, wri
 from klamm.proto.errors import TopicAuthorizationFailedError
 
 ARCHIVES = sorted(RELEASES.glob("*.tar.xz"))
+LEVELS = {"metadata-version-35": 35, "metadata-version-36": 36}
+"""The metadata.version at which each archive was written."""
 CENTURY_MS = 100 * 365 * 86_400_000
 SETTINGS = {
     "log.retention.ms": -1,
@@ -61,11 +63,12 @@ pytestmark = pytest.mark.parametrize("archive", ARCHIVES, ids=lambda path: path.
 
 def test_a_cluster_starts_from_the_folders_of_a_release(archive: Path, tmp_path: Path) -> None:
     with new_cluster(archive, tmp_path, "node-", "quorum-", "bucket") as cluster:
-        check_content(cluster, [*ORDERS, LAST_ORDER])
+        check_content(archive, cluster, [*ORDERS, LAST_ORDER])
         login = admin_login(cluster)
         assert b"open" in [record.value for record in read(login, "payments", "read_uncommitted")]
         with Admin(**login) as admin:
             kinds = {group.group_id: group.type for group in admin.list_consumer_groups(complete=True)}
+            assert admin.describe_cluster().metadata_version == level_of(archive)  # a start finalizes nothing
         assert kinds.items() >= GROUPS.items()
         for node in cluster.layout.brokers:
             assert not UNREADABLE.findall(node.log_path.read_text(encoding="utf-8"))
@@ -75,13 +78,13 @@ def test_the_bucket_of_a_release_is_restored(archive: Path, tmp_path: Path) -> N
     cluster = new_cluster(archive, tmp_path, "bucket")
     cluster.restore_from_bucket(timeout_s=WAIT_S)
     with cluster:
-        check_content(cluster, [*ORDERS, LAST_ORDER])
+        check_content(archive, cluster, [*ORDERS, LAST_ORDER])
 
 
 def test_the_backup_of_a_release_is_restored(archive: Path, tmp_path: Path) -> None:
     with new_cluster(archive, tmp_path, "backup") as cluster:
         klamm(cluster, "restore", str(tmp_path / "backup"))
-        check_content(cluster, ORDERS)
+        check_content(archive, cluster, ORDERS)
 
 
 def test_the_script_does_not_overwrite_the_archive_of_a_release(archive: Path) -> None:
@@ -92,6 +95,10 @@ def test_the_script_does_not_overwrite_the_archive_of_a_release(archive: Path) -
     assert done.returncode == 1
     assert "is never rewritten" in done.stderr
     assert archive.read_bytes() == content
+
+
+def level_of(archive: Path) -> int:
+    return LEVELS[archive.name.removesuffix(".tar.xz")]
 
 
 def new_cluster(archive: Path, folder: Path, *prefixes: str) -> LocalCluster:
@@ -133,7 +140,7 @@ def read(login: Login, topic: str, isolation_level: str = "read_committed") -> l
     return sorted(records, key=lambda record: (record.partition, record.offset))
 
 
-def check_content(cluster: LocalCluster, orders: list[Any]) -> None:
+def check_content(archive: Path, cluster: LocalCluster, orders: list[Any]) -> None:
     login = admin_login(cluster)
     cluster.wait_until(lambda: cluster.describe().healthy, timeout_s=WAIT_S)
     with Admin(**login) as admin:
@@ -142,6 +149,8 @@ def check_content(cluster: LocalCluster, orders: list[Any]) -> None:
         check_groups(admin)
         check_queue(cluster, admin, login)
         check_settings_and_users(admin, login)
+    if level_of(archive) >= 36:  # its bucket has these records in a merged object
+        assert [record.value for record in read(login, "readings")] == [b"cold", b"mild", b"warm", b"hot"]
     check_schemas(cluster, login)
     klamm(cluster, "verify")  # the replicas agree, so the killed node has caught up
 
