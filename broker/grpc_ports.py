@@ -80,8 +80,7 @@ class GrpcPorts:
             # The user who runs the nodes needs no login on their machine: `klamm up` and `klamm status` connect here.
             broker_pb2_grpc.add_BrokerServicer_to_server(components.service, for_nodes)
         partitions = components.replica_manager.partitions
-        lifecycle = components.lifecycle
-        replication = ReplicationServicer(partitions.streams, partitions.get, lambda: not lifecycle.heartbeats.silent_s)
+        replication = ReplicationServicer(partitions.streams, partitions.get)
         replication.add_to(for_nodes or for_clients)
         forwarding_pb2_grpc.add_ForwardingServicer_to_server(components.forwarder.service, for_nodes or for_clients)
         links_pb2_grpc.add_LinksServicer_to_server(components.link_watch, for_nodes or for_clients)

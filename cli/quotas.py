@@ -50,7 +50,6 @@ Defaults = Annotated[
 ]
 
 
-@commands.command("describe", hidden=True)  # as in rpk and kafka-configs
 @commands.command("list")
 @client_errors()
 def list_quotas(

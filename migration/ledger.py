@@ -83,7 +83,7 @@ class Ledger:
                 self._digests[section].add(self._digest(key, value))
 
     def load(self, target: Target) -> None:
-        """Reads what earlier copiers have stored, with whichever partition. Version 0.1 used its first copy."""
+        """Reads what earlier copiers have stored, with whichever partition."""
         texts: defaultdict[TopicPartition, str] = defaultdict(str)
         for number in count():
             commits = target.admin.list_consumer_group_offsets(f"{_GROUP_PREFIX}{number}")

@@ -306,9 +306,6 @@ class HighWatermarksRequest(_message.Message):
 
     TOPICS_FIELD_NUMBER: _builtins.int
     PARTITIONS_FIELD_NUMBER: _builtins.int
-    PADDING_FIELD_NUMBER: _builtins.int
-    padding: _builtins.bytes
-    """only brokers of 0.1.0 send it, as a large probe; see links.proto"""
     @_builtins.property
     def topics(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
@@ -320,11 +317,10 @@ class HighWatermarksRequest(_message.Message):
         *,
         topics: _abc.Iterable[_builtins.str] | None = ...,
         partitions: _abc.Iterable[_builtins.int] | None = ...,
-        padding: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["padding", b"padding", "partitions", b"partitions", "topics", b"topics"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["partitions", b"partitions", "topics", b"topics"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -335,12 +331,6 @@ class HighWatermarksResponse(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     HIGH_WATERMARKS_FIELD_NUMBER: _builtins.int
-    HAS_CONTROLLER_CONTACT_FIELD_NUMBER: _builtins.int
-    PADDING_FIELD_NUMBER: _builtins.int
-    has_controller_contact: _builtins.bool
-    """an active controller answers its heartbeats; only brokers of 0.1.0 ask for this"""
-    padding: _builtins.bytes
-    """that of the request"""
     @_builtins.property
     def high_watermarks(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """one for each partition; -1: this broker does not lead it"""
@@ -349,12 +339,10 @@ class HighWatermarksResponse(_message.Message):
         self,
         *,
         high_watermarks: _abc.Iterable[_builtins.int] | None = ...,
-        has_controller_contact: _builtins.bool = ...,
-        padding: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["has_controller_contact", b"has_controller_contact", "high_watermarks", b"high_watermarks", "padding", b"padding"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["high_watermarks", b"high_watermarks"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

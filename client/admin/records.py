@@ -205,7 +205,7 @@ def _take_response(response: DeleteRecordsResponse, starts: dict[TopicPartition,
 async def removal_marks(admin: AsyncRecordAdmin, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
     """Returns, for each partition, the offset from which compaction has removed no tombstone or transaction marker.
 
-    Partitions are left out if their leaders are too old to say that.
+    A partition is left out if its broker lost the replica while it answered.
 
     :raises KafkaTimeoutError: a partition has no leader, or does not exist
     """

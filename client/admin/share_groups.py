@@ -156,7 +156,7 @@ class AsyncShareGroupAdmin(AsyncGroupAdmin):
     async def _skips_earlier_records(self, group_id: str) -> bool:
         """Returns True if the group has neither start offsets nor `share.auto.offset.reset`.
 
-        It needs only Read on the group. With an older broker that cannot tell, the result is False.
+        It needs only Read on the group.
         """
         request = pb.DescribeShareGroupOffsetsRequest(group_id=group_id, with_ranges=True, with_start=True)
 

@@ -22,6 +22,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final, Protocol, TypeVar
 
+import uvloop
+
 from ... import __version__
 from ...proto.build_info import BUILD, VERSION_LINE
 from ...proto.errors import KafkaConfigurationError
@@ -156,7 +158,7 @@ def run_process(
 
 def run_to_the_end(main: Coroutine[Any, Any, int]) -> int:
     """Runs a node on a new event loop, which is closed only after gRPC has finished the calls of its servers."""
-    with asyncio.Runner(loop_factory=_loop_factory()) as runner:
+    with asyncio.Runner(loop_factory=uvloop.Loop) as runner:
         return runner.run(_with_its_calls(main))
 
 
@@ -262,12 +264,3 @@ async def _call_when_ready(node: Node, on_ready: Callable[[], None]) -> None:
     while node.not_ready() is not None:  # noqa: ASYNC110 - a node can be asked, but does not tell
         await asyncio.sleep(_LOOK_SECONDS)
     on_ready()
-
-
-def _loop_factory() -> type[asyncio.AbstractEventLoop] | None:
-    """Returns uvloop's class of loops if it is installed, or else None for asyncio's own."""
-    try:
-        import uvloop
-    except ImportError:
-        return None
-    return uvloop.Loop

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import functools
 import importlib
 import os
@@ -49,8 +48,6 @@ def import_program(name: str, *, testing: bool) -> None:
     """
     if name in SERVERS:
         os.environ.setdefault("GRPC_VERBOSITY", "ERROR")  # as node_main.py does before it imports gRPC
-        with contextlib.suppress(ImportError):
-            importlib.import_module("uvloop")
         for module in (SERVERS[name], *_LATE_IMPORTS_OF_NODES):
             importlib.import_module(module)
     if name in _PROGRAMS_WITH_A_BROKER:

@@ -270,14 +270,8 @@ class _GrpcServerStream:
 class ReplicationServicer(replication_pb2_grpc.ReplicationServicer):
     """Service Replication over gRPC."""
 
-    def __init__(
-        self,
-        streams: ReplicationStreams,
-        partition_of: PartitionOf = lambda topic, partition: None,
-        has_controller_contact: Callable[[], bool] = lambda: False,
-    ) -> None:
+    def __init__(self, streams: ReplicationStreams, partition_of: PartitionOf = lambda topic, partition: None) -> None:
         """Creates the servicer. `partition_of` returns this broker's replica of a partition, or None."""
-        self._has_controller_contact = has_controller_contact
         self._streams = streams
         self._partition_of = partition_of
 
@@ -295,9 +289,7 @@ class ReplicationServicer(replication_pb2_grpc.ReplicationServicer):
         self, request: HighWatermarksRequest, _: grpc.aio.ServicerContext[Any, Any]
     ) -> HighWatermarksResponse:
         """Tells other brokers how far the partitions are that this one leads."""
-        response = HighWatermarksResponse(
-            has_controller_contact=self._has_controller_contact(), padding=request.padding
-        )
+        response = HighWatermarksResponse()
         time_slice = TimeSlice()
         for name in zip(request.topics, request.partitions, strict=False):
             partition = self._partition_of(*name)

@@ -164,11 +164,11 @@ async def back_up(
                         await _repair(archive, archived[topic.name], admin, consumer, topic, copied, save)
                         known = archived[topic.name]
                         copied_until = _copied_until(archive, known, topic)
-                        if await _tombstones_may_be_gone(admin, known, copied_until):
+                        if await _tombstones_may_be_gone(admin, copied_until):
                             # Saved first: after an interruption, the next backup would not see the gaps any more.
                             save(replace(known, may_lack_deletions=True))
                         logs, has_gaps = await _copy(archive, known, admin, consumer, topic, copied)
-                        if has_gaps and await _tombstones_may_be_gone(admin, known, copied_until):
+                        if has_gaps and await _tombstones_may_be_gone(admin, copied_until):
                             copied.may_lack_deletions.append(topic.name)
                             known = replace(known, may_lack_deletions=True)
                         archived[topic.name] = known
@@ -250,20 +250,10 @@ def _copied_until(archive: Archive, known: ArchivedTopic, topic: TopicInfo) -> d
     return ends
 
 
-async def _tombstones_may_be_gone(
-    admin: AsyncAdmin, topic: ArchivedTopic, copied_until: Mapping[TopicPartition, int]
-) -> bool:
-    """Returns True if compaction has removed a tombstone or a marker that earlier backups had not reached."""
+async def _tombstones_may_be_gone(admin: AsyncAdmin, copied_until: Mapping[TopicPartition, int]) -> bool:
+    """Returns True unless the leaders say that compaction has kept all tombstones and markers that are not copied."""
     marks = await removal_marks(admin, copied_until)
-    if len(marks) == len(copied_until):
-        return any(marks[partition] > end for partition, end in copied_until.items())
-
-    # Brokers of version 0.1 do not say what they have removed, so only the time since the last backup is known.
-    if topic.complete_at is None:
-        return True
-    settings = await read_topic_settings(admin, topic.name)
-    passed = datetime.now(UTC) - datetime.fromisoformat(topic.complete_at)
-    return passed.total_seconds() * 1000 > int(settings["delete.retention.ms"])
+    return any(partition not in marks or marks[partition] > end for partition, end in copied_until.items())
 
 
 def _created_again(before: Manifest | None, topics: list[TopicInfo]) -> dict[str, str]:

@@ -194,7 +194,6 @@ class ClusterStatus:
             faults.append(Finding("no broker responds", Severity.CRITICAL, _DOWN_PAGE))
         else:
             faults += map(Finding, self._problems_of_running_nodes())
-            faults += self._unreported_full_disks()
             faults += self._faults_of_topics(self.topics)
         return [*faults, *fault_findings(self.reported)]
 
@@ -224,15 +223,6 @@ class ClusterStatus:
             if node.fenced is None and node.role != CONTROLLER
         ]
         return problems
-
-    def _unreported_full_disks(self) -> list[Finding]:
-        """Brokers of version 0.1 describe their disks, but do not report a full one as a problem."""
-        reporting = {fault.broker_id for fault in self.reported.faults if fault.kind == "disk_is_full"}
-        return [
-            Finding(f"the disk of {node.node} is full, so that clients cannot write", Severity.CRITICAL)
-            for node in self.nodes
-            if node.process == RUNNING and node.disk == "full" and node.node_id not in reporting
-        ]
 
     def _faults_of_topics(self, topics: Sequence[TopicStatus]) -> list[Finding]:
         hidden = self.hidden_topics
@@ -429,13 +419,11 @@ def _readmit_command(controller: NodeStatus) -> str:
 
 
 def _topic(topic: TopicDescription) -> TopicStatus:
-    # Older brokers do not fill `under_min_isr`. A partition has eligible replicas only while its ISR is too small.
-    with_eligible = {p.partition for p in topic.partitions if p.leader_id >= 0 and p.eligible_leader_replicas}
     return TopicStatus(
         topic=topic.name,
         partitions=len(topic.partitions),
         under_replicated=tuple(p.partition for p in topic.partitions if is_under_replicated(p)),
         offline=tuple(p.partition for p in topic.partitions if p.leader_id < 0),
         is_copy=topic.is_copy,
-        under_min_isr=tuple(sorted(with_eligible.union(topic.under_min_isr))),
+        under_min_isr=tuple(sorted(topic.under_min_isr)),
     )

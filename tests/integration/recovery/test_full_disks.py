@@ -82,8 +82,8 @@ def test_everything_rests_while_all_disks_are_full_and_goes_on_with_space(cluste
     described = _klamm(cluster, "topics", "describe", "orders")
     assert "1 on a full disk" in described and "are refused" in described
     assert _klamm(cluster, "brokers").count("disk full") == 3
-    assert cluster.describe().severity == "critical"
     cluster.wait_until(lambda: [fault.kind for fault in cluster.describe().reported.faults] == ["disk_is_full"] * 3)
+    assert cluster.describe().severity == "critical"
 
     # Leadership rests, consumers read and commit, and a producer waits.
     partition = cluster.partition("orders")

@@ -117,7 +117,7 @@ def test_quotas_are_set_listed_and_deleted(cluster: LocalCluster) -> None:
     quotas("set --ip 10.0.0.7 connection_creation_rate=5")
     both = {"entity": {"client-id": None, "user": "shop"}, "limits": {"controller_mutation_rate": 0.5}}
     alone = {"entity": {"user": "shop"}, "limits": {"producer_byte_rate": 10_000_000}}
-    assert json.loads(quotas("describe --user shop --json")) == [alone, both]
+    assert json.loads(quotas("list --user shop --json")) == [alone, both]
     assert "There are no quotas for client id web." in quotas("list --client-id web")
 
     assert "there are connection_creation_rate" in quotas("set --ip 10.0.0.7 producer_byte_rate=1MB", code=1)

@@ -42,9 +42,9 @@ def history_of(*samples: Sample) -> History:
     return history
 
 
-def test_the_pauses_of_a_silent_broker_stay_for_an_hour_and_an_older_broker_has_none() -> None:
-    older = BrokerTraffic(0, 0, {})
-    history = history_of(sample(1, traffic={1: BrokerTraffic(0, 0, {}, 250.0, 3.0), 2: older}), sample(2))
+def test_the_pauses_of_a_silent_broker_stay_for_an_hour_and_one_that_has_not_measured_has_none() -> None:
+    unmeasured = BrokerTraffic(0, 0, {})
+    history = history_of(sample(1, traffic={1: BrokerTraffic(0, 0, {}, 250.0, 3.0), 2: unmeasured}), sample(2))
     assert {broker: series.to_json() for broker, series in history.loop_lags.items()} == {1: [250, None]}
     assert {broker: series.to_json() for broker, series in history.collections.items()} == {1: [3, None]}
     history.add(sample(1_000))

@@ -45,7 +45,6 @@ def test_healthy() -> None:
         status_with(controller_status(), broker_status(process="paused")),
         status_with(controller_status(), broker_status(fenced=True)),
         status_with(controller_status(), broker_status(fenced=None)),
-        status_with(controller_status(), broker_status(disk="full")),
         status_with(controller_status(voter=False), broker_status()),
         status_with(controller_status(voter=None), broker_status()),
         status_with(active_controller=None),
@@ -131,12 +130,12 @@ def test_the_page_for_operators_explains_each_problem_of_a_cluster_on_several_ma
     found = status_with(
         controller_status(process="unreachable"),
         controller_status(voter=False, data_folder=None),
-        broker_status(fenced=True, disk="full"),
+        broker_status(fenced=True),
         broker_status(process="shutting down"),
         active_controller=None,
         topics=(TopicStatus("t", 3, (1,), (2,)),),
     ).problems
-    assert len(found) == 8
+    assert len(found) == 7
     for problem in [*found, *status_with(topics=None).problems]:
         assert any(re.match(row, problem) for row in rows), problem
 
@@ -167,12 +166,8 @@ def test_state_in_words() -> None:
     assert broker_status(in_maintenance=True).state == "running, in maintenance"
 
 
-def test_only_a_full_disk_is_a_problem() -> None:
+def test_the_state_of_a_broker_names_its_disk() -> None:
     nearly, full = broker_status(disk="nearly full"), broker_status(node="broker-2", disk="full")
-    assert status_with(controller_status(), nearly).healthy
-    assert status_with(controller_status(), full).problems == [
-        "the disk of broker-2 is full, so that clients cannot write"
-    ]
     assert [nearly.state, full.state, broker_status(disk="ok").state] == [
         "running, disk nearly full",
         "running, disk full",
@@ -213,8 +208,9 @@ def test_waiting_outlasts_a_timeout_but_not_a_refused_login(monkeypatch: pytest.
 
 
 def test_the_status_is_critical_only_if_clients_fail() -> None:
-    def severity(partition: PartitionDescription, *, active: int = 1) -> Severity | None:
-        metadata = MetadataResponse(topics=[TopicDescription(name="orders", partitions=[partition])])
+    def severity(partition: PartitionDescription, *, active: int = 1, under_min_isr=()) -> Severity | None:
+        topic = TopicDescription(name="orders", partitions=[partition], under_min_isr=under_min_isr)
+        metadata = MetadataResponse(topics=[topic])
         quorum = DescribeQuorumResponse(active_controller_id=active)
         status = cluster_status((), quorum, metadata, cluster_id="", bootstrap_servers="", kafka_bootstrap_servers="")
         return status.severity
@@ -224,7 +220,7 @@ def test_the_status_is_critical_only_if_clients_fail() -> None:
     assert severity(complete) is None
     assert severity(PartitionDescription(leader_id=1, replicas=replicas, isr=[1, 2])) is Severity.WARNING
     too_few = PartitionDescription(leader_id=1, replicas=replicas, isr=[1], eligible_leader_replicas=[2])
-    assert severity(too_few) is Severity.CRITICAL
+    assert severity(too_few, under_min_isr=[0]) is Severity.CRITICAL
     assert severity(PartitionDescription(leader_id=-1, replicas=replicas)) is Severity.CRITICAL
     assert severity(complete, active=-1) is Severity.CRITICAL
 
