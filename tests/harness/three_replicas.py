@@ -22,6 +22,8 @@ from simulator.worlds.replicas import ReplicaWorld
 DISK = 10_000_000  # the reserve is a twentieth
 RESERVE = DISK // 20
 ALL = (1, 2, 3)
+NO_SYNCS = str(2**63 - 1)
+"""The value of flush.messages for a test that needs unsynced records, or holds back all threads."""
 
 
 def simulated(test: Callable[..., Coroutine[Any, Any, None]], *arguments: Any) -> None:

@@ -61,6 +61,7 @@ class Received:
 
     ask: list[PartitionKey] = field(default_factory=list)
     ask_later: list[tuple[PartitionKey, int]] = field(default_factory=list)
+    flushing: list[PartitionKey] = field(default_factory=list)  # these ask again by themselves
     postponed: list[PostponedRecords] = field(default_factory=list)
     credit_bytes: int = 0
 
@@ -171,7 +172,9 @@ class FollowerSession:
             self._back_off(key, partition, first_ms, action.error.name, received, level)
             return
         partition.fetch_succeeded(data.confirm_round)
-        if not partition.holds_position_back():
+        if partition.holds_position_back():
+            received.flushing.append(key)
+        else:
             received.ask.append(key)
         if records and self._quota is not None and partition.throttled_as_follower:
             self._quota.record(len(records), in_sync=partition.in_isr)

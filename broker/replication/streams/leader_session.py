@@ -44,7 +44,7 @@ from ...log.deferred_reads import DeferredReads, ReadDeferred
 from ..guard import first_batch_offset
 from ..rules.replication_quota import ReplicationQuota
 from .encoded_response import EncodedResponse
-from .gathering import Gathering
+from .gathering import BYTES_MIN, Gathering
 from .in_flight import InFlight
 from .send_queue import BEHIND, LARGE, SMALL, SendQueue
 
@@ -541,9 +541,11 @@ class LeaderSession:
             [replica.leader for replica in with_records if replica.leader is not None], sent_bytes, now_ms
         )
         if sent_bytes <= SMALL_BYTES and self._ready.is_empty:
-            # Do not wait for partitions that the follower must flush first: their next requests come late, and one by
-            # one.
-            self._unanswered = {replica.key for replica in with_records if not replica.log.owes_flush}
+            # The follower's request follows its sync, which is only worth the wait under load.
+            waits_for_syncs = sent_bytes >= BYTES_MIN
+            self._unanswered = {
+                replica.key for replica in with_records if waits_for_syncs or replica.log.config.flush_messages != 1
+            }
             self._response_due_ms = now_ms + RESPONSE_MS_MAX
 
     # --- throttled partitions --------------------------------------------------------------------------------

@@ -14,7 +14,7 @@ from crc32c import crc32c
 from harness.fetching import fetch_from
 from harness.grpc_service import Call, grpc_service
 from harness.record_batches import record_batch
-from harness.three_replicas import cut_off, fetch, led, manager, partition, produce, replica, simulated, topic
+from harness.three_replicas import NO_SYNCS, cut_off, fetch, led, manager, partition, produce, replica, simulated, topic
 from harness.virtual_loop import VirtualLoop
 from klamm.broker.log.consumer_read import read_for_consumer
 from klamm.broker.replication import fetch as fetch_module
@@ -34,7 +34,6 @@ from simulator.worlds.replication_oracles import read_log
 _CRC = 17  # its position in a batch; it covers everything after it
 _ATTRIBUTES_LOW_BYTE = 22
 _CONTROL = 0x20
-NO_SYNCS = str(2**63 - 1)
 
 Test = Callable[[ReplicaWorld], Awaitable[None]]
 

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from harness.held_threads import HeldThreads
 from harness.record_batches import record_batch
-from harness.three_replicas import ALL, manager, partition, produce, simulated, topic
+from harness.three_replicas import ALL, NO_SYNCS, manager, partition, produce, simulated, topic
 from klamm.broker.log.deferred_reads import LOOP_BYTES_MAX
 from klamm.broker.replication.partition_request import PartitionProduce
 from klamm.proto.identifiers import BrokerId
@@ -43,8 +43,8 @@ def blocking_calls(cluster: ReplicaWorld, threads: HeldThreads) -> list[str]:
 @pytest.mark.parametrize("waiting", ["leader", "followers"])
 def test_a_roll_waits_for_its_sync_alone_and_keeps_the_order_of_batches(waiting: str) -> None:
     async def test(cluster: ReplicaWorld) -> None:
-        await topic(cluster, **SHORT_SEGMENTS)  # type: ignore[arg-type]
-        await topic(cluster, "other")
+        await topic(cluster, flush_messages=NO_SYNCS, **SHORT_SEGMENTS)  # type: ignore[arg-type]
+        await topic(cluster, "other", flush_messages=NO_SYNCS)
         await produce(cluster, 1, producer_id=7, producer_epoch=0, base_sequence=0)
         await asyncio.sleep(2)
         if waiting == "followers":
@@ -64,6 +64,24 @@ def test_a_roll_waits_for_its_sync_alone_and_keeps_the_order_of_batches(waiting:
         assert [(outcome.error, outcome.base_offset) for outcome in await asyncio.gather(*rolling)] == [(0, 1), (0, 2)]
         assert [partition(cluster, number).log.segment_count for number in ALL] == [2, 2, 2]
         assert not calls
+
+    simulated(test)
+
+
+@pytest.mark.parametrize("size_bytes", [100, 100_000])
+def test_a_log_whose_flush_waits_does_not_hold_up_the_others_of_its_stream(size_bytes: int) -> None:
+    async def test(cluster: ReplicaWorld) -> None:
+        await topic(cluster)
+        await topic(cluster, "other")
+        flusher = partition(cluster, 2).log.flusher
+        await flusher.pause()
+        waiting = asyncio.ensure_future(produce(cluster, 1, bytes(size_bytes)))
+        await cluster.until(lambda: partition(cluster, 2).log.log_end_offset == 1)
+        for _ in range(3):
+            assert (await produce(cluster, 1, bytes(size_bytes), name="other")).error == 0
+        assert not waiting.done()
+        flusher.resume()
+        assert (await waiting).error == 0
 
     simulated(test)
 
@@ -109,7 +127,7 @@ def test_a_follower_that_catches_up_does_not_hold_up_its_other_partitions() -> N
         calls = blocking_calls(cluster, threads)
         cluster.cut(3, 1, break_streams=True)
         await cluster.brokers[BrokerId(3)].start()
-        await topic(cluster, "other")
+        await topic(cluster, "other", flush_messages=NO_SYNCS)
         calls.clear()  # the start has synced files
         threads.is_holding = True
         cluster.reconnect_all()

@@ -103,7 +103,7 @@ def test_a_leader_that_cannot_write_its_repair_hands_over_to_an_intact_replica_a
 @pytest.mark.rules("39")
 def test_a_damaged_batch_that_no_follower_has_yet_goes_with_the_leadership() -> None:
     async def test(replicas: Replicas) -> None:
-        assert await replicas.produce(acks=1) is ErrorCode.NONE
+        assert await replicas.produce(acks=0) is ErrorCode.NONE
         replicas.damage(1, COUNT)
         await replicas.world.until(lambda: replicas[2].leader is not None)
         await replicas.world.until(lambda: not replicas.problems(1))
