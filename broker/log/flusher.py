@@ -15,7 +15,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
-from ...cluster.process.file_system import sync_file
+from ...cluster.process.file_system import is_out_of_space, sync_file
 from ...proto.errors import KafkaStorageError
 from ...proto.identifiers import Offset
 from ...transport.background import report_failure
@@ -199,8 +199,8 @@ class Flusher:
     async def flush(self, target: Offset, *, is_awaited: bool = False) -> None:
         """Returns once everything below `target` is on disk. `is_awaited` is True if a client waits for that.
 
-        :raises KafkaStorageError: the disk failed, and so has the log. If only an index could not be written, the log
-            has not failed.
+        :raises KafkaStorageError: the disk failed, and so has the log. If only an index could not be written, and the
+            disk is full or no client waits, the log has not failed.
         :raises DescriptorsExhaustedError: not everything could be synced; try again.
         """
         while self._is_needed(target) and not self._storage.closed:
@@ -258,12 +258,12 @@ class Flusher:
     def _plan(self, flush: _Flush, target: Offset) -> None:
         """Lists the calls that bring everything below `target` to the disk, or its first few segments.
 
-        :raises OSError: a segment cannot be opened.
+        :raises OSError: the disk failed.
         :raises KafkaStorageError: an index cannot be written.
         """
         self._state.store_owed()
         segments = self._segments.from_offset(self.recovery_point - 1)
-        self._write_indexes(segments)
+        self._write_indexes(segments, flush.is_awaited)
         # If the log rolled right where the last flush ended, the indexes of that segment were written after the flush.
         # An index without its end looks complete, and would hide the newest records from look-ups by time.
         if len(segments) > 1 and segments[1].base_offset == self.recovery_point and self._truncation is None:
@@ -290,7 +290,7 @@ class Flusher:
         if not has_only_grown:
             flush.steps.extend(self._name_steps())
 
-    def _write_indexes(self, segments: list[Segment]) -> None:
+    def _write_indexes(self, segments: list[Segment], is_awaited: bool) -> None:
         """Skips the active segment. Its indexes are rebuilt after a crash, and a full disk must not prevent the sync of
         its records. The other indexes were written when the log rolled, except those that were damaged since.
 
@@ -305,8 +305,10 @@ class Flusher:
         except OSError as error:  # no sync has failed, so the log is intact
             if isinstance(error, FileNotFoundError):
                 self._storage.file_not_found()
-            if lacks_descriptors(error):
+            elif lacks_descriptors(error):
                 raise DescriptorsExhaustedError(self._storage.topic_partition, error) from error
+            elif is_awaited and not is_out_of_space(error):
+                raise  # the log fails, because all its writes would wait, and no other replica would take over
             raise KafkaStorageError(f"{self._storage.topic_partition}: an index cannot be written: {error}") from error
 
     def _plan_segment(self, flush: _Flush, segment: Segment) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 
 import pytest
 from harness.fake_file_system import FakeFileSystem
@@ -12,6 +13,7 @@ from klamm.broker.log.disk_calls import DiskCalls, DiskThreads
 from klamm.broker.log.flusher import SEGMENTS_MAX
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.partition_log import PartitionLog
+from klamm.proto.errors import KafkaStorageError
 from klamm.proto.identifiers import Offset
 
 SYNCED = LogConfig(flush_messages=1)
@@ -84,6 +86,25 @@ def test_many_segments_are_synced_a_few_at_a_time(truncated_at: int | None) -> N
     disk.flush(log)
     assert not log.flusher.truncation_pending
     assert all(disk.files[segment.path].durable == disk.files[segment.path].data for segment in log.segments)
+
+
+@pytest.mark.rules("27")
+@pytest.mark.parametrize(
+    ("config", "error", "fails"),
+    [(SYNCED, errno.EIO, True), (SYNCED, errno.ENOSPC, False), (LogConfig(), errno.EIO, False)],
+)
+def test_a_log_fails_if_its_writes_wait_for_an_index_that_the_disk_refuses(
+    config: LogConfig, error: int, fails: bool
+) -> None:
+    disk = FakeFileSystem()
+    log = new_log(disk, config)
+    write(log, 1)
+    for _ in range(2):
+        disk.fail_next("pwrite", error, path_end=".txnindex")
+    end(log, 1, commits=False)
+    with pytest.raises(KafkaStorageError):
+        run_in_line(log.flush())
+    assert (log.recovery_point, log.failure is not None) == (0, fails)
 
 
 def test_a_queue_of_calls_that_finish_is_not_stuck() -> None:
