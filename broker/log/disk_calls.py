@@ -1,7 +1,7 @@
 """The calls to a disk that clients wait for: their threads, and the watch that notices when one hangs.
 
 A call that blocks the event loop also stops the heartbeats, so the controllers replace the broker. A call in a thread
-does not. So each one that a client waits for goes through `DiskCalls.run`, and a stuck one holds back the heartbeats.
+does not. So `DiskCalls` notes each one that a client waits for, and a stuck one holds back the heartbeats.
 Background work does not, because a healthy disk may need a long time to sync a whole segment.
 """
 
@@ -29,8 +29,8 @@ class DiskCalls:
 
     def __init__(self) -> None:
         self._numbers = count()
-        self._running: set[int] = set()
-        self._oldest: int | None = None
+        self._running: dict[int, Callable[[], int] | None] = {}
+        self._oldest: tuple[int, int] | None = None  # its number and its progress
         self._oldest_since_ms = 0
 
     def run(self, call: Step) -> None:
@@ -41,21 +41,29 @@ class DiskCalls:
         finally:
             self.end(number)
 
-    def begin(self) -> int:
-        """Notes the beginning of a call, and returns its number for `end`. Any thread may call both."""
+    def begin(self, progress: Callable[[], int] | None = None) -> int:
+        """Notes the beginning of a call, and returns its number for `end`. Any thread may call both.
+
+        :param progress: counts the finished steps of a call that has several, so that a slow disk is not stuck.
+        """
         number = next(self._numbers)
-        self._running.add(number)
+        self._running[number] = progress
         return number
 
     def end(self, number: int) -> None:
-        self._running.discard(number)
+        del self._running[number]
 
     def stuck_ms(self, now_ms: int) -> int:
         """Returns for how long the oldest running call has been seen to be the oldest. Ask regularly.
 
         The time that it has spent behind older calls does not count, so a disk with a long queue is not stuck.
         """
-        oldest = min(self._running.copy(), default=None)
+        running = self._running.copy()
+        oldest = None
+        if running:
+            number = min(running)
+            progress = running[number]
+            oldest = (number, 0 if progress is None else progress())
         if oldest is None or oldest != self._oldest:
             self._oldest = oldest
             self._oldest_since_ms = now_ms

@@ -245,7 +245,7 @@ class LogDirs:
     async def checkpoint(self) -> None:
         """Returns when each working directory has tried to write its checkpoints, which a new log waits for."""
         for manager in self.working:
-            number = self.disk_calls.begin()
+            number = self.disk_calls.begin(manager.checkpointer.files.replaced_count)
             try:
                 await manager.checkpoint()
             finally:

@@ -98,6 +98,7 @@ class OffsetCheckpoints:
         self._rebuilt = rebuilt
         self._folder = folder
         self._written: dict[str, Offsets] = {}
+        self._replaced_count = 0
         self._checksums: dict[str, int] = {}  # of the files that this process has written
         self.is_checked_lost = False  # at the start, the file with the checksum was missing or damaged
         self.has_any_file = False
@@ -269,6 +270,11 @@ class OffsetCheckpoints:
         self._checksums.pop(name, None)
         write_file_atomically(self._file_system, f"{self._folder}/{name}", content)
         self._checksums[name] = crc32c(content)
+        self._replaced_count += 1
+
+    def replaced_count(self) -> int:
+        """Returns how many files have been written so far. It does not wait for a running write."""
+        return self._replaced_count
 
 
 def _columns(offsets: CheckpointedOffsets) -> tuple[Offsets, Offsets, Offsets, Offsets]:
