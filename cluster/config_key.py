@@ -1,6 +1,6 @@
 """One configuration key of a topic, a group or the cluster, and the types that its value can have. Pure.
 
-The messages appear in the controllers' decisions. Changing one needs a new metadata.version (features.py).
+The types and their messages also decide the commands of old journals, so a change must ask for the level (features.py).
 """
 
 from __future__ import annotations

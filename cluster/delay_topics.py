@@ -70,7 +70,7 @@ def retry_ladder(image: MetadataImage, name: str) -> TopicImage | None:
     return None if image.topic_config(name).compacted else image.topics[name + LADDER_SUFFIX]
 
 
-def binding_error(name: str, before: Mapping[str, str], after: Mapping[str, str]) -> str | None:
+def binding_error(name: str, before: Mapping[str, str], after: Mapping[str, str], level: int) -> str | None:
     """Returns a message for the user if a topic's own settings must not change like this, otherwise None."""
     if not after.get(BINDING):
         return f"{BINDING} cannot be removed, because delayed records would be lost" if before.get(BINDING) else None
@@ -79,5 +79,5 @@ def binding_error(name: str, before: Mapping[str, str], after: Mapping[str, str]
     for key, value in REQUIRED_SETTINGS.items():
         if after.get(key) != value:
             return f"{name!r} keeps delayed records until they are due, so it needs {key}={value}"
-    takes_dead_letters = TopicConfig.resolve(after).errors_deadletterqueue_group_enable
+    takes_dead_letters = TopicConfig.resolve(after, level=level).errors_deadletterqueue_group_enable
     return f"{name!r} cannot take dead letters" if takes_dead_letters else None

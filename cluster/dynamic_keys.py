@@ -4,7 +4,7 @@ The lists are those of Apache Kafka 4.4, so they also have keys that Klamm ignor
 name and the scope of a key. Its value is for the brokers to check (broker/dynamic_config.py): that can take their file,
 their listeners, or a key store on their disk.
 
-The controllers' decisions depend on these lists. Changing one needs a new metadata.version (features.py).
+Old journals are decided by these lists too. Removing a key or changing its scope must ask for the level (features.py).
 """
 
 from __future__ import annotations

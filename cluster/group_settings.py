@@ -8,7 +8,8 @@ the same: the limits may have changed since, or differ between brokers.
 A kind of group reads its fields of `GroupSettings`. The broker's keys and limits count as soon as a class in
 `GroupConfig` declares them.
 
-The parsers' messages appear in the controllers' decisions. Changing one needs a new metadata.version (features.py).
+The parsers and their messages also decide the commands of old journals, so a change must ask for the level
+(features.py).
 """
 
 from __future__ import annotations
@@ -131,6 +132,11 @@ def _dead_letter_topic(text: str) -> str:
     return text.strip()
 
 
+DEAD_LETTER_TOPIC_NAME: Final = ValueType("string", _dead_letter_topic)
+NAME_LIST: Final = ValueType("list", _names)
+OFFSET_RESET: Final = ValueType("string", _offset_reset)
+
+
 class _Declaration(NamedTuple):
     """The key of a field, with the further arguments of `_group_setting`."""
 
@@ -229,7 +235,7 @@ class GroupSettings:
     errors_deadletterqueue_copy_record_enable_author: Author
     errors_deadletterqueue_topic_name: str = _group_setting(
         DEAD_LETTER_TOPIC,
-        ValueType("string", _dead_letter_topic),
+        DEAD_LETTER_TOPIC_NAME,
         default="",
         has_broker_default=False,
         doc="The topic for records that a share group rejects or cannot deliver. If it is empty, there is none.",
@@ -248,7 +254,7 @@ class GroupSettings:
     share_assignor_offload_enable: bool = _assignor_offload("share")
     share_auto_offset_reset: str = _group_setting(
         SHARE_START,
-        ValueType("string", _offset_reset),
+        OFFSET_RESET,
         default="latest",
         has_broker_default=False,
         doc="Where a share group begins to read a partition: `latest`, `earliest`, or an age, as in "
@@ -281,7 +287,7 @@ class GroupSettings:
     )
     share_queue_topics: str = _group_setting(
         QUEUE_TOPICS,
-        ValueType("list", _names),
+        NAME_LIST,
         default="",
         has_broker_default=False,
         is_klamm_only=True,
@@ -370,7 +376,7 @@ class GroupSettings:
     )
     streams_rack_aware_assignment_tags: str = _group_setting(
         "streams.rack.aware.assignment.tags",
-        ValueType("list", _names),
+        NAME_LIST,
         default="",
         doc="Client tags. A streams group spreads the copies of a task over clients with different values for them.",
     )

@@ -261,7 +261,7 @@ class MetadataImage:
             own = self.configs.get((CONFIG_RESOURCE_BROKER, str(broker_id)), {})
             sources = (own, self.cluster_config(), self.file_settings(str(broker_id)), self.file_settings())
             for source in sources if broker.worker_of is None else (own,):
-                if name in source and (value := safest(name, [source[name]])) is not None:
+                if name in source and (value := safest(name, [source[name]], self.metadata_version)) is not None:
                     values[broker_id] = value
                     break
         return values
@@ -276,7 +276,7 @@ class MetadataImage:
             if name in DELETING_SETTINGS
         }
         for name in sorted(overridden):
-            if (value := safest(name, self.deleting_values(name).values())) is not None:
+            if (value := safest(name, self.deleting_values(name).values(), self.metadata_version)) is not None:
                 in_force[name] = value
         return in_force
 
@@ -306,6 +306,10 @@ class MetadataImage:
         return TopicConfig.resolve(
             self.topic_overrides(name), {**(static_defaults or {}), **self.file_settings(), **defaults}
         )
+
+    def deciding_config(self, name: str) -> TopicConfig:
+        """Returns the settings of a topic for the controllers' decisions, with the defaults of this level."""
+        return TopicConfig.resolve(self.topic_overrides(name), self.cluster_defaults(), self.metadata_version)
 
     def under_min_isr(self, topic: TopicImage) -> list[int]:
         """Returns the partitions of a topic that have a leader, but too few replicas in sync for acks=all."""

@@ -12,6 +12,7 @@ from collections.abc import Iterable, Mapping
 from typing import Final
 
 from ..proto.bucket_pb2 import RemoteLogRecord
+from .features import METADATA_VERSION
 from .topic_config import REMOTE_STORAGE_ENABLE, TopicConfig
 from .topic_names import is_internal_topic
 
@@ -46,11 +47,15 @@ def needs_bucket(configs: Iterable[Mapping[str, str]]) -> bool:
 
 
 def tiering_error(
-    name: str, before: Mapping[str, str], after: Mapping[str, str], defaults: Mapping[str, str]
+    name: str,
+    before: Mapping[str, str],
+    after: Mapping[str, str],
+    defaults: Mapping[str, str],
+    level: int = METADATA_VERSION,
 ) -> str | None:
     """Returns a message for the user if a topic's own settings must not change like this, otherwise None."""
-    config = TopicConfig.resolve(after, defaults)
-    was_on = TopicConfig.resolve(before).remote_storage_enable
+    config = TopicConfig.resolve(after, defaults, level)
+    was_on = TopicConfig.resolve(before, level=level).remote_storage_enable
     if not config.remote_storage_enable:
         if was_on and not config.remote_log_delete_on_disable:
             return (
@@ -66,7 +71,8 @@ def tiering_error(
         )
     if is_internal_topic(name) or config.delay_topic_id:
         return f"{name!r} holds the brokers' own state, so it cannot have {REMOTE_STORAGE_ENABLE}=true"
-    if (config if was_on else TopicConfig.resolve({**after, REMOTE_STORAGE_ENABLE: "false"}, defaults)).compacted:
+    untiered = {**after, REMOTE_STORAGE_ENABLE: "false"}
+    if (config if was_on else TopicConfig.resolve(untiered, defaults, level)).compacted:
         return "Remote log storage only supports topics with cleanup.policy=delete or an empty cleanup.policy."
     for unit, whole, local, lag in (
         ("ms", config.retention_ms, config.kept_on_disk_ms, config.remote_copy_lag_ms),

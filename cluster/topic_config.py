@@ -5,8 +5,8 @@ The keys are Kafka's; those that have no effect in Klamm are in `topic_tuning.py
 (Kafka's `log.*` names) that sets the cluster-wide default. A value comes from the first of these that has one: the
 topic, the cluster-wide dynamic default, the broker's own file, the default here.
 
-The messages for invalid keys and values are part of the controllers' decisions. Changing one needs a new
-metadata.version (features.py).
+The checks and their messages also decide the commands of old journals, so a change must ask for the level
+(features.py).
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ from ..proto.delays import BINDING, PAUSED
 from ..proto.identifiers import RECORD_BATCH_BYTES_MAX, USUAL_BATCH_BYTES_MAX
 from ..proto.records.compression import DECOMPRESSED_BYTES_MAX
 from ..proto.restores import RESTORES, SETTING_LENGTH_MAX, check_setting
+from . import frozen_settings
 from .config_key import (
     BOOLEAN,
     CLEANUP_POLICY,
@@ -40,6 +41,7 @@ from .config_key import (
     integer,
     long,
 )
+from .features import METADATA_VERSION, RECORDED_DECISIONS_VERSION
 from .topic_tuning import TUNING_KEYS, WITHOUT_EFFECT
 
 PARTITIONS_PER_TOPIC_MAX: Final = 10_000
@@ -362,14 +364,18 @@ class TopicConfig:
 
     @classmethod
     def resolve(
-        cls, overrides: Mapping[str, str] | None = None, cluster_defaults: Mapping[str, str] | None = None
+        cls,
+        overrides: Mapping[str, str] | None = None,
+        cluster_defaults: Mapping[str, str] | None = None,
+        level: int = METADATA_VERSION,
     ) -> TopicConfig:
         """Returns the settings from a topic's own keys, then the cluster-wide defaults (broker-level names), then
         Klamm's.
 
-        A stored value that cannot be read (checked before it was stored) counts as absent.
+        A stored value that cannot be read (checked before it was stored) counts as absent. The controllers'
+        decisions pass the `level` of metadata.version, and get its defaults and limits.
         """
-        return _resolve(tuple((overrides or {}).items()), tuple((cluster_defaults or {}).items()))
+        return _resolve(tuple((overrides or {}).items()), tuple((cluster_defaults or {}).items()), level)
 
     @property
     def tiered(self) -> bool:
@@ -494,14 +500,17 @@ CLUSTER_ONLY_KEYS: Final = frozenset(
 
 
 @lru_cache(maxsize=1_000)
-def _resolve(overrides: tuple[tuple[str, str], ...], cluster_defaults: tuple[tuple[str, str], ...]) -> TopicConfig:
+def _resolve(
+    overrides: tuple[tuple[str, str], ...], cluster_defaults: tuple[tuple[str, str], ...], level: int
+) -> TopicConfig:
     """Resolves a topic's settings.
 
     The result is cached: every decision about a partition asks for it, and topics have few different settings.
     """
     topic = dict(overrides)
     cluster = dict(cluster_defaults)
-    values = {field_name: _resolved(key, topic, cluster) for field_name, key in _KEYS_BY_FIELD.items()}
+    frozen = frozen_settings.TOPIC_KEYS if level < RECORDED_DECISIONS_VERSION else {}
+    values = {name: _resolved(frozen.get(key.name, key), topic, cluster) for name, key in _KEYS_BY_FIELD.items()}
     if values["remote_storage_enable"] and "cleanup.policy" not in topic:  # a new default must not compact its history
         values["cleanup_policy"] = str(values["cleanup_policy"]).removeprefix("compact").lstrip(",")
     return TopicConfig(**values)  # type: ignore[arg-type]
@@ -535,9 +544,9 @@ def validate(key: str, value: str, known: Mapping[str, ConfigKey] = TOPIC_CONFIG
     return validate_key(known, "topic", key, value)
 
 
-def conflict(overrides: Mapping[str, str]) -> str | None:
+def conflict(overrides: Mapping[str, str], level: int = METADATA_VERSION) -> str | None:
     """Returns a message for the user if a topic's own settings contradict one another, otherwise None."""
-    config = TopicConfig.resolve(overrides)
+    config = TopicConfig.resolve(overrides, level=level)
     if config.min_compaction_lag_ms > config.max_compaction_lag_ms:
         return (
             f"conflict of the topic's configuration min.compaction.lag.ms ({config.min_compaction_lag_ms}) > "
@@ -570,7 +579,7 @@ def unknown_key_message(key: str, known: Iterable[str], scope: str) -> str:
     if near := get_close_matches(shown, names, n=1, cutoff=0.6):
         help_text = f"did you mean {near[0]}?"
     else:
-        # Not `TOPIC_MARKS`: this message is part of a decision, so another list would need a new metadata.version.
+        # Not `TOPIC_MARKS`: this message is part of a decision, and those of old journals must not change.
         usual = [name for name in names if name not in TIERING_KEYS and name not in (PAUSED, TOPIC_IDS, RESTORES)]
         # Without a limit, the message would grow with each new setting.
         help_text = shorten(f"known keys are {', '.join(usual)}", width=600, placeholder=" and others")

@@ -1,6 +1,6 @@
 """Kafka's rules for the names of topics, and the names that the cluster reserves for itself. Pure.
 
-The messages appear in the controllers' decisions. Changing one needs a new metadata.version (features.py).
+The rules and their messages also decide the commands of old journals, so a change must ask for the level (features.py).
 """
 
 from __future__ import annotations

@@ -3,9 +3,8 @@
 A Raft leader becomes active once its BecomeController command has been applied. From then on its epoch (the Raft term)
 is in the image, and every state machine rejects commands of earlier epochs.
 
-The state machine must be deterministic, so the active controller *stamps* each command with everything that is not: the
-time, the epoch, random values, topic ids, and which brokers are alive. The command is decided only when it is
-committed.
+Deciding is a pure function, so the active controller first *stamps* each command with everything else: the time, the
+epoch, random values, topic ids, and which brokers are alive. proposer.py then decides and commits it.
 """
 
 from __future__ import annotations
@@ -53,6 +52,7 @@ from .decisions.reassignment import is_target_damaged
 from .decisions.security import SECRET_BYTES
 from .history_check import HistoryCheck
 from .mutation_quota import FREE, MutationQuota
+from .proposer import Proposer
 from .raft.contract import COMMAND_BYTES_MAX, NotRaftLeaderError, OutcomeUnknownError, RaftRole, VoterChangeError
 from .raft.voters import Voter, VoterChange
 from .state_machine import MetadataStateMachine
@@ -146,6 +146,7 @@ class ActiveController:
         self._epoch: ControllerEpoch | None = None  # None unless this controller is active
         self._becoming: asyncio.Task[None] | None = None
         self._under_way = 0
+        self._proposer = Proposer(machine, raft)
         self.commit_seconds: Final[deque[float]] = deque(maxlen=_COMMITS_TIMED)
         """How long the last commands took to be committed and applied."""
 
@@ -249,15 +250,15 @@ class ActiveController:
             # take a minute.
             return self._refused(ErrorCode.INVALID_REQUEST, f"at most {ENTRIES_PER_COMMAND_MAX} topics in one request")
         self._stamp(command, epoch)
-        entry = command.SerializeToString(deterministic=True)
-        if len(entry) > COMMAND_BYTES_MAX:  # including its stamps, such as topic ids
+        size = command.ByteSize()
+        if size > COMMAND_BYTES_MAX:  # including its stamps, such as topic ids
             return self._refused(
-                ErrorCode.INVALID_REQUEST, f"the command has {len(entry)} bytes; at most {COMMAND_BYTES_MAX}"
+                ErrorCode.INVALID_REQUEST, f"the command has {size} bytes; at most {COMMAND_BYTES_MAX}"
             )
         self._under_way += 1
         begun = perf_counter()
         try:
-            result = await self._raft.propose(entry, timeout_ms=timeout_ms)
+            response = await self._commit(command, timeout_ms)
             self.commit_seconds.append(perf_counter() - begun)
         except NotRaftLeaderError:
             return self._refused(ErrorCode.NOT_CONTROLLER)
@@ -265,17 +266,27 @@ class ActiveController:
             return self._refused(ErrorCode.REQUEST_TIMED_OUT, "the command may or may not be carried out")
         finally:
             self._under_way -= 1
-        response = CommandResponse.FromString(result)
         response.active_controller_id = self._id_on_wire()
         return response
 
-    def _audit(self, entry: bytes, records: Sequence[MetadataRecord], before: MetadataImage) -> None:
+    async def _commit(self, command: Command, timeout_ms: int) -> CommandResponse:
+        """Commits a stamped command, and proposes it again if its entry was outdated. Raises as `Raft.propose` does."""
+        deadline_ms = self._clock.monotonic_ms() + timeout_ms
+        while (response := await self._proposer.commit(command, timeout_ms)) is None:
+            if self._raft.role is not RaftRole.LEADER or self._raft.term != command.controller_epoch:
+                raise NotRaftLeaderError(self._raft.leader_id)
+            timeout_ms = deadline_ms - self._clock.monotonic_ms()
+            if timeout_ms <= 0:
+                raise OutcomeUnknownError("no time is left to propose the command again")
+            command.seed = secrets.randbits(64)  # it names the state after the decision, which may differ now
+        return response
+
+    def _audit(self, command: Command, records: Sequence[MetadataRecord], before: MetadataImage) -> None:
         """Writes the changes of a command to the audit log.
 
         Every controller logs each change, so that none is missed when the active one fails. Commands that are replayed
         after a restart are skipped, because they were logged before.
         """
-        command = Command.FromString(entry)
         if command.time_ms >= self._started_ms or self.is_active:
             log_changes(command, records, before)
 
@@ -298,6 +309,7 @@ class ActiveController:
         return self._refused(ErrorCode.NONE)
 
     def _stamp(self, command: Command, epoch: ControllerEpoch) -> None:
+        command.DiscardUnknownFields()  # they could make a command look like a decision in the journal
         command.time_ms = self._clock.wall_ms()
         command.controller_epoch = epoch
         command.seed = secrets.randbits(64)
@@ -355,12 +367,11 @@ class ActiveController:
             command.time_ms = self._clock.wall_ms()
             command.seed = secrets.randbits(64)
             try:
-                result = await self._raft.propose(command.SerializeToString(), timeout_ms=PROPOSE_TIMEOUT_MS_MAX)
+                response = await self._commit(command, PROPOSE_TIMEOUT_MS_MAX)
             except NotRaftLeaderError:
                 return
             except OutcomeUnknownError:
                 continue  # the request id is the same, so it is carried out only once
-            response = CommandResponse.FromString(result)
             if response.error_code != ErrorCode.NONE:
                 logger.error("become_controller_refused epoch=%d error=%s", term, response.error_message)
                 return
@@ -384,6 +395,7 @@ class ActiveController:
         return True
 
     def _resign(self) -> None:
+        self._proposer.drop_in_flight()
         if self._becoming is not None and not self._becoming.done():
             self._becoming.cancel()
         if self._epoch is not None:

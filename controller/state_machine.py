@@ -14,15 +14,19 @@ from ..cluster.image import MetadataImage
 from ..cluster.invariant import invariant
 from ..cluster.settings.unsupported import unsupported_for_groups
 from ..cluster.topic_tuning import WITHOUT_EFFECT
+from ..proto.command_pb2 import Command
 from ..proto.identifiers import TopicId
 from ..proto.metadata_pb2 import CONFIG_RESOURCE_GROUP, RECOVERING, ConfigRecord, MetadataRecord
-from .decisions.state import ControllerState, apply, require_known
+from .decisions.journal_entry import Replayed, replay_entry
+from .decisions.state import ControllerState
 from .metadata_log import MetadataLog
 
 logger = logging.getLogger(__name__)
 
 SNAPSHOT_RECORDS_MIN: Final = 2_000
 """Fewer records are applied again within a fraction of a second."""
+SKIPPED: Final = b""
+"""The result of an outdated entry, in place of a response. Its command must be decided again."""
 
 
 class MetadataStateMachine:
@@ -33,9 +37,15 @@ class MetadataStateMachine:
         self.on_change: Callable[[], None] = lambda: None  # called when the image has changed
         self.on_unclean_elections: Callable[[int], None] = lambda _: None  # called with their number
         # Called with a command, the records that it has produced, and the image before them.
-        self.on_records: Callable[[bytes, Sequence[MetadataRecord], MetadataImage], None] = lambda *_: None
+        self.on_records: Callable[[Command, Sequence[MetadataRecord], MetadataImage], None] = lambda *_: None
         self._state = ControllerState.empty()
         self._snapshot_offset = 0  # where the metadata log ended at the last snapshot
+        self._has_finalized = False  # since the last snapshot
+        self.own_decisions: Final[dict[bytes, tuple[ControllerState, Replayed]]] = {}
+        """The entries that this controller has in flight, each with the state before it and its effect.
+
+        This saves the active controller a second replay while partitions wait for their leaders.
+        """
 
     @property
     def state(self) -> ControllerState:
@@ -47,11 +57,17 @@ class MetadataStateMachine:
         """The metadata after the last command that was applied."""
         return self._state.image
 
-    def apply(self, command: bytes, index: int, term: int) -> bytes:
-        """Applies one committed command. Returns a CommandResponse, also for errors."""
-        del index, term  # the command contains everything it depends on
-        applied = apply(self._state, command)
-        require_known(applied.state.decision_version)
+    def apply(self, entry: bytes, index: int, term: int) -> bytes:
+        """Applies one committed entry. Returns a CommandResponse, also for errors, or `SKIPPED`."""
+        del index, term  # the entry contains everything it depends on
+        before, replayed = self.own_decisions.get(entry, (None, None))
+        if before is not self._state:
+            replayed = replay_entry(self._state, entry)
+        if replayed is None:
+            return SKIPPED
+        command, applied = replayed
+        if 0 < self.image.metadata_version < applied.state.image.metadata_version:
+            self._has_finalized = True
         if unclean := _count_unclean(applied.records, self.image):
             self.on_unclean_elections(unclean)
         if applied.records:
@@ -72,15 +88,17 @@ class MetadataStateMachine:
     def snapshot(self) -> bytes:
         """Returns the whole state, as bytes."""
         self._snapshot_offset = self.image.end_offset
+        self._has_finalized = False
         return self._state.snapshot()
 
     def wants_snapshot(self) -> bool:
-        """Returns True if many records were applied since the last snapshot.
+        """Returns True if many records were applied since the last snapshot, or an upgrade was finalized.
 
-        One small command, such as the fencing of a broker, may change every partition. So this counts records.
+        One entry, such as the fencing of a broker, may change every partition. So this counts records. After an
+        upgrade, the snapshot replaces the entries of the old level, which later releases then need not read.
         """
         records = self.image.end_offset - self._snapshot_offset
-        return records >= max(SNAPSHOT_RECORDS_MIN, self.image.partition_count)
+        return self._has_finalized or records >= max(SNAPSHOT_RECORDS_MIN, self.image.partition_count)
 
     def reset(self) -> None:
         """Goes back to the state before the first command."""

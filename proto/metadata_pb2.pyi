@@ -904,6 +904,7 @@ class ControllerSnapshot(_message.Message):
     RESPONSES_FIELD_NUMBER: _builtins.int
     LAST_TIME_MS_FIELD_NUMBER: _builtins.int
     DECISION_VERSION_FIELD_NUMBER: _builtins.int
+    LAST_SEED_FIELD_NUMBER: _builtins.int
     TENURES_FIELD_NUMBER: _builtins.int
     format: _builtins.int
     """1"""
@@ -912,6 +913,8 @@ class ControllerSnapshot(_message.Message):
     last_time_ms: _builtins.int
     decision_version: _builtins.int
     """the highest level of metadata.version in a command"""
+    last_seed: _builtins.int
+    """of the last command that was carried out, from metadata.version 37 on"""
     @_builtins.property
     def records(self) -> _containers.RepeatedCompositeFieldContainer[Global___MetadataRecord]: ...
     @_builtins.property
@@ -931,11 +934,12 @@ class ControllerSnapshot(_message.Message):
         responses: _abc.Iterable[Global___RememberedResponse] | None = ...,
         last_time_ms: _builtins.int = ...,
         decision_version: _builtins.int = ...,
+        last_seed: _builtins.int = ...,
         tenures: _abc.Iterable[Global___ControllerTenure] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["decision_version", b"decision_version", "end_offset", b"end_offset", "format", b"format", "last_time_ms", b"last_time_ms", "records", b"records", "responses", b"responses", "tenures", b"tenures"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["decision_version", b"decision_version", "end_offset", b"end_offset", "format", b"format", "last_seed", b"last_seed", "last_time_ms", b"last_time_ms", "records", b"records", "responses", b"responses", "tenures", b"tenures"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

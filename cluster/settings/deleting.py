@@ -9,10 +9,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from ..config_key import LONG_MAX, text_of
+from ..features import METADATA_VERSION, RECORDED_DECISIONS_VERSION
+from ..frozen_settings import DELETING_KEYS
 from ..topic_config import CLUSTER_CONFIG_KEYS
 from .node_config import parse_int
 
@@ -72,14 +74,23 @@ DELETING_SETTINGS: Final[Mapping[str, DeletingSetting]] = {
     PRODUCER_ID_EXPIRATION: _DURATION,
     BACKUP_RETENTION: _DURATION,
 }
+_FROZEN_SETTINGS: Final[Mapping[str, DeletingSetting]] = {
+    name: replace(DELETING_SETTINGS[name], parse=key.parse, when_unknown=key.default or "")
+    for name, key in DELETING_KEYS.items()
+}
 
 
-def safest(name: str, texts: Iterable[str]) -> str | None:
+def deleting_settings_at(level: int) -> Mapping[str, DeletingSetting]:
+    """Returns `DELETING_SETTINGS` as the controllers know them at a level of metadata.version."""
+    return _FROZEN_SETTINGS if level < RECORDED_DECISIONS_VERSION else DELETING_SETTINGS
+
+
+def safest(name: str, texts: Iterable[str], level: int = METADATA_VERSION) -> str | None:
     """Returns the value of one of `DELETING_SETTINGS` that keeps whatever one of `texts` keeps, in its usual spelling.
 
     A text that cannot be read is left out, because no broker acts on it. The result is None if no text remains.
     """
-    setting = DELETING_SETTINGS[name]
+    setting = deleting_settings_at(level).get(name, DELETING_SETTINGS[name])
     values = []
     for text in texts:
         with suppress(ValueError):
@@ -87,7 +98,10 @@ def safest(name: str, texts: Iterable[str]) -> str | None:
     return text_of(setting.keeps_most(values)) if values else None
 
 
-def safest_of_files(files: Sequence[Mapping[str, str]]) -> dict[str, str]:
+def safest_of_files(files: Sequence[Mapping[str, str]], level: int = METADATA_VERSION) -> dict[str, str]:
     """Returns the safest value of each of `DELETING_SETTINGS` that one of the files has."""
-    values = {name: safest(name, (file[name] for file in files if name in file)) for name in DELETING_SETTINGS}
+    values = {
+        name: safest(name, (file[name] for file in files if name in file), level)
+        for name in deleting_settings_at(level)
+    }
     return {name: value for name, value in values.items() if value is not None}

@@ -213,8 +213,8 @@ def program_of(process_roles: str) -> str:
     return program
 
 
-# `parse_int` and `parse_bool` also read the settings of topics and groups, so their messages appear in the controllers'
-# decisions. Changing one needs a new metadata.version (features.py).
+# `parse_int` and `parse_bool` also read the settings of topics and groups, so they decide the commands of old
+# journals. A change, even of a message, must ask for the level (features.py).
 def parse_int(*, minimum: int, maximum: int = 2**63 - 1) -> Callable[[str], int]:
     """Returns a parser for whole numbers from `minimum` to `maximum`."""
 

@@ -14,10 +14,11 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from typing import Final
 
+from ...cluster import frozen_settings
 from ...cluster.config_key import ConfigKey
 from ...cluster.delay_topics import binding_error, target_of
 from ...cluster.dynamic_keys import DYNAMIC_KEYS_MAX, STORE_KEYS, dynamic_key, is_dynamic, scope_error, split_key
-from ...cluster.features import KEPT_MARKS_VERSION
+from ...cluster.features import KEPT_MARKS_VERSION, RECORDED_DECISIONS_VERSION
 from ...cluster.group_settings import (
     AUTHOR_KEYS,
     GROUP_CONFIG_KEYS,
@@ -82,7 +83,7 @@ def decide_incremental_alter_configs(
         return refused(ErrorCode.INVALID_REQUEST, f"at most {ENTRIES_PER_COMMAND_MAX} resources in one request")
     records: list[MetadataRecord] = []
     outcomes = []
-    key_check = KeyCheck()
+    key_check = KeyCheck(image.metadata_version)
     counts = Counter(kind for kind, _ in image.configs)
     times_named = Counter((resource.resource_type, resource.resource_name) for resource in command.resources)
     for resource in command.resources:
@@ -124,16 +125,19 @@ def with_partition_records(image: MetadataImage, records: list[MetadataRecord]) 
 class KeyCheck:
     """Checks the keys and values of one command, and describes errors to the user."""
 
-    def __init__(self) -> None:
+    def __init__(self, level: int) -> None:
+        self._is_frozen = level < RECORDED_DECISIONS_VERSION
         self._unknown = 0
 
     def known(self, resource_type: int, key: str) -> Mapping[str, ConfigKey]:
         """Returns the keys that a resource of this type may have, as far as is needed to check `key`."""
         if resource_type == CONFIG_RESOURCE_TOPIC:
-            return TOPIC_CONFIG_KEYS
+            return frozen_settings.TOPIC_KEYS if self._is_frozen else TOPIC_CONFIG_KEYS
         if resource_type == CONFIG_RESOURCE_GROUP:
-            return GROUP_CONFIG_KEYS
-        return {key: dynamic_key(key)} if key not in CLUSTER_CONFIG_KEYS and is_dynamic(key) else CLUSTER_CONFIG_KEYS
+            return frozen_settings.GROUP_KEYS if self._is_frozen else GROUP_CONFIG_KEYS
+        of_cluster = frozen_settings.CLUSTER_KEYS if self._is_frozen else CLUSTER_CONFIG_KEYS
+        is_too_new = self._is_frozen and split_key(key)[1] not in frozen_settings.DYNAMIC_NAMES
+        return {key: dynamic_key(key)} if key not in of_cluster and is_dynamic(key) and not is_too_new else of_cluster
 
     def problem(self, key: str, value: str, resource_type: int = CONFIG_RESOURCE_TOPIC) -> str | None:
         """Returns the error message, or None."""
@@ -180,9 +184,10 @@ def _changes(
             wanted[author_key] = encoded if encoded and has_author(name, wanted[name]) else None
     if resource.resource_type == CONFIG_RESOURCE_TOPIC:
         after = {name: value for name, value in {**stored, **wanted}.items() if value is not None}
-        problem = conflict(after) or binding_error(resource.resource_name, stored, after)
+        level = image.metadata_version
+        problem = conflict(after, level) or binding_error(resource.resource_name, stored, after, level)
         problem = problem or copy_setting_error(stored, after, is_internal=is_internal_topic(resource.resource_name))
-        problem = problem or tiering_error(resource.resource_name, stored, after, image.cluster_defaults())
+        problem = problem or tiering_error(resource.resource_name, stored, after, image.cluster_defaults(), level)
         if problem is not None:
             return ItemError(ErrorCode.INVALID_CONFIG, problem)
     elif len(stored.keys() | wanted.keys()) > DYNAMIC_KEYS_MAX and any(
@@ -299,7 +304,7 @@ def _inherited(image: MetadataImage, resource: command_pb2.AlterConfigsResource,
     name = resource.resource_name
     if key.broker_synonym == _DEFAULT_POLICY:
         defaults = {_DEFAULT_POLICY: "", **image.deleting_settings()}
-        return TopicConfig.resolve(image.topic_overrides(name), defaults).cleanup_policy
+        return TopicConfig.resolve(image.topic_overrides(name), defaults, image.metadata_version).cleanup_policy
     if key.name != _DEFAULT_POLICY:
         return key.default or ""
     if name == CLUSTER_RESOURCE_NAME:

@@ -122,10 +122,10 @@ class TopicRules:
         """Returns the settings of a topic."""
         if not self._image.topic_overrides(topic_name):
             if self._without_overrides is None:
-                self._without_overrides = self._image.topic_config(topic_name)
+                self._without_overrides = self._image.deciding_config(topic_name)
             return self._without_overrides
         if self._cached is None or self._cached[0] != topic_name:
-            self._cached = (topic_name, self._image.topic_config(topic_name))
+            self._cached = (topic_name, self._image.deciding_config(topic_name))
         return self._cached[1]
 
 

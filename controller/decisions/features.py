@@ -1,7 +1,7 @@
 """Raises the finalized level of metadata.version (KIP-584, cluster/features.py).
 
-The active controller writes that level into each command as its `decision_version`. A controller that does not support
-the level stops before it applies the command, so controllers of different releases never disagree about the state.
+The active controller writes that level into each entry as its `decision_version`. A controller that does not support
+the level stops before it applies the entry, so controllers of different releases never disagree about the state.
 """
 
 from __future__ import annotations

@@ -9,6 +9,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from ...cluster.config_key import ConfigKey
+from ...cluster.features import RECORDED_DECISIONS_VERSION
+from ...cluster.frozen_settings import BROKER_FILE_KEYS, CONTROLLER_FILE_KEYS
 from ...cluster.image import MetadataImage
 from ...cluster.records import (
     CLUSTER_RESOURCE_NAME,
@@ -19,8 +22,8 @@ from ...cluster.records import (
 )
 from ...cluster.settings.cluster_wide import OF_A_BROKER, OF_A_CONTROLLER, combined, given_texts
 from ...cluster.settings.compared import ENTRIES_MAX, ENTRY_LENGTH_MAX, expected_protections, is_compared
-from ...cluster.settings.deleting import DELETING_SETTINGS, safest_of_files
-from ...cluster.settings.node_config import ConfigDefinition
+from ...cluster.settings.deleting import deleting_settings_at, safest_of_files
+from ...cluster.settings.node_config import ConfigDefinition, NodeConfigKey
 from ...proto import command_pb2
 from ...proto.command_pb2 import CommandResponse
 from ...proto.errors import ErrorCode, KafkaConfigurationError
@@ -66,31 +69,40 @@ def _deleting_in_force(image: MetadataImage, files: Mapping[str, Mapping[str, st
     After a restore or a recovery, brokers have replicas before they have published anything. The first one to start
     must not delete what a later one would keep, so an unknown file counts as one that keeps everything.
     """
-    known = safest_of_files(list(files.values()))
+    level = image.metadata_version
+    known = safest_of_files(list(files.values()), level)
     unknown = {broker_id for broker_id in image.brokers if str(image.node_of(broker_id)) not in files}
     if known and unknown and any(not unknown.isdisjoint(partition.replicas) for _, partition in image.partitions()):
-        return safest_of_files([known, {name: DELETING_SETTINGS[name].when_unknown for name in known}])
+        settings = deleting_settings_at(level)
+        return safest_of_files([known, {name: settings[name].when_unknown for name in known}], level)
     return known
 
 
 def _decide(
     image: MetadataImage, file_name: str, definition: ConfigDefinition, settings: Mapping[str, str]
 ) -> ControllerResult:
-    texts = _checked(definition, settings)
+    texts = _checked(definition, settings, image.metadata_version)
     if texts is None:
         return refused(ErrorCode.INVALID_CONFIG, "the settings of the file are not valid")
     records = file_records(image, file_name, texts)
     return ControllerResult(with_partition_records(image, records) if records else (), CommandResponse())
 
 
-def _checked(definition: ConfigDefinition, settings: Mapping[str, str]) -> dict[str, str] | None:
+def _checked(definition: ConfigDefinition, settings: Mapping[str, str], level: int) -> dict[str, str] | None:
     """Returns the entries in their usual spelling, or None if one of them is not valid."""
     if len(settings) > ENTRIES_MAX or any(len(name + text) > ENTRY_LENGTH_MAX for name, text in settings.items()):
         return None
     compared = {name: text for name, text in settings.items() if is_compared(name)}
-    deleting = safest_of_files([settings]) if definition is OF_A_BROKER else {}
+    is_broker = definition is OF_A_BROKER
+    deleting = safest_of_files([settings], level) if is_broker else {}
+    if level < RECORDED_DECISIONS_VERSION:
+        definition = _frozen_definition(BROKER_FILE_KEYS if is_broker else CONTROLLER_FILE_KEYS)
     others = {name: text for name, text in settings.items() if name not in compared and name not in deleting}
     try:
         return given_texts(definition, definition.resolve(others)) | deleting | compared
     except KafkaConfigurationError:  # its words may change between versions, and decisions must not
         return None
+
+
+def _frozen_definition(keys: Mapping[str, ConfigKey]) -> ConfigDefinition:
+    return ConfigDefinition(NodeConfigKey(name, key.parse, None, "") for name, key in keys.items())

@@ -34,7 +34,7 @@ def decide_commit_remote_log(image: MetadataImage, command: CommitRemoteLogComma
     old = image.remote_log(partition.topic_id_partition)
     if not old.generation == command.replaces_generation < new.generation:
         return refused(ErrorCode.INVALID_UPDATE_VERSION)
-    if new.is_tiered and not image.topic_config(image.topic_names[partition.topic_id]).tiered:
+    if new.is_tiered and not image.deciding_config(image.topic_names[partition.topic_id]).tiered:
         return refused(ErrorCode.INVALID_UPDATE_VERSION, "the topic is not tiered")
     loses_records = not new.is_tiered or new.start_offset < old.start_offset or new.end_offset < old.end_offset
     if not _is_complete(new) or (old.is_tiered and loses_records):

@@ -1,9 +1,9 @@
-"""The controller's state machine: `apply` decides a command and replays the resulting records.
+"""The controller's state, and `apply`, which decides a command and replays the resulting records.
 
-It is total and deterministic: the same commands in the same order lead to the same state, records and responses on
-every controller. A command is rejected by a response, never by an exception. The state machine reads no clock and uses
-no randomness of its own; each command brings its time and its seed. A decision takes effect as a whole or not at all,
-because no state is changed in place.
+It is total and deterministic: the same commands in the same order lead to the same state, records and responses.
+journal_entry.py says which controllers run it. A command is rejected by a response, never by an exception. `apply`
+reads no clock and uses no randomness of its own; each command brings its time and its seed. A decision takes effect as
+a whole or not at all, because no state is changed in place.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from typing import Final
 
 from google.protobuf.message import DecodeError
 
-from ...cluster.features import FIRST_METADATA_VERSION, METADATA_VERSION, UNKNOWN_FORMAT
+from ...cluster.features import FIRST_METADATA_VERSION, METADATA_VERSION, RECORDED_DECISIONS_VERSION, UNKNOWN_FORMAT
 from ...cluster.group_settings import Author
 from ...cluster.history import History, Tenure
 from ...cluster.image import MetadataImage, PartitionImage
@@ -133,6 +133,8 @@ class ControllerState:
     last_time_ms: int  # the latest time of a command; never decreases
     decision_version: int = 0  # the highest level of metadata.version in a command so far
     history: History = field(default_factory=History)
+    last_seed: int = 0
+    """The random seed of the last command that was carried out, which identifies this state. It is 0 below level 37."""
 
     @classmethod
     def empty(cls) -> ControllerState:
@@ -150,6 +152,7 @@ class ControllerState:
             ],
             last_time_ms=self.last_time_ms,
             decision_version=self.decision_version,
+            last_seed=self.last_seed,
             tenures=[ControllerTenure(**tenure._asdict()) for tenure in self.history.tenures],
         ).SerializeToString()
 
@@ -174,7 +177,9 @@ class ControllerState:
         tenures = tuple(
             Tenure(tenure.start_offset, tenure.controller_epoch, tenure.tenure_id) for tenure in snapshot.tenures
         )
-        return cls(image, responses, snapshot.last_time_ms, snapshot.decision_version, History(tenures))
+        return cls(
+            image, responses, snapshot.last_time_ms, snapshot.decision_version, History(tenures), snapshot.last_seed
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -242,12 +247,18 @@ def _carry_out(state: ControllerState, command: Command) -> Applied:
             # The note of a restore raises leader epochs and keeps the ISRs, so it must wait for the shutdown. Changing
             # the ISRs here instead would need a new metadata.version: controllers of 0.1.0 drop this command.
             return _unchanged(state, refused(ErrorCode.BROKER_NOT_AVAILABLE, "a broker of the topic is shutting down"))
-        # This is the only place that catches everything, because a bug in a decision must not stop the quorum. Deciding
-        # is a pure function of state and command, so every controller gets here with the same command, and the state is
-        # unchanged. Raising would stop the log on all of them for good.
+        # This is the only place that catches everything, because a bug in a decision must not stop the quorum. If the
+        # journal holds this command, raising would stop the log on all controllers for good.
         logger.exception("command_failed command=%s end_offset=%d", kind, state.image.end_offset)
         return _unchanged(state, refused(ErrorCode.UNKNOWN_SERVER_ERROR, f"{kind} failed; see the controllers' logs"))
     response = _completed(image, result.response)
+    return Applied(advanced(state, command, image, response), result.records, response)
+
+
+def advanced(
+    state: ControllerState, command: Command, image: MetadataImage, response: CommandResponse
+) -> ControllerState:
+    """Returns the state after a command that has led to this image and this response. It runs no rule."""
     responses = state.responses
     if command.request_id and response.error_code != ErrorCode.NOT_CONTROLLER:
         responses = responses.with_response(command.request_id, response.SerializeToString(deterministic=True))
@@ -256,7 +267,8 @@ def _carry_out(state: ControllerState, command: Command) -> Applied:
     history = state.history
     if image.controller_epoch != state.image.controller_epoch:
         history = history.with_tenure(Tenure(state.image.end_offset, image.controller_epoch, command.seed))
-    return Applied(ControllerState(image, responses, last_time_ms, version, history), result.records, response)
+    last_seed = command.seed if image.metadata_version >= RECORDED_DECISIONS_VERSION else 0
+    return ControllerState(image, responses, last_time_ms, version, history, last_seed)
 
 
 def _replay(image: MetadataImage, records: tuple[MetadataRecord, ...]) -> MetadataImage:

@@ -55,7 +55,7 @@ class _TopicCreation:
     def __init__(self, image: MetadataImage, command: command_pb2.CreateTopicsCommand, seed: int) -> None:
         self._image = image
         self._seed = seed
-        self._key_check = KeyCheck()
+        self._key_check = KeyCheck(image.metadata_version)
         self._times_named = Counter(topic.name for topic in command.topics)
         self._placer: ReplicaPlacer | None = None
         self._by_collision_key: dict[str, str] | None = None
@@ -145,8 +145,9 @@ class _TopicCreation:
                 return ItemError(ErrorCode.INVALID_CONFIG, problem)
         if topic.configs.get(COPY_OF) and is_internal_topic(topic.name):
             return ItemError(ErrorCode.INVALID_CONFIG, "An internal topic cannot be a copy")
-        problem = conflict(topic.configs) or binding_error(topic.name, {}, topic.configs)
-        problem = problem or tiering_error(topic.name, {}, topic.configs, self._image.cluster_defaults())
+        level = self._image.metadata_version
+        problem = conflict(topic.configs, level) or binding_error(topic.name, {}, topic.configs, level)
+        problem = problem or tiering_error(topic.name, {}, topic.configs, self._image.cluster_defaults(), level)
         return None if problem is None else ItemError(ErrorCode.INVALID_CONFIG, problem)
 
     def _place(self, topic: command_pb2.CreatableTopic) -> list[tuple[BrokerId, ...]] | ItemError:

@@ -20,10 +20,12 @@ Entry = tuple[bytes, int, int]
 
 REGULAR: Final = b"\x00"
 """First byte of an entry that holds a command."""
-COMMAND_BYTES_MAX: Final = 1024 * 1024
-"""This is not a setting: if it were lowered, a journal might hold commands that no longer fit into a message. The
-library would send them in pickled parts.
+ENTRY_BYTES_MAX: Final = 8 * 1024 * 1024
+"""This is not a setting: if it were lowered, a journal might hold entries that no longer fit into a message. The
+library would send them in pickled parts. A message can have twice this size, which must stay below gRPC's limit.
 """
+COMMAND_BYTES_MAX: Final = 1024 * 1024
+"""The limit of a command. It is also that of an entry below metadata.version 37, which older releases must send on."""
 NO_OP: Final = b"\x01"
 """An entry without a command: the first one of a new leader, and the form of the empty command."""
 
@@ -94,9 +96,9 @@ class StateError(RaftError):
 class StateMachine(Protocol):
     """Committed commands are applied to it, on each controller in the same order."""
 
-    def apply(self, command: bytes, index: int, term: int) -> bytes:
-        """Applies one committed command. Total and deterministic: errors in the command go into the response. An
-        exception stops the node: StateError if the command is from a newer version, any other is a bug."""
+    def apply(self, entry: bytes, index: int, term: int) -> bytes:
+        """Applies one committed entry. Total and deterministic: errors in its command go into the response. An
+        exception stops the node: StateError if the entry is from a newer version, any other is a bug."""
 
     def snapshot(self) -> bytes:
         """Returns the whole state."""

@@ -18,7 +18,7 @@ from ...proto.errors import ErrorCode
 from ...proto.identifiers import NodeId
 from ...proto.raft_pb2 import RaftMessage
 from .contract import (
-    COMMAND_BYTES_MAX,
+    ENTRY_BYTES_MAX,
     NO_OP,
     REGULAR,
     VOTERS,
@@ -243,8 +243,8 @@ class RaftCore:
         """
         if self.role is not RaftRole.LEADER:
             raise NotRaftLeaderError(self.leader_id)
-        if len(command) > COMMAND_BYTES_MAX:
-            raise ValueError(f"a command of {len(command)} bytes; the limit is {COMMAND_BYTES_MAX}")
+        if len(command) > ENTRY_BYTES_MAX:
+            raise ValueError(f"a command of {len(command)} bytes; the limit is {ENTRY_BYTES_MAX}")
         proposal = Proposal(command, completion)
         if self._transfer is None:
             self._append(proposal)

@@ -27,7 +27,7 @@ from ...cluster.process.hidden_package import hidden_package
 from ...proto.identifiers import NodeId
 from ...proto.raft_pb2 import RaftMessage
 from .contract import (
-    COMMAND_BYTES_MAX,
+    ENTRY_BYTES_MAX,
     DataFolderError,
     NotRaftLeaderError,
     OutcomeUnknownError,
@@ -627,7 +627,7 @@ def _library_config(config: RaftConfig) -> Any:
         # "Batch" only means that the library does not send entries itself; send_what_is_new does so after every step.
         appendEntriesUseBatch=True,
         appendEntriesPeriod=config.heartbeat_interval_ms / 1000,
-        appendEntriesBatchSizeBytes=2 * COMMAND_BYTES_MAX,  # more than any entry: none is sent in pickled parts
+        appendEntriesBatchSizeBytes=ENTRY_BYTES_MAX + 1024,  # more than any entry: none is sent in pickled parts
         raftMinTimeout=config.election_timeout_ms_min / 1000,
         raftMaxTimeout=config.election_timeout_ms_max / 1000,
         connectionTimeout=config.election_timeout_ms_max / 1000,

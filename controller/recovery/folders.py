@@ -17,7 +17,8 @@ from typing import NamedTuple
 
 from ...proto.identifiers import NodeId
 from ...proto.recovery_pb2 import ControllerSurvey
-from ..decisions.state import ControllerState, apply, require_known
+from ..decisions.journal_entry import replay_entry
+from ..decisions.state import ControllerState
 from ..raft.contract import NO_OP, REGULAR, WAY_OUT, DataFolderError, Entry, FolderFormatError
 from ..raft.durable_files import DurableFiles, read_or_refuse
 from ..raft.journal import Journal
@@ -75,9 +76,8 @@ def survey_controller(folder: ControllerFolder) -> ControllerSurvey:
     _, index, term = (NO_OP, 1, 0) if snapshot is None else snapshot.last
     if any(entry[1:] == (index, term) for entry in entries):
         for command, index, term in entries[index - entries[0][1] + 1 :]:  # noqa: B007, B020 - the last ones are kept
-            if command.startswith(REGULAR):
-                state = apply(state, command[len(REGULAR) :]).state
-                require_known(state.decision_version)
+            if command.startswith(REGULAR) and (replayed := replay_entry(state, command[len(REGULAR) :])):
+                state = replayed.applied.state
     elif entries and entries[-1][1] > index:
         damage.append("its journal does not go on from a snapshot")
     survey.last_index = index

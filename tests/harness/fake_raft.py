@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable
 
 from klamm.cluster.features import METADATA_VERSION
-from klamm.controller.raft.contract import COMMAND_BYTES_MAX, NotRaftLeaderError, OutcomeUnknownError, RaftRole
+from klamm.controller.raft.contract import ENTRY_BYTES_MAX, NotRaftLeaderError, OutcomeUnknownError, RaftRole
 from klamm.controller.raft.reconfiguration import Observer
 from klamm.controller.raft.voters import Voter, VoterChange
 from klamm.controller.state_machine import MetadataStateMachine
@@ -31,6 +31,7 @@ class FakeRaft:
         self.changes: list[VoterChange] = []
         self.decision_version_of_all = METADATA_VERSION
         self.proposed: list[Command] = []
+        self.entries: list[bytes] = []
         self.last_timeout_ms = 0
         """How long the last proposal was allowed to take."""
         self.fail_next: list[Exception] = []
@@ -69,11 +70,15 @@ class FakeRaft:
         self.last_timeout_ms = timeout_ms
         if self.role is not RaftRole.LEADER:
             raise NotRaftLeaderError(self.leader_id)
-        if len(command) > COMMAND_BYTES_MAX:
+        if len(command) > ENTRY_BYTES_MAX:
             raise ValueError("as RaftCore says it")
+        own = self.machine.own_decisions.get(command)
+        proposed = Command()
+        proposed.CopyFrom(Command.FromString(command) if own is None else own[1].command)
         if self.stuck is not None:
             await self.stuck.wait()
-        self.proposed.append(Command.FromString(command))
+        self.entries.append(command)
+        self.proposed.append(proposed)
         failure = self.fail_next.pop(0) if self.fail_next else None
         if failure is not None and not self.apply_before_failing:
             raise failure

@@ -10,6 +10,7 @@ from uuid import UUID
 from klamm.cluster.features import METADATA_VERSION
 from klamm.cluster.image import MetadataImage, PartitionImage
 from klamm.controller.decisions.election import LiveBrokers
+from klamm.controller.decisions.journal_entry import encode_decision
 from klamm.controller.decisions.state import Applied, ControllerState, apply
 from klamm.proto import command_pb2 as pb
 from klamm.proto import metadata_pb2
@@ -68,6 +69,11 @@ def check_round_trips(state: ControllerState) -> ControllerState:
     for name in ("brokers", "topics", "topic_names", "configs", "scram_credentials", "quotas"):
         assert list(getattr(restored.image, name)) == list(getattr(state.image, name)), name
     return restored
+
+
+def entry_of(state: ControllerState, command: Command) -> bytes:
+    """The journal's entry for a command that is decided against this state."""
+    return encode_decision(state, command, apply(state, command.SerializeToString()))
 
 
 @dataclass

@@ -123,11 +123,11 @@ MUTANTS: Final = (
                 ActiveController,
                 "propose",
                 (
-                    "result = await self._raft.propose(entry, timeout_ms=timeout_ms)",
+                    "response = await self._commit(command, timeout_ms)",
                     "from klamm.controller.decisions.state import apply\n"
-                    "        under_way = asyncio.ensure_future(self._raft.propose(entry, timeout_ms=timeout_ms))\n"
+                    "        under_way = asyncio.ensure_future(self._commit(command, timeout_ms))\n"
                     "        under_way.add_done_callback(lambda done: done.cancelled() or done.exception())\n"
-                    "        result = apply(self._machine.state, entry).response.SerializeToString()",
+                    "        response = apply(self._machine.state, command.SerializeToString()).response",
                 ),
             ),
         ),

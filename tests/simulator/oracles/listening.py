@@ -103,14 +103,15 @@ class _Controllers:
         oracles.quorum.listen(hooks)
 
     def _apply(
-        self, apply: Callable[..., bytes], machine: MetadataStateMachine, command: bytes, index: int, term: int
+        self, apply: Callable[..., bytes], machine: MetadataStateMachine, entry: bytes, index: int, term: int
     ) -> bytes:
         before = machine.image.end_offset
-        response = apply(machine, command, index, term)
+        response = apply(machine, entry, index, term)
         count = machine.image.end_offset - before
         if count and not self._oracles.world.damage.is_quorum_lost:
             records = machine.log._records[-count:]
             oracles = self._oracles
+            command = oracles.quorum.command_of(entry)
             oracles.metadata.applied(current_node_id(), command, records, machine.image, oracles.now_s)
         return response
 

@@ -14,6 +14,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final, Protocol
 
 from klamm.controller.active_controller import ActiveController
+from klamm.controller.proposer import Proposer
 from klamm.controller.raft.contract import REGULAR, Entry
 from klamm.controller.raft.core import RaftCore
 from klamm.controller.raft.journal import Journal
@@ -59,6 +60,7 @@ class QuorumOracle:
         self._journals: dict[int, Terms] = {}  # of dead processes too: synced entries are on the disk
         self._damaged: list[tuple[int, Terms]] = []
         self._applied: dict[int, int] = {}  # term by index, for all controllers together
+        self._commands_by_entry: dict[bytes, bytes] = {}
         self._commands: dict[int, set[int]] = {}  # hashes of the commands that each controller has applied
         self._votes: dict[int, tuple[int, int | None]] = {}
         self._append: Mapping[int, int] | None = None  # terms by index, of the append that is being processed
@@ -71,6 +73,7 @@ class QuorumOracle:
         hooks.around(RaftMessages, "_on_append", self._on_append)
         hooks.around(RaftMessages, "_on_response", self._on_response)
         hooks.around(RaftCore, "apply_entry", self._apply)
+        hooks.after(Proposer, "_decide", self._decided)
         hooks.around(ActiveController, "propose", self._propose)
 
     # --- rule 25 ---------------------------------------------------------------------------------------------
@@ -133,6 +136,10 @@ class QuorumOracle:
 
     # --- rule 9 ----------------------------------------------------------------------------------------------
 
+    def command_of(self, entry: bytes) -> bytes:
+        """The command whose decision an entry holds. Below metadata.version 37, that is the entry itself."""
+        return self._commands_by_entry.get(entry, entry)
+
     def applied(self, node_id: int, command: bytes) -> None:
         """A controller has applied a command."""
         self._commands.setdefault(node_id, set()).add(hash(command))
@@ -182,11 +189,14 @@ class QuorumOracle:
         on_response(raft, node, response)
         self.took_response(current_node_id(), term, response.term, changed=_opinion(raft, node) != before)
 
+    def _decided(self, decided: tuple[bytes, Any], _: Proposer, __: Any, command: Command) -> None:
+        self._commands_by_entry[decided[0]] = command.SerializeToString(deterministic=True)
+
     def _apply(self, apply: Callable[..., None], core: RaftCore, entry: Entry) -> None:
         data, index, term = entry
         self.applies(current_node_id(), index, term)
         if data.startswith(REGULAR):
-            self.applied(current_node_id(), data[1:])
+            self.applied(current_node_id(), self.command_of(data[1:]))
         apply(core, entry)
 
     async def _propose(

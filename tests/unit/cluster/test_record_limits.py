@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from klamm.cluster.features import METADATA_VERSION
 from klamm.cluster.records import CONFIG_RESOURCE_BROKER
 from klamm.cluster.topic_config import TopicConfig
 from klamm.controller.decisions.configs import KeyCheck
@@ -12,7 +13,7 @@ from klamm.proto.records.compression import DECOMPRESSED_BYTES_MAX
 
 @pytest.mark.parametrize("key", ["message.max.bytes", "max.decompressed.message.bytes"])
 def test_a_large_limit_is_accepted_and_allows_large_batches(key: str) -> None:
-    assert KeyCheck().problem(key, "200000000", CONFIG_RESOURCE_BROKER) is None
+    assert KeyCheck(METADATA_VERSION).problem(key, "200000000", CONFIG_RESOURCE_BROKER) is None
     assert TopicConfig.resolve({}, {key: "100000000"}).decompressed_batch_bytes_max == RECORD_BATCH_BYTES_MAX
 
 

@@ -9,6 +9,7 @@ from dataclasses import replace
 import pytest
 from harness.fake_controllers import until
 from harness.fake_raft import OUTCOME_UNKNOWN
+from harness.metadata_cluster import entry_of
 from harness.one_controller import OneController, create_command, register_command
 from klamm.cluster.features import FIRST_METADATA_VERSION, METADATA_VERSION
 from klamm.cluster.security.authorization import Authorization
@@ -113,7 +114,7 @@ def test_a_command_of_an_epoch_that_is_over_is_refused() -> None:
         late.controller_epoch = 1
         node.raft.lead()  # term 2
         await until(lambda: node.machine.image.controller_epoch == 2)
-        response = node.machine.apply(late.SerializeToString(), 99, 2)
+        response = node.machine.apply(entry_of(node.machine.state, late), 99, 2)
         assert b"is over" in response
         assert not node.machine.image.brokers
 

@@ -9,7 +9,7 @@ import subprocess
 import sys
 
 import pytest
-from harness.metadata_cluster import CLUSTER_ID, MetadataCluster, check_round_trips, cluster_of
+from harness.metadata_cluster import CLUSTER_ID, MetadataCluster, check_round_trips, cluster_of, entry_of
 from hypothesis import given
 from hypothesis import strategies as st
 from klamm.cluster.features import METADATA_VERSION
@@ -53,7 +53,7 @@ def test_a_snapshot_is_wanted_after_as_many_records_as_it_would_have() -> None:
     machine.restore(cluster.state.snapshot())
 
     def wanted() -> bool:
-        machine.apply(cluster.last_command.SerializeToString(), 1, 1)
+        machine.apply(entry_of(machine.state, cluster.last_command), 1, 1)
         assert machine.image == cluster.image
         return machine.wants_snapshot()
 

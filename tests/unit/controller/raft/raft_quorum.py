@@ -15,6 +15,7 @@ from klamm.controller.raft.quorum_folder import format_new
 from klamm.controller.raft.transport import GrpcRaftTransport
 from klamm.proto.identifiers import NodeId
 from klamm.proto.raft_pb2_grpc import add_RaftServicer_to_server
+from klamm.transport.channels import controller_server
 from simulator.worlds.quorum import LogMachine
 
 STEADY = RaftConfig(
@@ -70,7 +71,7 @@ class Quorum:
         """Starts these nodes, or all."""
         for node_id in map(NodeId, node_ids or self.voters):
             transport = GrpcRaftTransport()
-            server = aio.server(options=[("grpc.so_reuseport", 0)])
+            server = controller_server()
             add_RaftServicer_to_server(transport, server)
             server.add_insecure_port("{}:{}".format(*self.voters[node_id]))
             await server.start()

@@ -18,7 +18,7 @@ from harness.loop_problems import noted_in
 from klamm.cluster.features import METADATA_VERSION
 from klamm.controller.decisions.state import ControllerState
 from klamm.controller.metadata_log import MetadataLog
-from klamm.controller.raft.contract import COMMAND_BYTES_MAX, NO_OP
+from klamm.controller.raft.contract import ENTRY_BYTES_MAX, NO_OP
 from klamm.controller.raft.durable_files import DiskFile, DiskFiles, JournalFile
 from klamm.controller.raft.journal import Journal
 from klamm.controller.raft.node import (
@@ -435,8 +435,8 @@ def test_a_command_that_is_too_large_is_refused(tmp_path: Path) -> None:
         await quorum.start()
         leader = await quorum.leader()
         with pytest.raises(ValueError, match="the limit is"):
-            await leader.propose(bytes(COMMAND_BYTES_MAX + 1), timeout_ms=1_000)
-        large = b"x" * COMMAND_BYTES_MAX
+            await leader.propose(bytes(ENTRY_BYTES_MAX + 1), timeout_ms=1_000)
+        large = b"x" * ENTRY_BYTES_MAX
         responses = await asyncio.gather(*(leader.propose(large, timeout_ms=20_000) for _ in range(3)))
         assert responses == [b"done " + large] * 3
 

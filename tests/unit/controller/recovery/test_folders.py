@@ -8,7 +8,7 @@ from random import Random
 
 import pytest
 from harness.memory_disk import DiskDiedError, MemoryDisk
-from harness.metadata_cluster import cluster_of
+from harness.metadata_cluster import cluster_of, entry_of
 from klamm.controller.decisions.state import ControllerState
 from klamm.controller.raft.contract import NO_OP, REGULAR, DataFolderError
 from klamm.controller.raft.quorum_folder import QuorumFolder, format_new
@@ -36,7 +36,7 @@ def _folder(disk: MemoryDisk, node_id: NodeId) -> ControllerFolder:
     assert opened is not None
     topic = CreatableTopic(name="orders", num_partitions=1, replication_factor=1, topic_id=b"t" * 16)
     command = Command(controller_epoch=1, create_topics=CreateTopicsCommand(topics=[topic]))
-    entries = [(NO_OP, 7, 1), (NO_OP, 8, 1), (REGULAR + command.SerializeToString(), 9, 1)]
+    entries = [(NO_OP, 7, 1), (NO_OP, 8, 1), (REGULAR + entry_of(STATE, command), 9, 1)]
     opened.journal.setCurrentTerm(3, None)
     opened.journal.replace_all(entries)
     disk.replace(folder.path / "metadata.snapshot", Snapshot(entries[0], entries[1], STATE.snapshot()).encode())
