@@ -28,7 +28,7 @@ METADATA_VERSION_FEATURE: Final = "metadata.version"
 KAFKA_METADATA_VERSION: Final = 33
 """The level of the Apache Kafka whose protocol Klamm speaks: 4.4-IV2."""
 FIRST_METADATA_VERSION: Final = 35
-"""The level of Klamm's first release. Metadata with a lower level are refused."""
+"""The oldest level whose data can be read. Metadata with a lower level are refused."""
 MERGED_OBJECTS_VERSION: Final = 36
 """From this level on, uploads merge small objects (rule B15).
 

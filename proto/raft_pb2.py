@@ -16,7 +16,7 @@ from klamm.proto import clock_pb2 as klamm_dot_proto_dot_clock__pb2
 from klamm.proto import controller_pb2 as klamm_dot_proto_dot_controller__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x16klamm/proto/raft.proto\x12\x08klamm.v1\x1a\x17klamm/proto/clock.proto\x1a\x1cklamm/proto/controller.proto\"9\n\tRaftEntry\x12\x0f\n\x07\x63ommand\x18\x01 \x01(\x0c\x12\r\n\x05index\x18\x02 \x01(\x03\x12\x0c\n\x04term\x18\x03 \x01(\x03\"\x85\x02\n\rAppendEntries\x12\x0c\n\x04term\x18\x01 \x01(\x03\x12\x14\n\x0c\x63ommit_index\x18\x02 \x01(\x03\x12\x14\n\x0chas_previous\x18\x03 \x01(\x08\x12\x16\n\x0eprevious_index\x18\x04 \x01(\x03\x12\x15\n\rprevious_term\x18\x05 \x01(\x03\x12$\n\x07\x65ntries\x18\x06 \x03(\x0b\x32\x13.klamm.v1.RaftEntry\x12\x14\n\x0ctransmission\x18\x07 \x01(\x08\x12\x19\n\x11transmission_data\x18\x08 \x01(\x0c\x12\x1a\n\x12transmission_state\x18\t \x01(\x05\x12\x18\n\x10\x61\x64mit_learner_id\x18\n \x01(\x03\"\x9d\x01\n\x0fInstallSnapshot\x12\x0c\n\x04term\x18\x01 \x01(\x03\x12\x14\n\x0c\x63ommit_index\x18\x02 \x01(\x03\x12\x0c\n\x04\x64\x61ta\x18\x03 \x01(\x0c\x12\x0c\n\x04part\x18\x04 \x01(\x05\x12\x13\n\x0btotal_bytes\x18\x05 \x01(\x03\x12\x0e\n\x06offset\x18\x06 \x01(\x03\x12\x12\n\nlast_index\x18\x07 \x01(\x03\x12\x11\n\tlast_term\x18\x08 \x01(\x03\"P\n\x05Voter\x12\x15\n\rcontroller_id\x18\x01 \x01(\x05\x12\x14\n\x0c\x64irectory_id\x18\x02 \x01(\x0c\x12\x0c\n\x04host\x18\x03 \x01(\t\x12\x0c\n\x04port\x18\x04 \x01(\x05\"X\n\x08VoterSet\x12\x1f\n\x06voters\x18\x01 \x03(\x0b\x32\x0f.klamm.v1.Voter\x12\x12\n\nrequest_id\x18\x02 \x01(\x0c\x12\x17\n\x0frecovered_index\x18Z \x01(\x03\"x\n\x0bRequestVote\x12\x0c\n\x04term\x18\x01 \x01(\x03\x12\x16\n\x0elast_log_index\x18\x02 \x01(\x03\x12\x15\n\rlast_log_term\x18\x03 \x01(\x03\x12\x10\n\x08pre_vote\x18\x04 \x01(\x08\x12\x1a\n\x12voter_directory_id\x18\x05 \x01(\x0c\"T\n\x0bVoteGranted\x12\x0c\n\x04term\x18\x01 \x01(\x03\x12\x10\n\x08pre_vote\x18\x02 \x01(\x08\x12\x0f\n\x07refused\x18\x03 \x01(\x08\x12\x14\n\x0c\x64irectory_id\x18\x04 \x01(\x0c\"\x80\x01\n\rNextNodeIndex\x12\x0c\n\x04term\x18\x01 \x01(\x03\x12\x17\n\x0fnext_node_index\x18\x02 \x01(\x03\x12\r\n\x05reset\x18\x03 \x01(\x08\x12\x0f\n\x07success\x18\x04 \x01(\x08\x12\x12\n\nlearner_id\x18\x05 \x01(\x03\x12\x14\n\x0c\x64irectory_id\x18\x06 \x01(\x0c\"\t\n\x07Observe\"\x1a\n\nTimeoutNow\x12\x0c\n\x04term\x18\x01 \x01(\x03\"\xa1\x04\n\x0bRaftMessage\x12\x11\n\tsender_id\x18\x01 \x01(\x05\x12\x15\n\rcluster_token\x18\x02 \x01(\t\x12\x31\n\x0e\x61ppend_entries\x18\x03 \x01(\x0b\x32\x17.klamm.v1.AppendEntriesH\x00\x12\x35\n\x10install_snapshot\x18\x04 \x01(\x0b\x32\x19.klamm.v1.InstallSnapshotH\x00\x12-\n\x0crequest_vote\x18\x05 \x01(\x0b\x32\x15.klamm.v1.RequestVoteH\x00\x12-\n\x0cvote_granted\x18\x06 \x01(\x0b\x32\x15.klamm.v1.VoteGrantedH\x00\x12\x32\n\x0fnext_node_index\x18\x07 \x01(\x0b\x32\x17.klamm.v1.NextNodeIndexH\x00\x12+\n\x0btimeout_now\x18\t \x01(\x0b\x32\x14.klamm.v1.TimeoutNowH\x00\x12$\n\x07observe\x18\n \x01(\x0b\x32\x11.klamm.v1.ObserveH\x00\x12\x18\n\x10\x64\x65\x63ision_version\x18\x08 \x01(\x05\x12\x1f\n\x06sender\x18\x0b \x01(\x0b\x32\x0f.klamm.v1.Voter\x12.\n\x08\x63ontacts\x18\x0c \x01(\x0b\x32\x1c.klamm.v1.ControllerContacts\x12#\n\x05\x63lock\x18P \x01(\x0b\x32\x14.klamm.v1.ClockStampB\t\n\x07message\"\x0f\n\rRaftStreamEnd2D\n\x04Raft\x12<\n\x08\x45xchange\x12\x15.klamm.v1.RaftMessage\x1a\x17.klamm.v1.RaftStreamEnd(\x01\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x16klamm/proto/raft.proto\x12\x08klamm.v1\x1a\x17klamm/proto/clock.proto\x1a\x1cklamm/proto/controller.proto\"9\n\tRaftEntry\x12\x0f\n\x07\x63ommand\x18\x01 \x01(\x0c\x12\r\n\x05index\x18\x02 \x01(\x03\x12\x0c\n\x04term\x18\x03 \x01(\x03\"\xbe\x01\n\rAppendEntries\x12\x0c\n\x04term\x18\x01 \x01(\x03\x12\x14\n\x0c\x63ommit_index\x18\x02 \x01(\x03\x12\x14\n\x0chas_previous\x18\x03 \x01(\x08\x12\x16\n\x0eprevious_index\x18\x04 \x01(\x03\x12\x15\n\rprevious_term\x18\x05 \x01(\x03\x12$\n\x07\x65ntries\x18\x06 \x03(\x0b\x32\x13.klamm.v1.RaftEntry\x12\x18\n\x10\x61\x64mit_learner_id\x18\n \x01(\x03J\x04\x08\x07\x10\n\"\x9d\x01\n\x0fInstallSnapshot\x12\x0c\n\x04term\x18\x01 \x01(\x03\x12\x14\n\x0c\x63ommit_index\x18\x02 \x01(\x03\x12\x0c\n\x04\x64\x61ta\x18\x03 \x01(\x0c\x12\x0c\n\x04part\x18\x04 \x01(\x05\x12\x13\n\x0btotal_bytes\x18\x05 \x01(\x03\x12\x0e\n\x06offset\x18\x06 \x01(\x03\x12\x12\n\nlast_index\x18\x07 \x01(\x03\x12\x11\n\tlast_term\x18\x08 \x01(\x03\"P\n\x05Voter\x12\x15\n\rcontroller_id\x18\x01 \x01(\x05\x12\x14\n\x0c\x64irectory_id\x18\x02 \x01(\x0c\x12\x0c\n\x04host\x18\x03 \x01(\t\x12\x0c\n\x04port\x18\x04 \x01(\x05\"X\n\x08VoterSet\x12\x1f\n\x06voters\x18\x01 \x03(\x0b\x32\x0f.klamm.v1.Voter\x12\x12\n\nrequest_id\x18\x02 \x01(\x0c\x12\x17\n\x0frecovered_index\x18Z \x01(\x03\"x\n\x0bRequestVote\x12\x0c\n\x04term\x18\x01 \x01(\x03\x12\x16\n\x0elast_log_index\x18\x02 \x01(\x03\x12\x15\n\rlast_log_term\x18\x03 \x01(\x03\x12\x10\n\x08pre_vote\x18\x04 \x01(\x08\x12\x1a\n\x12voter_directory_id\x18\x05 \x01(\x0c\"T\n\x0bVoteGranted\x12\x0c\n\x04term\x18\x01 \x01(\x03\x12\x10\n\x08pre_vote\x18\x02 \x01(\x08\x12\x0f\n\x07refused\x18\x03 \x01(\x08\x12\x14\n\x0c\x64irectory_id\x18\x04 \x01(\x0c\"\x80\x01\n\rNextNodeIndex\x12\x0c\n\x04term\x18\x01 \x01(\x03\x12\x17\n\x0fnext_node_index\x18\x02 \x01(\x03\x12\r\n\x05reset\x18\x03 \x01(\x08\x12\x0f\n\x07success\x18\x04 \x01(\x08\x12\x12\n\nlearner_id\x18\x05 \x01(\x03\x12\x14\n\x0c\x64irectory_id\x18\x06 \x01(\x0c\"\t\n\x07Observe\"\x1a\n\nTimeoutNow\x12\x0c\n\x04term\x18\x01 \x01(\x03\"\xa1\x04\n\x0bRaftMessage\x12\x11\n\tsender_id\x18\x01 \x01(\x05\x12\x15\n\rcluster_token\x18\x02 \x01(\t\x12\x31\n\x0e\x61ppend_entries\x18\x03 \x01(\x0b\x32\x17.klamm.v1.AppendEntriesH\x00\x12\x35\n\x10install_snapshot\x18\x04 \x01(\x0b\x32\x19.klamm.v1.InstallSnapshotH\x00\x12-\n\x0crequest_vote\x18\x05 \x01(\x0b\x32\x15.klamm.v1.RequestVoteH\x00\x12-\n\x0cvote_granted\x18\x06 \x01(\x0b\x32\x15.klamm.v1.VoteGrantedH\x00\x12\x32\n\x0fnext_node_index\x18\x07 \x01(\x0b\x32\x17.klamm.v1.NextNodeIndexH\x00\x12+\n\x0btimeout_now\x18\t \x01(\x0b\x32\x14.klamm.v1.TimeoutNowH\x00\x12$\n\x07observe\x18\n \x01(\x0b\x32\x11.klamm.v1.ObserveH\x00\x12\x18\n\x10\x64\x65\x63ision_version\x18\x08 \x01(\x05\x12\x1f\n\x06sender\x18\x0b \x01(\x0b\x32\x0f.klamm.v1.Voter\x12.\n\x08\x63ontacts\x18\x0c \x01(\x0b\x32\x1c.klamm.v1.ControllerContacts\x12#\n\x05\x63lock\x18P \x01(\x0b\x32\x14.klamm.v1.ClockStampB\t\n\x07message\"\x0f\n\rRaftStreamEnd2D\n\x04Raft\x12<\n\x08\x45xchange\x12\x15.klamm.v1.RaftMessage\x1a\x17.klamm.v1.RaftStreamEnd(\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -26,27 +26,27 @@ if _descriptor._USE_C_DESCRIPTORS == False:
   _globals['_RAFTENTRY']._serialized_start=91
   _globals['_RAFTENTRY']._serialized_end=148
   _globals['_APPENDENTRIES']._serialized_start=151
-  _globals['_APPENDENTRIES']._serialized_end=412
-  _globals['_INSTALLSNAPSHOT']._serialized_start=415
-  _globals['_INSTALLSNAPSHOT']._serialized_end=572
-  _globals['_VOTER']._serialized_start=574
-  _globals['_VOTER']._serialized_end=654
-  _globals['_VOTERSET']._serialized_start=656
-  _globals['_VOTERSET']._serialized_end=744
-  _globals['_REQUESTVOTE']._serialized_start=746
-  _globals['_REQUESTVOTE']._serialized_end=866
-  _globals['_VOTEGRANTED']._serialized_start=868
-  _globals['_VOTEGRANTED']._serialized_end=952
-  _globals['_NEXTNODEINDEX']._serialized_start=955
-  _globals['_NEXTNODEINDEX']._serialized_end=1083
-  _globals['_OBSERVE']._serialized_start=1085
-  _globals['_OBSERVE']._serialized_end=1094
-  _globals['_TIMEOUTNOW']._serialized_start=1096
-  _globals['_TIMEOUTNOW']._serialized_end=1122
-  _globals['_RAFTMESSAGE']._serialized_start=1125
-  _globals['_RAFTMESSAGE']._serialized_end=1670
-  _globals['_RAFTSTREAMEND']._serialized_start=1672
-  _globals['_RAFTSTREAMEND']._serialized_end=1687
-  _globals['_RAFT']._serialized_start=1689
-  _globals['_RAFT']._serialized_end=1757
+  _globals['_APPENDENTRIES']._serialized_end=341
+  _globals['_INSTALLSNAPSHOT']._serialized_start=344
+  _globals['_INSTALLSNAPSHOT']._serialized_end=501
+  _globals['_VOTER']._serialized_start=503
+  _globals['_VOTER']._serialized_end=583
+  _globals['_VOTERSET']._serialized_start=585
+  _globals['_VOTERSET']._serialized_end=673
+  _globals['_REQUESTVOTE']._serialized_start=675
+  _globals['_REQUESTVOTE']._serialized_end=795
+  _globals['_VOTEGRANTED']._serialized_start=797
+  _globals['_VOTEGRANTED']._serialized_end=881
+  _globals['_NEXTNODEINDEX']._serialized_start=884
+  _globals['_NEXTNODEINDEX']._serialized_end=1012
+  _globals['_OBSERVE']._serialized_start=1014
+  _globals['_OBSERVE']._serialized_end=1023
+  _globals['_TIMEOUTNOW']._serialized_start=1025
+  _globals['_TIMEOUTNOW']._serialized_end=1051
+  _globals['_RAFTMESSAGE']._serialized_start=1054
+  _globals['_RAFTMESSAGE']._serialized_end=1599
+  _globals['_RAFTSTREAMEND']._serialized_start=1601
+  _globals['_RAFTSTREAMEND']._serialized_end=1616
+  _globals['_RAFT']._serialized_start=1618
+  _globals['_RAFT']._serialized_end=1686
 # @@protoc_insertion_point(module_scope)

@@ -55,19 +55,12 @@ class AppendEntries(_message.Message):
     PREVIOUS_INDEX_FIELD_NUMBER: _builtins.int
     PREVIOUS_TERM_FIELD_NUMBER: _builtins.int
     ENTRIES_FIELD_NUMBER: _builtins.int
-    TRANSMISSION_FIELD_NUMBER: _builtins.int
-    TRANSMISSION_DATA_FIELD_NUMBER: _builtins.int
-    TRANSMISSION_STATE_FIELD_NUMBER: _builtins.int
     ADMIT_LEARNER_ID_FIELD_NUMBER: _builtins.int
     term: _builtins.int
     commit_index: _builtins.int
     has_previous: _builtins.bool
     previous_index: _builtins.int
     previous_term: _builtins.int
-    transmission: _builtins.bool
-    """the library splits large entry runs; see raft_transport.py"""
-    transmission_data: _builtins.bytes
-    transmission_state: _builtins.int
     admit_learner_id: _builtins.int
     """not 0: the receiver, if it still is this learner, is a voter from here on"""
     @_builtins.property
@@ -81,14 +74,11 @@ class AppendEntries(_message.Message):
         previous_index: _builtins.int = ...,
         previous_term: _builtins.int = ...,
         entries: _abc.Iterable[Global___RaftEntry] | None = ...,
-        transmission: _builtins.bool = ...,
-        transmission_data: _builtins.bytes = ...,
-        transmission_state: _builtins.int = ...,
         admit_learner_id: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["admit_learner_id", b"admit_learner_id", "commit_index", b"commit_index", "entries", b"entries", "has_previous", b"has_previous", "previous_index", b"previous_index", "previous_term", b"previous_term", "term", b"term", "transmission", b"transmission", "transmission_data", b"transmission_data", "transmission_state", b"transmission_state"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["admit_learner_id", b"admit_learner_id", "commit_index", b"commit_index", "entries", b"entries", "has_previous", b"has_previous", "previous_index", b"previous_index", "previous_term", b"previous_term", "term", b"term"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

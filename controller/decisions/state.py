@@ -245,7 +245,7 @@ def _carry_out(state: ControllerState, command: Command) -> Applied:
     except Exception as error:
         if isinstance(error, _StoppingMemberError) and kind == "incremental_alter_configs":
             # The note of a restore raises leader epochs and keeps the ISRs, so it must wait for the shutdown. Changing
-            # the ISRs here instead would need a new metadata.version: controllers of 0.1.0 drop this command.
+            # the ISRs here instead would need a new metadata.version: controllers of level 35 drop this command.
             return _unchanged(state, refused(ErrorCode.BROKER_NOT_AVAILABLE, "a broker of the topic is shutting down"))
         # This is the only place that catches everything, because a bug in a decision must not stop the quorum. If the
         # journal holds this command, raising would stop the log on all controllers for good.

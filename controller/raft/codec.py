@@ -76,8 +76,8 @@ def decode_append(message: AppendEntries) -> Append:
 
     :raises MalformedRaftMessageError: indexes or terms do not follow one another, or an entry is of no known kind
     """
-    if message.transmission or min(message.term, message.commit_index, message.previous_index) < 0:
-        raise MalformedRaftMessageError("AppendEntries in parts, or with negative numbers")
+    if min(message.term, message.commit_index, message.previous_index) < 0:
+        raise MalformedRaftMessageError("AppendEntries with negative numbers")
     entries: list[Entry] = []
     index, term = message.previous_index, message.previous_term
     for entry in message.entries:

@@ -322,7 +322,7 @@ def test_the_note_of_a_restore_changes_nothing_until_a_stopping_broker_has_left_
     before = cluster.state
     note = restore_note("restored", restored_ms)
     assert cluster.run(incremental_alter_configs=note).response.error_code == ErrorCode.BROKER_NOT_AVAILABLE
-    assert cluster.state is before, "controllers of 0.1.0 change nothing either"
+    assert cluster.state is before, "controllers of level 35 change nothing either"
     assert not caplog.records
     command = cluster.last_command
     cluster.shut_down(2)

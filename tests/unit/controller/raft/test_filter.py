@@ -141,7 +141,6 @@ def test_against_the_paper(seed: int) -> None:
 @pytest.mark.parametrize(
     "message",
     [
-        AppendEntries(term=1, transmission=True),
         AppendEntries(term=-1),
         AppendEntries(term=1, has_previous=True, previous_index=-5),
         AppendEntries(term=1, entries=[RaftEntry(command=b"\x00", index=1, term=1)]),
