@@ -43,7 +43,7 @@ class LeaderRequests:
         if outcome.error:
             raise error_for(outcome.error, outcome.record_errors[0][1] if outcome.record_errors else outcome.message)
         if request.append.flush and (partition := self._replicas.partitions.get(asked.topic, asked.partition)):
-            await partition.log.flush()
+            await partition.log.flush(is_awaited=True)
         return ForwardedResponse(base_offset=outcome.base_offset or 0)
 
     async def wait(self, request: ForwardedRequest, _: Held) -> ForwardedResponse:

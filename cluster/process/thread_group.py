@@ -15,7 +15,8 @@ class ThreadGroup:
 
     def __init__(self, name: str, size: int) -> None:
         self._name = name
-        self._threads_left = size
+        self._size = size
+        self._count = 0
         self._queue: SimpleQueue[Work | None] = SimpleQueue()
         self._idle: list[None] = []  # one for each thread that has finished its work, and has not been given more
         weakref.finalize(self, self._queue.put, None)
@@ -24,10 +25,19 @@ class ThreadGroup:
         """Has a thread call `work`, which must not raise. Only one thread may call this."""
         if self._idle:
             self._idle.pop()
-        elif self._threads_left:
-            Thread(target=_serve, args=(self._queue, self._idle), name=self._name, daemon=True).start()
-            self._threads_left -= 1
+        elif self._count < self._size:
+            self._start_thread()
         self._queue.put(work)
+
+    def _start_thread(self) -> None:
+        try:
+            Thread(target=_serve, args=(self._queue, self._idle), name=self._name, daemon=True).start()
+        except RuntimeError:  # a container's limit of threads is reached
+            if not self._count:
+                raise
+            self._size = self._count
+        else:
+            self._count += 1
 
 
 def _serve(queue: SimpleQueue[Work | None], idle: list[None]) -> None:

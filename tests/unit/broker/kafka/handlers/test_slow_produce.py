@@ -283,8 +283,8 @@ def test_the_topics_settings_are_looked_at_again(tmp_path: Path, gate: Gate) -> 
     run(tmp_path, test)
 
 
-@pytest.mark.parametrize("acks", [0, 1])
-def test_whose_producer_is_gone_is_appended_if_it_wanted_no_answer(tmp_path: Path, gate: Gate, acks: int) -> None:
+@pytest.mark.parametrize("acks", [0, 1, -1])
+def test_a_batch_whose_producer_is_gone_is_appended_unless_it_has_acks_all(tmp_path: Path, gate: Gate, acks: int) -> None:
     async def test(broker: OneBroker, served: Serving) -> None:
         async with served.client() as stays:
             async with served.client() as goes:
@@ -296,7 +296,7 @@ def test_whose_producer_is_gone_is_appended_if_it_wanted_no_answer(tmp_path: Pat
             gate.open()
             await receive(stays)
             counts = [header.record_count for header in stored(broker, "squeezed")]
-            assert counts == ([1, 2, 3] if acks == 0 else [3])
+            assert counts == ([3] if acks == -1 else [1, 2, 3])
             await soon(lambda: ("squeezed", 0) not in broker.replica_manager.appender._slow_appends)
             assert not broker.replica_manager.appender._slow_appends._bytes
 
