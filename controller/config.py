@@ -177,7 +177,7 @@ class ControllerConfig:
         parse_int(minimum=100, maximum=3_600_000),
         "A broker that sends no heartbeat for this long is fenced: it loses its leaderships until it is back. If its "
         "process runs and is only held up, its `broker.stall.grace.ms` comes first. Unless it is set, it grows by "
-        "1 ms for each partition beyond 1,000, by at most 5 s.",
+        "1 ms for each partition beyond 1,000, by at most 5 s, or 1 s per 10,000 partitions if that is more.",
     )
     crash_grace_ms: int = setting(
         "broker.crash.grace.ms",

@@ -25,7 +25,9 @@ class Cluster:
         return self.now_ms
 
 
-@pytest.mark.parametrize(("partitions", "expected_ms"), [(0, 0), (1_000, 0), (3_000, 2_000), (100_000, 5_000)])
+@pytest.mark.parametrize(
+    ("partitions", "expected_ms"), [(0, 0), (1_000, 0), (3_000, 2_000), (50_000, 5_000), (200_000, 20_000)]
+)
 def test_only_a_large_cluster_gets_more_time(partitions: int, expected_ms: int) -> None:
     assert SizeAllowance(Cluster(partitions), lambda: partitions).current_ms() == expected_ms
 
