@@ -16,7 +16,7 @@ from ..client.operations.status.health import is_majority
 from ..client.security import FILE_VARIABLE
 from ..deploy.machine import control_process
 from ..deploy.machine.client_settings import clients_with_files, settings_path
-from ..deploy.machine.errors import DeployError, PortInUseError, check_operating_system
+from ..deploy.machine.errors import DeployError, PortInUseError, WaitTimeoutError, check_operating_system
 from ..deploy.machine.layout import BUCKET_FOLDER, ClusterLayout, check_broker_config, check_new_folder
 from ..deploy.machine.node_process import ProcessState
 from ..deploy.machine.ports import PortReservation
@@ -26,6 +26,7 @@ from ..deploy.machine.security_files import ADMIN, APP
 from ..deploy.machine.settings import SortedSettings, sort_settings, with_bucket
 from ..deploy.machine.standing_cluster import REGISTRY_PORT, ClusterPlan, StandingCluster, exists, lock, option_for
 from ..proto.bucket_url import BucketUrl
+from ..proto.errors import KafkaError
 from .folder import FOLDER, Folder
 from .terminal.output import client_errors, fail, say
 from .terminal.tables import print_nodes, shown_path
@@ -172,6 +173,8 @@ def up(
                 if (settings or bucket) and not is_existing:  # it would keep a wrong setting for good
                     remove(folder, keeps_bucket=had_bucket)  # that may be all that is left of an earlier cluster
                 raise
+            if is_existing:
+                _finalize_upgrade(cluster)
         else:
             _start_missing_processes(cluster)
         print_nodes(cluster.status())
@@ -252,6 +255,17 @@ def read_bucket(text: str | None, parameter: str = "--bucket") -> bool | str:
     except ValueError as error:
         raise typer.BadParameter(str(error), param_hint=parameter) from None
     return text or text is not None
+
+
+def _finalize_upgrade(cluster: StandingCluster) -> None:
+    """Finalizes an upgrade once all nodes have started with this version. The cluster also works if that fails."""
+    try:
+        level = cluster.finalize_upgrade()
+    except (KafkaError, WaitTimeoutError) as error:
+        say(f"klamm: the upgrade was not finalized: {error}. The next start tries again.", sys.stderr)
+        return
+    if level is not None:
+        say(f"Finalized the upgrade to metadata.version {level}. Earlier versions of Klamm cannot start this cluster.")
 
 
 def _start_missing_processes(cluster: StandingCluster) -> None:

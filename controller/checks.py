@@ -20,7 +20,7 @@ from .active_controller import ActiveController
 from .config import ControllerConfig
 from .disagreements import Disagreements
 from .node_clocks import NodeClocks
-from .problems import check_disk, check_quorum_size
+from .problems import check_disk, check_quorum_size, check_upgrade
 from .raft.durable_files import SpareSpace
 from .raft.node import RaftNode
 from .state_machine import MetadataStateMachine
@@ -79,6 +79,7 @@ class ControllerChecks:
         self._problems.run(self._check_disagreements)
         self._problems.run(self._check_quorum_size)
         self._problems.run(self._check_closed_access)
+        self._problems.run(self._check_upgrade)
         recovery = self._machine.image.recovery if self._controller.is_active else _NO_RECOVERY
         if recovery is not self._recovery:  # it can name thousands of topics
             self._recovery = recovery
@@ -103,6 +104,9 @@ class ControllerChecks:
             return ()
         is_only_voter = self._raft.voters.keys() == {self._config.node_id}
         return check_quorum_size(self._machine.image, is_only_voter=is_only_voter)
+
+    def _check_upgrade(self) -> Iterable[Finding]:
+        return check_upgrade(self._machine.image) if self._controller.is_active else ()
 
     def _check_closed_access(self) -> Iterator[Finding]:
         image = self._machine.image

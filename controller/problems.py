@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Final
 
+from ..cluster.features import METADATA_VERSION
 from ..cluster.image import MetadataImage
 from ..cluster.problems import Finding, Problems, bounded_report, latest_events
 from ..proto.identifiers import BrokerId
@@ -41,6 +42,17 @@ def check_quorum_size(image: MetadataImage, *, is_only_voter: bool) -> Iterator[
             "disk is lost, the cluster must be recovered. Add two more controllers."
         )
         yield Finding(ProblemKind.SINGLE_CONTROLLER, message)
+
+
+def check_upgrade(image: MetadataImage) -> Iterator[Finding]:
+    """Finds whether this controller supports a newer metadata.version than the cluster has."""
+    if image.metadata_version < METADATA_VERSION:
+        message = (
+            f"The upgrade is not finalized: metadata.version is {image.metadata_version}, and this version of Klamm "
+            f"supports {METADATA_VERSION}. Once all nodes run it and you no longer need to roll back, run `klamm "
+            "features upgrade`."
+        )
+        yield Finding(ProblemKind.UPGRADE_NOT_FINALIZED, message)
 
 
 def check_disk(folder: str, *, total_bytes: int, free_bytes: int, was_nearly_full: bool) -> Iterator[Finding]:

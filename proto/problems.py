@@ -94,6 +94,7 @@ _NOTICES: Final = {
     ProblemKind.OPEN_TO_NODES: Urgency(INFO, "security/index.md#nodes-with-certificates"),
     ProblemKind.MANY_PRODUCERS: Urgency(WARNING, "security/memory.md#remembered-producers"),
     ProblemKind.SYNCS_OFF: Urgency(INFO, "reference/problems.md#syncs-are-turned-off"),
+    ProblemKind.UPGRADE_NOT_FINALIZED: Urgency(INFO, "operations/upgrades.md#finalize-the-upgrade", is_of_cluster=True),
 }
 _EVENTS: Final = {
     ProblemKind.REPAIRED: Urgency(WARNING, "internals/durability.md#damaged-records-are-repaired"),

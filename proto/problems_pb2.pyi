@@ -122,6 +122,8 @@ class _ProblemKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ProblemKi
     """a follower keeps records that a leader has deleted too early by the follower's clock"""
     SYNCS_OFF: _ProblemKind.ValueType  # 51
     """a broker's default for topics lets it acknowledge records that are not on its disk"""
+    UPGRADE_NOT_FINALIZED: _ProblemKind.ValueType  # 52
+    """the active controller supports a newer metadata.version than the cluster has"""
     COMPACTION_WAITS: _ProblemKind.ValueType  # 55
     """tombstones and markers are kept past their time, for a replica that is behind"""
     DEAD_LETTERS_WAIT: _ProblemKind.ValueType  # 57
@@ -255,6 +257,8 @@ RECORDS_KEPT: ProblemKind.ValueType  # 50
 """a follower keeps records that a leader has deleted too early by the follower's clock"""
 SYNCS_OFF: ProblemKind.ValueType  # 51
 """a broker's default for topics lets it acknowledge records that are not on its disk"""
+UPGRADE_NOT_FINALIZED: ProblemKind.ValueType  # 52
+"""the active controller supports a newer metadata.version than the cluster has"""
 COMPACTION_WAITS: ProblemKind.ValueType  # 55
 """tombstones and markers are kept past their time, for a replica that is behind"""
 DEAD_LETTERS_WAIT: ProblemKind.ValueType  # 57

@@ -290,6 +290,7 @@ _STORIES: Final = {
     "certificate_expires": _Story("info", "a certificate of {who} expires soon", "", "words"),
     "certificate_not_renewed": _Story("info", "{who} cannot use its new certificates", "", "words"),
     "single_controller": _Story("info", "all brokers depend on one controller", "", "controllers"),
+    "upgrade_not_finalized": _Story("info", "the upgrade is not finalized", "", "words"),
     "open_to_clients": _Story("info", "{who} does not authenticate its clients", "", "words"),
     "open_to_nodes": _Story("info", "{who} does not authenticate other nodes", "", "words"),
     "syncs_off": _Story("info", "{who} acknowledges records before they are on its disk", "", "words"),

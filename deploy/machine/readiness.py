@@ -56,6 +56,23 @@ def apply_cluster_settings(settings: Mapping[str, str], login: Mapping[str, Any]
     await_metadata(observer, deadline=monotonic() + WAIT_SECONDS_MAX)
 
 
+def finalize_upgrade(level: int, login: Mapping[str, Any], observer: ClusterObserver) -> None:
+    """Raises metadata.version, and waits until all brokers know it.
+
+    :raises KafkaError: the controllers have refused it
+    :raises WaitTimeoutError: a node does not keep up
+    """
+    from ...client import Admin
+    from ...faults.seen_request import KIT_CLIENT_PREFIX
+
+    deadline = monotonic() + WAIT_SECONDS_MAX
+    # The active controller refuses until it has heard which level the others support.
+    _wait(observer.quorum_is_caught_up, deadline, "all controllers to catch up")
+    with Admin(**login, client_id=KIT_CLIENT_PREFIX) as admin:
+        admin.update_features(level)
+    await_metadata(observer, deadline=deadline)
+
+
 def await_metadata(observer: ClusterObserver, *, deadline: float) -> None:
     """Waits until all running brokers know the changes that one of them knows now.
 

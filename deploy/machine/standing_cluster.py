@@ -51,7 +51,7 @@ from .node_process import LOG_DIR_LOST, Command, NodeProcess, OnProgress, Proces
 from .paths import path_exists
 from .ports import PortReservation
 from .quorum_formation import is_formed, load_or_draw_quorum_id, write_atomically
-from .readiness import apply_cluster_settings, await_cluster, await_unfenced
+from .readiness import apply_cluster_settings, await_cluster, await_unfenced, finalize_upgrade
 from .security_files import ADMIN
 from .settings import SortedSettings
 
@@ -249,6 +249,21 @@ class StandingCluster:
             self.processes.kill_all()
             control_process.stop(self.layout)
             raise
+
+    def finalize_upgrade(self) -> int | None:
+        """Raises metadata.version to the newest level of the running nodes. Returns it, or None if it had that level.
+
+        :raises KafkaError: the controllers have refused it
+        :raises WaitTimeoutError: a node does not keep up
+        """
+        with self._observer() as observer:
+            cluster = observer.cluster()
+            if cluster is None or cluster.metadata_version >= cluster.metadata_version_max:
+                return None
+            level: int = cluster.metadata_version_max
+            login = ClusterUsers(self.layout, lambda: observer).settings("klamm", ADMIN, "SCRAM-SHA-512")
+            finalize_upgrade(level, login, observer)
+            return level
 
     def stop(self, *, timeout_s: float = STOP_SECONDS_MAX, on_progress: Callable[[str], None]) -> list[str]:
         """Shuts down the cluster and keeps its data. Returns the names of the nodes that had to be killed."""
