@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Mapping
 from dataclasses import asdict
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
@@ -67,11 +66,6 @@ _NO_CONTROLLER: Final = (
     "klamm: no controller is active, or you may not describe the cluster. So writes may fail for a reason that is not "
     "shown here; see `klamm status`."
 )
-_LOCAL_LIMITS: Final = ("local.retention.ms", "local.retention.bytes")
-_NO_LOCAL_LIMIT: Final = (
-    "klamm: tiering frees disk space only if the topic has local.retention.ms or local.retention.bytes. If neither the "
-    "topic nor the brokers set one, run: klamm topics alter {topic} --config local.retention.ms=1d"
-)
 
 Tiers = dict[TopicPartition, PartitionTiers]
 Configs = Annotated[
@@ -134,13 +128,6 @@ def create_topic(
             f"Created topic {name} with {count_of(created.num_partitions, 'partition')} and replication factor "
             f"{created.replication_factor}."
         )
-    _advise_on_tiering(name, topic.topic_configs)
-
-
-def _advise_on_tiering(topic: str, changes: Mapping[str, str | None]) -> None:
-    is_enabled = changes.get("remote.storage.enable") == "true"
-    if is_enabled and not any(map(changes.get, _LOCAL_LIMITS)):
-        say(_NO_LOCAL_LIMIT.format(topic=topic), sys.stderr)
 
 
 @commands.command("list")
@@ -291,7 +278,6 @@ def alter_topic(
         if partitions is not None:
             admin.create_partitions({name: NewPartitions(partitions)})
     say(f"Changed topic {name}.")
-    _advise_on_tiering(name, changes)
 
 
 commands.command("trim")(trim_topic)

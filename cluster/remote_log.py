@@ -75,7 +75,7 @@ def tiering_error(
     if (config if was_on else TopicConfig.resolve(untiered, defaults, level)).compacted:
         return "Remote log storage only supports topics with cleanup.policy=delete or an empty cleanup.policy."
     for unit, whole, local, lag in (
-        ("ms", config.retention_ms, config.kept_on_disk_ms, config.remote_copy_lag_ms),
+        ("ms", config.retention_ms, config.configured_on_disk_ms, config.remote_copy_lag_ms),
         ("bytes", config.retention_bytes, config.kept_on_disk_bytes, config.remote_copy_lag_bytes),
     ):
         if whole >= 0 and not 0 <= local <= whole:

@@ -54,6 +54,7 @@ TOPIC_MARKS: Final = frozenset({COPY_OF, TOPIC_IDS, RESTORES, PAUSED, BINDING})
 """The settings in which Klamm keeps its own state about a topic. The topic's owner has not declared them."""
 SEGMENT_BYTES: Final = 2**30
 _TIERED_SEGMENT_BYTES: Final = 64 << 20
+_TIERED_ON_DISK_MS: Final = 7 * 24 * 3600 * 1000
 _AS_RETENTION: Final = -2
 _DEFAULT_REPLICATION_FACTOR_MAX: Final = 3
 
@@ -196,7 +197,7 @@ class TopicConfig:
         default=_AS_RETENTION,
         broker_name="log.local.retention.ms",
         doc="In a tiered topic, how long the disks keep records that the bucket has. -2 means the same as "
-        "retention.ms, and -1 no limit.",
+        "retention.ms, or 7 days if neither that nor local.retention.bytes is set. -1 means no limit.",
     )
     max_compaction_lag_ms: int = _topic_setting(
         "max.compaction.lag.ms",
@@ -314,9 +315,9 @@ class TopicConfig:
     retention_ms: int = _topic_setting(
         "retention.ms",
         long(minimum=-1),
-        default=7 * 24 * 3600 * 1000,
+        default=-1,
         broker_name="log.retention.ms",
-        doc="How long records are kept before their segment is deleted; -1 means no limit.",
+        doc="How long records are kept before their segment is deleted; -1 means no limit. Kafka's default is 7 days.",
     )
     segment_bytes: int = _topic_setting(
         "segment.bytes",
@@ -396,7 +397,15 @@ class TopicConfig:
 
     @property
     def kept_on_disk_ms(self) -> int:
-        """The local retention of a tiered topic, otherwise retention.ms."""
+        """How long the disks keep records. A tiered topic without a limit gets one, or it would free no space."""
+        has_no_local_retention = self.local_retention_ms == self.local_retention_bytes == _AS_RETENTION
+        if self.tiered and self.retention_ms < 0 and has_no_local_retention and not self.remote_log_copy_disable:
+            return _TIERED_ON_DISK_MS
+        return self.configured_on_disk_ms
+
+    @property
+    def configured_on_disk_ms(self) -> int:
+        """The local retention of a tiered topic as Kafka understands it, otherwise retention.ms."""
         is_set = self.remote_storage_enable and self.local_retention_ms != _AS_RETENTION
         return self.local_retention_ms if is_set else self.retention_ms
 

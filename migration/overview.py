@@ -99,8 +99,7 @@ def _plan_topics(migration: Migration, pairs: Sequence[Pair], planned: Plan) -> 
     if inherited:
         planned.warnings.append(
             "The source has other defaults than Klamm, so copies get them as their own settings: "
-            f"{', '.join(sorted(inherited))}. If a tool such as Terraform manages your topics, declare these settings "
-            "there. Otherwise it removes them, and Klamm's defaults may delete records."
+            f"{', '.join(sorted(inherited))}."
         )
 
     for log_dirs in target.admin.describe_log_dirs().values():

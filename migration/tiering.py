@@ -32,8 +32,8 @@ def tiering_changes(theirs: Mapping[str, str], ours: Mapping[str, str], tier_byt
 
     changes = {} if was_tiered else {REMOTE_STORAGE_ENABLE: "true"}
     copy = TopicConfig.resolve({**ours, **changes})
-    kept_ms = _lowest(copy.kept_on_disk_ms, source.kept_on_disk_ms)
-    if kept_ms != copy.kept_on_disk_ms:
+    kept_ms = _lowest(copy.configured_on_disk_ms, source.configured_on_disk_ms)
+    if kept_ms != copy.configured_on_disk_ms:
         changes[_LOCAL_MS] = str(kept_ms)
     kept_bytes = _lowest(copy.kept_on_disk_bytes, source.kept_on_disk_bytes, tier_bytes)
     if kept_bytes != copy.kept_on_disk_bytes:
@@ -53,8 +53,8 @@ def bytes_on_disk(copy: TopicConfig, source: TopicConfig, disk_bytes: int, histo
     limits = [whole_bytes]
     if copy.kept_on_disk_bytes >= 0:
         limits.append(copy.kept_on_disk_bytes + copy.segment_bytes_max)
-    if source.tiered and source.kept_on_disk_ms != source.retention_ms:  # the same records are too old for both disks
-        limits.append(disk_bytes + copy.segment_bytes_max)
+    if source.tiered and source.configured_on_disk_ms != source.retention_ms:
+        limits.append(disk_bytes + copy.segment_bytes_max)  # the same records are too old for both disks
     return min(limits)
 
 

@@ -14,8 +14,10 @@ TEST_SETTINGS: Final[Mapping[str, object]] = {
     "transaction.state.log.num.partitions": 3,
     "group.share.min.record.lock.duration.ms": 1_000,
     "log.flush.interval.messages": 2**63 - 1,  # no syncs: only a power failure would show the difference
+    "log.retention.hours": 168,  # in hours, so that a test's own retention in any unit takes precedence
+    "offsets.retention.minutes": 10_080,
 }
-"""These settings make tests faster, and change nothing that a test relies on."""
+"""A test cluster stands in for Kafka, so records and offsets expire after Kafka's week. The rest makes tests faster."""
 _NAME: Final = re.compile(r"[A-Za-z0-9_.-]+")
 _MARK_ARGUMENTS: Final = ("brokers", "controllers", "settings", "secure", "bucket", "isolated")
 

@@ -49,7 +49,7 @@ def _is_within_copy_lag(config: TopicConfig, backlog: Backlog) -> bool:
 
     The delay ends as soon as either the limit of time or the limit of size is reached (KIP-1241).
     """
-    lag_ms = config.kept_on_disk_ms if config.remote_copy_lag_ms < 0 else config.remote_copy_lag_ms
+    lag_ms = config.configured_on_disk_ms if config.remote_copy_lag_ms < 0 else config.remote_copy_lag_ms
     lag_bytes = config.kept_on_disk_bytes if config.remote_copy_lag_bytes < 0 else config.remote_copy_lag_bytes
     if lag_ms < 0 and lag_bytes < 0:
         return False

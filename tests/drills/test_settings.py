@@ -14,11 +14,11 @@ from klamm.transport.tls.authority import CertificateAuthority
 DAY_S = 86_400
 
 
-def test_one_file_lacks_the_retention() -> None:
+def test_one_file_has_a_shorter_retention() -> None:
     with Drill(brokers=2, settings={"log.retention.ms": -1}, testing=True) as drill:
         ledger = drill.kit.topic("ledger", replicas=2)
         ledger.seed(["paid"])
-        drill.restart_with(2, {"log.retention.ms": None})
+        drill.restart_with(2, {"log.retention.ms": 7 * DAY_S * 1000})
         drill.expect_problem("retention_differs", "warning", status="broker-2", page="lacks a line", is_healthy=True)
 
         if ledger.leader() != 2:

@@ -35,6 +35,8 @@ BASE_SETTINGS: Final = {
     "min.insync.replicas": "1",
     "broker.session.timeout.ms": "9000",
     "log.flush.interval.messages": "9223372036854775807",
+    "log.retention.hours": "168",
+    "offsets.retention.minutes": "10080",
 }
 
 

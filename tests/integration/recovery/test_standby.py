@@ -192,8 +192,7 @@ def test_the_plan_fails_if_the_copies_do_not_fit(primary: Site, standby: Site, m
         assert "--tier" in problem
 
 
-def test_the_plan_warns_of_a_retention_that_declarations_lack(primary: Site, standby: Site) -> None:
-    """A tool for topics as code would remove it from the promoted copy, and the shorter default would apply."""
+def test_the_plan_names_the_retention_that_copies_inherit(primary: Site, standby: Site) -> None:
     primary.admin.alter_configs([ConfigResource("TOPIC", "invoices", {"retention.ms": "-1"})])
     primary.admin.alter_configs([ConfigResource("BROKER", "", {"log.retention.ms": "7776000000"})])
 

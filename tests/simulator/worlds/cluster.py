@@ -353,6 +353,7 @@ class ClusterWorld:
             "controller.quorum.bootstrap.servers": bootstrap,
             "log.dirs": "/simulated/broker",
             "broker.stall.grace.ms": "0",  # it takes a real thread
+            "log.retention.hours": "168",  # so that a wrong clock has something to delete
             **self.broker_properties,
         }
         text = "\n".join(f"{key}={value}" for key, value in properties.items())

@@ -28,7 +28,7 @@ def test_an_empty_image_has_no_records() -> None:
     assert list(image.to_records()) == []
     assert image.partition(TOPIC_ID, 0) is None
     assert image.topic_by_id(TOPIC_ID) is None
-    assert image.topic_config("none").retention_ms == 7 * 24 * 3600 * 1000
+    assert image.topic_config("none").retention_ms == -1
 
 
 def test_replay_shares_what_did_not_change_and_leaves_the_old_image_alone() -> None:

@@ -168,3 +168,19 @@ def test_the_cleanup_policy_is_a_list() -> None:
     ):
         config = TopicConfig.resolve({"cleanup.policy": text})
         assert (config.cleanup_policy, config.compacted, config.deleted) == (policy, compacted, deleted)
+
+
+@pytest.mark.parametrize(
+    ("settings", "kept_ms"),
+    [
+        ({}, 604_800_000),
+        ({"retention.bytes": "1000"}, 604_800_000),
+        ({"retention.ms": "999999999"}, 999_999_999),
+        ({"local.retention.ms": "-1"}, -1),
+        ({"local.retention.bytes": "1000"}, -1),
+        ({"remote.log.copy.disable": "true"}, -1),
+        ({"remote.storage.enable": "false"}, -1),
+    ],
+)
+def test_a_tiered_topic_without_a_retention_keeps_a_week_on_disk(settings: dict[str, str], kept_ms: int) -> None:
+    assert TopicConfig.resolve({"remote.storage.enable": "true", **settings}).kept_on_disk_ms == kept_ms

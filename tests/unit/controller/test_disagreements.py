@@ -37,7 +37,7 @@ LOGINS = {"listener.security.protocol.map": "KAFKA:SASL_PLAINTEXT"}
 
 def config_of(broker_id: int, lines: Mapping[str, str]) -> BrokerConfig:
     needed = {"node.id": str(broker_id), "log.dirs": "data", "controller.quorum.bootstrap.servers": "127.0.0.1:9292"}
-    return BrokerConfig.from_properties({**needed, **lines})
+    return BrokerConfig.from_properties({**needed, "log.retention.hours": "168", **lines})
 
 
 class Cluster:

@@ -17,6 +17,7 @@ from klamm.proto.identifiers import TopicPartition
 
 Settings = dict[str, str]
 ON = {"remote.storage.enable": "true"}
+A_MONTH = {"local.retention.ms": "2592000000"}
 A_MINUTE = {"local.retention.ms": "60000"}
 SMALL = {"local.retention.bytes": "500"}
 SHORT = {"retention.ms": "1000"}
@@ -26,6 +27,7 @@ SHORT = {"retention.ms": "1000"}
     ("theirs", "ours", "tier_bytes", "expected"),
     [
         pytest.param(ON | A_MINUTE, {}, None, ON | A_MINUTE, id="tiered source"),
+        pytest.param(ON | A_MONTH, {}, None, ON | A_MONTH, id="longer than the default week"),
         pytest.param({}, {}, 500, ON | SMALL, id="asked for"),
         pytest.param(A_MINUTE, {}, None, {}, id="not tiered"),
         pytest.param({"cleanup.policy": "compact"}, {}, 500, {}, id="compacted"),

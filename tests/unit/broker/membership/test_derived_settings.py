@@ -64,7 +64,7 @@ log.cleanup.policy=
         ("broker.id", "1"),
         ("log.dir", "/data"),
         ("metadata.log.dir", "/data/metadata"),
-        ("log.retention.hours", "168"),
+        ("log.retention.hours", "-1"),
         ("log.flush.scheduler.interval.ms", str(2**63 - 1)),
         ("broker.session.timeout.ms", "2500"),
         ("auto.leader.rebalance.enable", "true"),

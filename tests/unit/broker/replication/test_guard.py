@@ -77,7 +77,7 @@ async def created(cluster: ReplicaWorld, replicas: tuple[int, ...] = (1, 2, 3), 
     """A topic, on brokers whose clocks agree with the times that `produce` gives its records."""
     for number in (1, 2, 3):
         set_clock(cluster, number, 0)
-    await topic(cluster, "t", replicas, **configs)
+    await topic(cluster, "t", replicas, **{"retention_ms": str(7 * DAY_MS), **configs})
 
 
 async def unclean_election(cluster: ReplicaWorld, before_return: Callable[[], None] = lambda: None) -> None:

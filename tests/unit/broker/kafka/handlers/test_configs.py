@@ -56,7 +56,7 @@ def test_each_setting_says_where_it_comes_from(version: int) -> None:
         ("log.retention.ms", "20", 2),
         ("log.retention.ms", "3", 3),
         ("log.retention.ms", "1000000", 4),  # the broker's file
-        ("log.retention.ms", "604800000", 5),
+        ("log.retention.ms", "-1", 5),
     ]
     assert (topic["segment.bytes"].value, topic["segment.bytes"].config_source) == ("77777", 3)
     assert (topic["min.insync.replicas"].value, topic["min.insync.replicas"].config_source) == ("2", 5)
