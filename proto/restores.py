@@ -88,3 +88,8 @@ def check_setting(text: str) -> str:
     if len(entries) > _LISTED_MAX or not all(map(_ENTRY.fullmatch, entries)):
         raise ValueError(f"must be up to {_LISTED_MAX} restores of the form TIME_MS:END,END, separated by semicolons")
     return text
+
+
+def keeps_more(retention: str, other: str) -> bool:
+    """Compares two values of retention.ms or of retention.bytes, in which -1 means no limit."""
+    return int(other) >= 0 and not 0 <= int(retention) <= int(other)

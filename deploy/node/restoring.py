@@ -18,7 +18,7 @@ import secrets
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from ...broker.bucket.rehearsal_store import RehearsalStore
 from ...broker.bucket.round_objects import (
@@ -58,9 +58,12 @@ from ...controller.recovery.plan import RecoveryError, RecoveryPlan
 from ...controller.recovery.restore_plan import log_dir_id, plan_restore
 from ...proto.errors import KafkaStorageError
 from ...proto.identifiers import BrokerId, TopicId, worker_ids
+from ...proto.restores import keeps_more
 from ...proto.rounds_pb2 import RestorePlan, Round
 from .lineage import list_keys, list_restore_points, newest_number, only_cluster, put_plan, read_plan, shown_time
 from .survey import controller_folder
+
+_NO_RETENTION: Final = {"log.retention.bytes": "-1", "log.retention.ms": "-1"}
 
 
 class Restored(NamedTuple):
@@ -159,18 +162,19 @@ class Machine:
                 yield config.of_worker(worker_id), files
 
     def _adjust(self, state: Round, left_out: Collection[str]) -> None:
-        """Defaults that only the old brokers' files had become cluster-wide ones, or retention would delete history."""
+        """Defaults that only the old brokers' files had become cluster-wide ones.
+
+        A retention does so only if it keeps more than that of the new brokers, which would otherwise delete history.
+        """
         image = image_of(state)
-        defaults = dict(state.topic_defaults)
+        defaults = {**_NO_RETENTION, **state.topic_defaults}
         defaults.pop("log.flush.interval.messages", None)  # only the new brokers' files may turn syncs off
         for name, value in image.file_settings().items():
             # The broker that has made the restore point may have lacked a line that was in force.
             if name in DELETING_TOPIC_DEFAULTS and value != defaults.get(name, CLUSTER_CONFIG_KEYS[name].default):
                 defaults[name] = value
         for name, value in sorted(defaults.items()):
-            if name not in image.cluster_config() and not any(
-                name in config.topic_defaults for config, _ in self.brokers
-            ):
+            if name not in image.cluster_config() and self._inherits(name, value):
                 state.records.append(config_record(CONFIG_RESOURCE_BROKER, CLUSTER_RESOURCE_NAME, name, value))
         if unknown := sorted(set(left_out) - image.topics.keys()):
             raise RecoveryError(
@@ -179,6 +183,13 @@ class Machine:
         for entry in state.partitions:
             entry.is_left_out |= image.topic_names[TopicId(bytes=entry.topic_id)] in left_out
             entry.first_round *= not entry.is_left_out
+
+    def _inherits(self, name: str, old_value: str) -> bool:
+        """Returns True if the new cluster needs this default of the old brokers' files."""
+        files = [config.topic_defaults for config, _ in self.brokers]
+        if name in _NO_RETENTION:
+            return any(keeps_more(old_value, file[name]) for file in files if name in file)
+        return not any(name in file for file in files)
 
     async def join(self, cluster_id: str) -> Restored:
         """Restores further nodes of the new cluster with this id. It raises the errors of `restore`."""

@@ -10,6 +10,7 @@ from typing import Any, Final
 from ....proto.delays import BINDING, INBOX_SUFFIX, LADDER_SUFFIX
 from ....proto.errors import ClusterAuthorizationFailedError, ErrorCode, KafkaConfigurationError, KafkaError
 from ....proto.identifiers import TopicPartition
+from ....proto.restores import keeps_more
 from ...admin import AsyncAdmin
 from ...async_consumer import AsyncConsumer
 from ...queue_settings import DEAD_LETTER_TOPIC
@@ -214,22 +215,22 @@ async def _may_have_topics(admin: AsyncAdmin, visible: Iterable[TopicInfo]) -> b
 async def _with_lifetime(
     admin: AsyncAdmin, topics: list[ArchivedTopic], on_progress: Callable[[str], None]
 ) -> list[ArchivedTopic]:
-    """Returns the topics with their old retention and cleanup policy set, where a broker has other defaults.
+    """Returns the topics with their old cleanup policy set where a broker has another default, and with their old
+    retention where a broker's default keeps less.
 
     In a cluster without a bucket, a tiered topic keeps all its records on the disks.
     """
     brokers = [broker for broker in (await admin.describe_cluster()).brokers if not broker.fenced]
     defaults = [await _broker_settings(admin, str(broker.broker_id)) for broker in brokers]
 
-    def differing(topic: ArchivedTopic) -> dict[str, str]:
-        return {
-            name: value
-            for name, value in topic.lifetime.items()
-            if any(of_broker.get(f"log.{name}") != value for of_broker in defaults)
-        }
+    def is_needed(name: str, value: str) -> bool:
+        here = [of_broker[f"log.{name}"] for of_broker in defaults]
+        if name in _NO_RETENTION:
+            return any(keeps_more(value, default) for default in here)
+        return any(value != default for default in here)
 
     def own(topic: ArchivedTopic) -> dict[str, str]:
-        settings = {**differing(topic), **topic.settings}
+        settings = {name: value for name, value in topic.lifetime.items() if is_needed(name, value)} | topic.settings
         has_bucket = all(of_broker.get("remote.log.storage.system.enable") == "true" for of_broker in defaults)
         if not has_bucket and settings.pop("remote.storage.enable", None) == "true":
             on_progress(f"{topic.name}: it is not tiered here, because the cluster has no bucket")

@@ -107,9 +107,7 @@ def test_a_restore_leaves_the_retention_of_other_topics_alone(servers: str, admi
     Archive(tmp_path).write(replace(manifest, settings={"log.retention.ms": "60000"}))  # set after the topic was gone
     said = said_by("restore", str(tmp_path), servers=servers)
     assert settings_of(admin, EVERYWHERE) == before
-    assert settings_of(admin, ConfigResource(ConfigResourceType.TOPIC, "short"))["retention.ms"] == "604800000", (
-        "it had that"
-    )
+    assert settings_of(admin, ConfigResource(ConfigResourceType.TOPIC, "short"))["retention.ms"] == "-1"
     assert f"klamm configs alter --bootstrap-servers {servers} log.retention.ms=60000" in said
 
 
@@ -141,7 +139,7 @@ def test_a_topic_keeps_its_cleanup_policy_in_a_cluster_with_another_default(
         asyncio.run(restore(tmp_path, bootstrap_servers=target.bootstrap_servers))
         with Admin(bootstrap_servers=target.bootstrap_servers) as other:
             own = {each.name: each.value for each in other.describe_configs([topic])[topic] if each.source == "TOPIC"}
-    assert own == {"cleanup.policy": "delete", "retention.ms": "604800000", RESTORES: ANY, TOPIC_IDS: ANY}
+    assert own == {"cleanup.policy": "delete", "retention.ms": "-1", RESTORES: ANY, TOPIC_IDS: ANY}
 
 
 def test_records_that_came_and_went_between_two_backups_are_counted_once(

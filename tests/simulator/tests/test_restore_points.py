@@ -311,6 +311,18 @@ def test_the_retention_of_the_old_files_outlasts_them() -> None:
 
 
 @pytest.mark.job("recovery")
+def test_a_retention_of_the_old_files_that_keeps_less_is_not_restored() -> None:
+    async def scenario(it: Cluster) -> None:
+        await it.create()
+        await it.back_up()  # with the week of the simulator's brokers
+        it.world.broker_properties["log.retention.hours"] = ""
+        restored = await machine_of(it.lose().world).restore()
+        assert "log.retention.ms" not in restored.image.cluster_config()
+
+    run(scenario)
+
+
+@pytest.mark.job("recovery")
 def test_an_old_file_does_not_turn_off_the_syncs_of_a_restored_cluster() -> None:
     async def scenario(it: Cluster) -> None:
         it.world.broker_properties["log.flush.interval.messages"] = "10000"
