@@ -30,7 +30,7 @@ def check_syncs(config: BrokerConfig, image: MetadataImage) -> Iterator[Finding]
         return  # the test kit turns syncs off in its brokers' files
     else:
         settings = config.topic_defaults
-        remedy = "remove the setting from the broker's file or environment, and restart the broker"
+        remedy = f"run `klamm configs alter {_SETTING}=1`, or remove it from the broker's file and restart the broker"
     if _SETTING in settings and TopicConfig.resolve(None, settings).flush_messages != 1:
         yield Finding(
             ProblemKind.SYNCS_OFF,
