@@ -49,6 +49,8 @@ SILENCE_MAX: Final = timedelta(minutes=1)
 IS_FAILING: Final = models.Q(state__in=("READY", "RUNNING")) & ~models.Q(data__contains='"errors": []')
 """Selects the tasks that have an error but have not ended. Arguments cannot match, because their quotes are escaped."""
 
+_AFTER_ERROR: Final = "again-"
+"""Begins the id of each send of a task that has failed or was cancelled before. An earlier job may still exist."""
 _PRUNE_BATCH_ROWS: Final = 500
 """Django loads the rows that it deletes if the site has a receiver of `post_delete` for all models."""
 _TIMES: Final = ("started_at", "last_attempted_at", "finished_at")
@@ -130,11 +132,13 @@ class StoredResult(models.Model):
     def prune(cls, days: float) -> int:
         """Deletes the results that have not changed for this long since they were due, and returns their number.
 
-        It keeps tasks that are running or not sent yet, and the last hour's runs of recurring tasks, which would be
-        made again.
+        It deletes only tasks that have succeeded and were never retried by hand. Any other one may still have a job or
+        a dead letter, and only its result keeps that from running a task that has succeeded or was cancelled. The last
+        hour's runs of recurring tasks stay too, because they would be made again.
         """
         now = timezone.now()
-        old = cls.rows().filter(used_at__lt=now - timedelta(days=days), send_at=None, lost_at=None)
+        old = cls.rows().filter(used_at__lt=now - timedelta(days=days), state=State.SUCCESSFUL)
+        old = old.exclude(send_id__startswith=_AFTER_ERROR)
         old = old.exclude(id__startswith=TICK_PREFIX, used_at__gt=now - TICK_AGE_MAX)
         deleted_count = 0
         while ids := list(old.order_by("used_at").values_list("id", flat=True)[:_PRUNE_BATCH_ROWS]):
@@ -182,7 +186,8 @@ class StoredResult(models.Model):
                 row._send(send)
 
     def _send(self, send: Send) -> None:
-        message = self.message._replace(send_id=str(uuid.uuid4()))
+        prefix = _AFTER_ERROR if self.details["errors"] else ""
+        message = self.message._replace(send_id=f"{prefix}{uuid.uuid4()}")
         try:
             send(self.queue, message, self.details.get("trace_context", {}))
         except MessageSizeTooLargeError as error:  # for the topic, whose limit `enqueue` does not know

@@ -226,7 +226,7 @@ def test_an_attempt_is_lost_only_if_nobody_confirms_it(queue, monkeypatch):
         worker.upkeep.run_once()
     assert statuses() == ["RUNNING", "FAILED", "READY"]
     assert add.get_result(last.id).errors[0].exception_class is WorkerLost
-    assert StoredResult.prune(days=-1) == 2
+    assert StoredResult.prune(days=-1) == 0
 
 
 def test_only_three_tracebacks_are_stored(klamm):
@@ -238,8 +238,27 @@ def test_only_three_tracebacks_are_stored(klamm):
     assert [summary(error) for error in result.errors] == [f"ValueError: attempt {number}" for number in range(1, 7)]
 
 
+@with_commits
+def test_pruning_keeps_the_tasks_that_may_still_have_a_job_or_a_dead_letter(klamm, queue, monkeypatch):
+    failed, cancelled = (add.enqueue(1, 2, failures=9) for _ in range(2))
+    retried = say.enqueue("hello")
+    add.enqueue(1, 2, failures=1)  # an automatic retry leaves no dead letter
+    with monkeypatch.context() as patch:
+        patch.delattr("checks.tasks.say")
+        run_due_tasks()
+    for result in (cancelled, retried):
+        assert default_task_backend.retry(StoredResult.objects.get(id=result.id))
+    assert StoredResult.objects.get(id=cancelled.id).cancel()
+    assert [(result.id, result.status) for result in run_due_tasks()] == [(retried.id, "SUCCESSFUL")]
+    waiting = add.enqueue(2, 2)
+
+    assert StoredResult.prune(days=-1) == 1
+    assert {row.id for row in StoredResult.objects.all()} == {failed.id, cancelled.id, retried.id, waiting.id}
+
+
 def test_pruning_does_not_load_all_rows_at_once():
-    StoredResult.objects.bulk_create(StoredResult(id=str(number), used_at=timezone.now()) for number in range(1200))
+    rows = (StoredResult(id=str(number), used_at=timezone.now(), state="SUCCESSFUL") for number in range(1200))
+    StoredResult.objects.bulk_create(rows)
     sent_signals = []
 
     def note(signal, **_):
