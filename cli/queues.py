@@ -153,7 +153,8 @@ def set_up(
     """Set up a queue, or change its settings.
 
     Missing topics are created. By default a new queue reads the topic of its own name from the earliest record, tries
-    each job 20 times, and copies its dead letters to the topic dlq.NAME.
+    each job 20 times, and copies its dead letters to the topic dlq.NAME. Jobs stay until they are done, and dead
+    letters do not expire.
     """
     settings = dict(parse_pairs(config or (), "--config")) | ({} if start is None else {START: start})
     with connected_admin(bootstrap_servers) as admin, _showing_warnings():
@@ -181,7 +182,7 @@ def set_up(
 
 @contextmanager
 def _showing_warnings() -> Iterator[None]:
-    """Prints what `ensure_queue` has left out for lack of a permission. Commands otherwise hide the SDK's log."""
+    """Prints what `ensure_queue` has had to leave out. Commands otherwise hide the SDK's log."""
     logger = logging.getLogger("klamm.client.admin.queue_setup")
     handler = logging.StreamHandler()
     handler.setLevel(logging.WARNING)

@@ -21,6 +21,7 @@ from typing import Final, cast
 from ..proto.copies import COPY_OF, TOPIC_IDS
 from ..proto.delays import BINDING, PAUSED
 from ..proto.identifiers import RECORD_BATCH_BYTES_MAX, USUAL_BATCH_BYTES_MAX
+from ..proto.queues import KEEPS_JOBS
 from ..proto.records.compression import DECOMPRESSED_BYTES_MAX
 from ..proto.restores import RESTORES, SETTING_LENGTH_MAX, check_setting
 from . import frozen_settings
@@ -50,7 +51,7 @@ NO_DECOMPRESSED_LIMIT: Final = 2**31 - 9
 """Kafka's default of max.decompressed.message.bytes: the size of Java's largest array."""
 DEAD_LETTER_ENABLE: Final = "errors.deadletterqueue.group.enable"
 REMOTE_STORAGE_ENABLE: Final = "remote.storage.enable"
-TOPIC_MARKS: Final = frozenset({COPY_OF, TOPIC_IDS, RESTORES, PAUSED, BINDING})
+TOPIC_MARKS: Final = frozenset({COPY_OF, TOPIC_IDS, RESTORES, PAUSED, BINDING, KEEPS_JOBS})
 """The settings in which Klamm keeps its own state about a topic. The topic's owner has not declared them."""
 SEGMENT_BYTES: Final = 2**30
 _TIERED_SEGMENT_BYTES: Final = 64 << 20
@@ -161,6 +162,13 @@ class TopicConfig:
         default=False,
         doc="Whether the topic's delayed records wait even when they are due, which `klamm status` reports as a "
         "problem. `klamm migrate promote` sets it at the source, so that only the new cluster delivers them.",
+    )
+    klamm_keeps_jobs: bool = _topic_setting(
+        KEEPS_JOBS,
+        BOOLEAN,
+        default=False,
+        doc="Whether retention.ms stops at the oldest job that a queue has not finished. `klamm queues setup` sets it. "
+        "It does not limit retention.bytes.",
     )
     klamm_topic_ids: str = _topic_setting(
         TOPIC_IDS,
@@ -589,7 +597,8 @@ def unknown_key_message(key: str, known: Iterable[str], scope: str) -> str:
         help_text = f"did you mean {near[0]}?"
     else:
         # Not `TOPIC_MARKS`: this message is part of a decision, and those of old journals must not change.
-        usual = [name for name in names if name not in TIERING_KEYS and name not in (PAUSED, TOPIC_IDS, RESTORES)]
+        unusual = {*TIERING_KEYS, PAUSED, TOPIC_IDS, RESTORES, KEEPS_JOBS}
+        usual = [name for name in names if name not in unusual]
         # Without a limit, the message would grow with each new setting.
         help_text = shorten(f"known keys are {', '.join(usual)}", width=600, placeholder=" and others")
     return f"Unknown {scope} configuration {shown!r}: {help_text}"

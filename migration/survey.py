@@ -269,7 +269,7 @@ def pair_of(
         value = source.settings[setting]
         if refusal := validate(setting, value):
             return pair._replace(problem=f"Klamm refuses a setting; change it at the source. {refusal}")
-        if key.normalized(value) != key.normalized(our_settings[setting]):
+        if key.normalized(value) != key.normalized(our_settings.get(setting, key.default or "")):
             changes[setting] = value
     if FLUSH_MESSAGES in source.own_names:
         if target is None:  # also if it equals Klamm's default, so that it outlasts a change of that

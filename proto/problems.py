@@ -155,7 +155,7 @@ def retention_warnings(queue: str, deleted: int, *, is_expiring: bool) -> list[s
         warnings.append(f"The queue {queue!r} has lost jobs that were deleted before they were done: {deleted} so far.")
     if is_expiring:
         warnings.append(
-            f"The oldest job of {queue!r} has reached half of its topic's retention.ms or retention.bytes. "
-            "Add workers, or raise that."
+            f"The oldest job of {queue!r} has reached half of its topic's retention.bytes, or of its retention.ms if "
+            "`klamm queues setup` has not marked the topic. Add workers, or raise that limit."
         )
     return warnings

@@ -49,6 +49,10 @@ class ShareStateRequest(_message.Message):
         """with the stored snapshot; the response has progress"""
         FENCE: ShareStateRequest._Kind.ValueType  # 6
         """with a state_epoch that an operator has ended"""
+        UNFINISHED: ShareStateRequest._Kind.ValueType  # 7
+        """To every coordinator, without a group:
+        the response has shards, and starts for each partition
+        """
 
     class Kind(_Kind, metaclass=_KindEnumTypeWrapper): ...
     UNKNOWN: ShareStateRequest.Kind.ValueType  # 0
@@ -68,6 +72,10 @@ class ShareStateRequest(_message.Message):
     """with the stored snapshot; the response has progress"""
     FENCE: ShareStateRequest.Kind.ValueType  # 6
     """with a state_epoch that an operator has ended"""
+    UNFINISHED: ShareStateRequest.Kind.ValueType  # 7
+    """To every coordinator, without a group:
+    the response has shards, and starts for each partition
+    """
 
     KIND_FIELD_NUMBER: _builtins.int
     GROUP_ID_FIELD_NUMBER: _builtins.int
@@ -144,21 +152,27 @@ class ShareStateResponse(_message.Message):
 
     PARTITIONS_FIELD_NUMBER: _builtins.int
     PROBLEM_FIELD_NUMBER: _builtins.int
+    SHARDS_FIELD_NUMBER: _builtins.int
     problem: _builtins.str
     """what is wrong with the request; then there are no partitions"""
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___SharePartitionResponse]:
         """one for each of the request"""
 
+    @_builtins.property
+    def shards(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """the partitions of __consumer_offsets whose groups the answer to UNFINISHED covers"""
+
     def __init__(
         self,
         *,
         partitions: _abc.Iterable[Global___SharePartitionResponse] | None = ...,
         problem: _builtins.str = ...,
+        shards: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["partitions", b"partitions", "problem", b"problem"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["partitions", b"partitions", "problem", b"problem", "shards", b"shards"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -174,6 +188,7 @@ class SharePartitionResponse(_message.Message):
     START_OFFSET_FIELD_NUMBER: _builtins.int
     PROGRESS_FIELD_NUMBER: _builtins.int
     LEADER_EPOCH_FIELD_NUMBER: _builtins.int
+    STARTS_FIELD_NUMBER: _builtins.int
     error_code: _builtins.int
     state_epoch: _builtins.int
     snapshot: _builtins.bytes
@@ -181,6 +196,10 @@ class SharePartitionResponse(_message.Message):
     leader_epoch: _builtins.int
     @_builtins.property
     def progress(self) -> _share_offsets_pb2.ShareProgress: ...
+    @_builtins.property
+    def starts(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
+        """snapshots without ranges: the lowest start offset of the groups, for each pair of epochs"""
+
     def __init__(
         self,
         *,
@@ -190,10 +209,11 @@ class SharePartitionResponse(_message.Message):
         start_offset: _builtins.int = ...,
         progress: _share_offsets_pb2.ShareProgress | None = ...,
         leader_epoch: _builtins.int = ...,
+        starts: _abc.Iterable[_builtins.bytes] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["progress", b"progress"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["error_code", b"error_code", "leader_epoch", b"leader_epoch", "progress", b"progress", "snapshot", b"snapshot", "start_offset", b"start_offset", "state_epoch", b"state_epoch"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["error_code", b"error_code", "leader_epoch", b"leader_epoch", "progress", b"progress", "snapshot", b"snapshot", "start_offset", b"start_offset", "starts", b"starts", "state_epoch", b"state_epoch"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -59,6 +59,7 @@ class FaultInjection:
             groups=components.groups,
             transactions=components.transactions.coordinator,
             share_manager=components.share_manager,
+            job_retention=components.job_retention,
             movers=components.movers,
             is_connected=components.is_connected,
             bucket=bucket,

@@ -21,12 +21,20 @@ from .retention import SegmentAge, deletable_segments
 logger = logging.getLogger(__name__)
 
 
-def pass_expired_segments(log: PartitionLog, now_ms: int | None, high_watermark: Offset) -> bool:
+def has_expired_segments(log: PartitionLog, now_ms: int | None, high_watermark: Offset) -> bool:
+    """Returns True if retention would delete a segment, provided that it has no unfinished job."""
+    return _count_deletable(log, now_ms, high_watermark, finished_below=high_watermark) > 0
+
+
+def pass_expired_segments(
+    log: PartitionLog, now_ms: int | None, high_watermark: Offset, finished_below: int = 0
+) -> bool:
     """Moves the log start past the expired segments, and returns True if there are any.
 
-    If `now_ms` is None, no segment expires because of its age.
+    If `now_ms` is None, no segment expires because of its age. In a log that keeps jobs, only those below
+    `finished_below` do.
     """
-    count = _count_deletable(log, now_ms, high_watermark)
+    count = _count_deletable(log, now_ms, high_watermark, finished_below)
     if count:
         _pass_segments(log, count, now_ms)
     return count > 0
@@ -78,7 +86,7 @@ def _keep_producers(log: PartitionLog, count: int) -> int:
     return count
 
 
-def _count_deletable(log: PartitionLog, now_ms: int | None, high_watermark: Offset) -> int:
+def _count_deletable(log: PartitionLog, now_ms: int | None, high_watermark: Offset, finished_below: int = 0) -> int:
     """Returns how many of the oldest segments have expired. That may be all of them."""
     if not log.config.is_known:
         return 0
@@ -104,6 +112,7 @@ def _count_deletable(log: PartitionLog, now_ms: int | None, high_watermark: Offs
         high_watermark=Offset(min(high_watermark, log.damage.repairable_from())),
         retention_ms=log.config.retention_ms,
         retention_bytes=log.config.retention_bytes,
+        finished_below=max(finished_below, log.log_start_offset) if log.config.keeps_jobs else None,
     )
 
 

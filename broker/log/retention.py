@@ -32,10 +32,12 @@ def deletable_segments(
     high_watermark: Offset,
     retention_ms: int | None,
     retention_bytes: int | None,
+    finished_below: int | None = None,
 ) -> int:
     """Returns how many segments, from the front, are deleted. That may include the last, active one.
 
-    `now_ms` is None while the clock is in doubt (rule 42). Then no segment is too old.
+    `now_ms` is None while the clock is in doubt (rule 42). Then no segment is too old. Neither is one that reaches
+    past `finished_below`, which is where the unfinished jobs begin if the topic keeps them.
     """
     excess = None if retention_bytes is None else sum(segment.size_bytes for segment in segments) - retention_bytes
     count = 0
@@ -48,6 +50,7 @@ def deletable_segments(
         too_old = (
             now_ms is not None
             and retention_ms is not None
+            and (finished_below is None or segment.end_offset <= finished_below)
             and now_ms - newest_ms(segment.max_timestamp_ms, segment.modified_ms, now_ms) > retention_ms
         )
         if not (below_start or too_much or too_old):

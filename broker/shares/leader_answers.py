@@ -83,7 +83,7 @@ class LeaderAnswers:
         if config.retention_bytes is not None and _has_bytes_from(replica, offset, config.retention_bytes // 2):
             return True
         retention_ms = config.retention_ms
-        if retention_ms is None:
+        if retention_ms is None or config.keeps_jobs:
             return False
         since_ms = self._manager.context.clock.wall_ms() - retention_ms // 2
         if replica.bucket.history is not None and replica.start_offset < log.log_start_offset:

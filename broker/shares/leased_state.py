@@ -267,6 +267,11 @@ class LeasedState:
                 future.set_result(error)
 
 
+def may_know_lost_records(snapshot: Snapshot, leader_epoch: int) -> bool:
+    """Returns True if the leader with this epoch must limit a stored snapshot to `end_of_known_records`."""
+    return snapshot.leader_epoch >= 0 or 0 <= snapshot.log_epoch < leader_epoch
+
+
 def end_of_known_records(partition: Partition, snapshot: Snapshot) -> int:
     """Returns the offset from which the log has none of the records that the snapshot's leader had.
 

@@ -107,10 +107,12 @@ def retained_from(
     *,
     now_ms: int | None,
     high_watermark: Offset,
+    finished_below: int = 0,
 ) -> int:
     """Returns the offset below which retention.ms and retention.bytes delete a tiered partition's records, or 0.
 
-    `rest_on_disk` begins where the objects end, so each byte counts once. See `deletable_segments` for `now_ms`.
+    `rest_on_disk` begins where the objects end, so each byte counts once. See `deletable_segments` for `now_ms` and
+    `finished_below`.
     """
     parts = [*ages_of(objects), *rest_on_disk]
     count = deletable_segments(
@@ -120,6 +122,7 @@ def retained_from(
         high_watermark=high_watermark,
         retention_ms=config.retention_ms if config.has_retention and config.retention_ms >= 0 else None,
         retention_bytes=config.retention_bytes if config.has_retention and config.retention_bytes >= 0 else None,
+        finished_below=finished_below if config.klamm_keeps_jobs else None,
     )
     return parts[count - 1].end_offset if count else 0
 

@@ -281,6 +281,13 @@ class Tiering:
             return ErrorCode.REQUEST_TIMED_OUT
         return ErrorCode.of(response.error_code)
 
+    def expired_below(self, partition: Partition, finished_below: Offset) -> Offset:
+        """See `Uploader.expired_below`."""
+        uploader = self.uploaders.get(partition)
+        if uploader is None or uploader.leader is not partition.leader:
+            return Offset(0)
+        return uploader.expired_below(finished_below)
+
     async def commit_start(self, partition: Partition, offset: Offset) -> ErrorCode:
         """Commits a new start offset, for DeleteRecords. It works even if the bucket is unreachable."""
         for _ in range(_COMMIT_ATTEMPTS):  # an upload may replace `old` first, and then this must be repeated

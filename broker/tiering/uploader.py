@@ -178,6 +178,29 @@ class Uploader:
             uploaded_bytes = 0  # only the first segment can be partly uploaded
         return parts
 
+    def expired_below(self, finished_below: Offset) -> Offset:
+        """Returns where retention starts a tiered partition whose jobs are finished below this offset.
+
+        It is 0 until the objects are listed, and known to continue the log.
+        """
+        partition = self.partition
+        is_ready = partition.bucket.record.is_tiered and partition.bucket.is_continued
+        if not is_ready or partition.topic in self._host.recovery.unset_topics:
+            return Offset(0)
+        try:
+            objects = self.history.object_list().objects
+        except (Downloading, BucketError):  # `run` reports an error
+            return Offset(0)
+        start = retained_from(
+            partition.config,
+            objects,
+            self.rest_on_disk(),
+            now_ms=confirmed_wall_ms(self._host.clock),
+            high_watermark=Offset(min(partition.high_watermark, self._log.damage.repairable_from())),
+            finished_below=finished_below,
+        )
+        return Offset(start)
+
     # --- the steps -------------------------------------------------------------------------------------------
 
     async def run(self) -> None:

@@ -21,6 +21,7 @@ from ...proto.errors import (
     UnknownTopicOrPartitionError,
 )
 from ...proto.identifiers import RECORD_BATCH_BYTES_MAX, TopicPartition
+from ...proto.queues import KEEPS_JOBS
 from ..network.transport import is_refusal
 from ..queue_settings import (
     ATTEMPTS,
@@ -39,8 +40,13 @@ from .delay_setup import COUNT_MS_MAX, AsyncDelayAdmin, create_topic, find_topic
 
 logger = logging.getLogger(__name__)
 
-_JOB_TOPIC: Final = {"retention.ms": str(14 * 86_400_000)}
-_DEAD_LETTERS: Final = {"retention.ms": str(30 * 86_400_000), "cleanup.policy": "delete", TAKES_DEAD_LETTERS: "true"}
+_RETENTION: Final = "retention.ms"
+_NO_LIMIT: Final = "-1"
+_JOB_TOPIC: Final = {_RETENTION: str(14 * 86_400_000)}
+_MARK: Final = {KEEPS_JOBS: "true"}
+_DEAD_LETTERS: Final = {_RETENTION: _NO_LIMIT, "cleanup.policy": "delete", TAKES_DEAD_LETTERS: "true"}
+_FORMER_DEAD_LETTER_RETENTION: Final = str(30 * 86_400_000)
+"""The setup has given this to dead-letter topics before it marked the topics of jobs."""
 _LIMITED: Final = frozenset({ATTEMPTS, LOCK})
 """The settings whose defaults a cluster's limits can forbid."""
 _BATCH_BYTES: Final = "max.message.bytes"
@@ -94,8 +100,11 @@ class AsyncQueueAdmin(AsyncDelayAdmin):
     ) -> None:
         """Creates whatever a job queue lacks: its topics, a dead-letter topic, and the share group `name`.
 
-        Many processes may call it at once. Existing topics keep their settings, and so does the group, except for
-        those that an argument names. A user who may not see the group's settings only checks that the topics exist.
+        It marks the topics, so that `retention.ms` deletes no unfinished job, and lets dead letters stay. Otherwise
+        existing topics keep their settings, and so does the group, except for those that an argument names.
+
+        Many processes may call it at once. A user who may not see the group's settings only checks that the topics
+        exist.
 
         Example:
 
@@ -276,7 +285,7 @@ async def _ensure(
         topics = [topic for topic in topics if topic not in missing]
     else:
         for topic in missing:
-            await create_topic(admin, NewTopic(topic, partitions, topic_configs=_JOB_TOPIC))
+            await _create_job_topic(admin, topic, partitions)
     if DEAD_LETTER_TOPIC in changes and dead_letters:
         is_new = await _ensure_dead_letters(admin, dead_letters, topics, enable=True)
     elif dead_letters:
@@ -292,6 +301,7 @@ async def _ensure(
     # Any reader can add to `begun` by subscribing, so only the topics that the caller names are listed.
     if TOPICS not in given:
         await _list_topics(admin, name, own.get(TOPICS, ""), named_topics, begun)
+    await _keep_jobs(admin, name, topics, dead_letters)
     for topic in topics if delays else ():
         try:
             await admin.ensure_delays(topic)
@@ -300,6 +310,66 @@ async def _ensure(
     # The start offsets come last, because workers take them as the sign that nothing is left to do.
     if new := [(topic, 0) for topic in topics if topic not in begun]:
         await admin._alter_share_offsets(name, dict.fromkeys(new))
+
+
+async def _create_job_topic(admin: AsyncQueueAdmin, name: str, partitions: int) -> None:
+    """Creates the topic with its mark, because a later change would need a further permission."""
+    try:
+        await create_topic(admin, NewTopic(name, partitions, topic_configs=_JOB_TOPIC | _MARK))
+    except InvalidConfigurationError:  # the cluster does not know the mark yet, which `_keep_jobs` reports
+        await create_topic(admin, NewTopic(name, partitions, topic_configs=_JOB_TOPIC))
+
+
+async def _keep_jobs(admin: AsyncQueueAdmin, name: str, topics: list[str], dead_letters: str) -> None:
+    """Marks the topics that lack the mark, and logs a warning if it cannot. The queue works without the mark.
+
+    The dead-letter topic changes only along with a mark, so a retention that somebody gives it later stays.
+    """
+    unmarked = []
+    for topic in topics:
+        with suppress(TopicAuthorizationFailedError):  # workers need not see the settings
+            mark = await _setting_of(admin, topic, KEEPS_JOBS)
+            if mark is None or mark.value != "true":
+                unmarked.append(topic)
+    if unmarked and dead_letters:
+        await _keep_dead_letters(admin, dead_letters)
+    for topic in unmarked:
+        try:
+            await admin.alter_configs([ConfigResource(ConfigResourceType.TOPIC, topic, _MARK)])
+        except TopicAuthorizationFailedError:
+            advice = "A user with AlterConfigs on the topic should run"
+        except InvalidConfigurationError:
+            advice = "Finalize the cluster's upgrade with `klamm features upgrade`, and then run"
+        else:
+            continue
+        command = shlex.join(["klamm", "queues", "setup", name, "--topic", topic])
+        logger.warning(
+            "jobs_not_kept topic=%r: retention.ms can delete unfinished jobs. %s `%s`", topic, advice, command
+        )
+
+
+async def _keep_dead_letters(admin: AsyncQueueAdmin, topic: str) -> None:
+    """Removes the retention of a dead-letter topic, unless somebody has chosen one for it."""
+    try:
+        retention = await _setting_of(admin, topic, _RETENTION)
+    except TopicAuthorizationFailedError:  # it may have been created a moment ago, without that permission
+        return
+    if retention is None or retention.value == _NO_LIMIT:
+        return
+    if retention.source == "TOPIC" and retention.value != _FORMER_DEAD_LETTER_RETENTION:
+        return
+    try:
+        await admin.alter_configs([ConfigResource(ConfigResourceType.TOPIC, topic, {_RETENTION: _NO_LIMIT})])
+    except TopicAuthorizationFailedError:
+        command = shlex.join(["klamm", "topics", "alter", topic, "--config", f"{_RETENTION}={_NO_LIMIT}"])
+        logger.warning("dead_letters_expire topic=%r: a user with AlterConfigs on it should run `%s`", topic, command)
+
+
+async def _setting_of(admin: AsyncQueueAdmin, topic: str, name: str) -> ConfigEntry | None:
+    """Returns a setting of a topic, or None if the broker does not know it."""
+    resource = ConfigResource(ConfigResourceType.TOPIC, topic)
+    entries = (await admin.describe_configs([resource]))[resource]
+    return next((entry for entry in entries if entry.name == name), None)
 
 
 async def _list_topics(admin: AsyncQueueAdmin, name: str, listed: str, topics: list[str], begun: set[str]) -> None:

@@ -16,6 +16,7 @@ from ...proto.copies import COPY_OF, TOPIC_IDS
 from ...proto.copy_notes import NOTES
 from ...proto.dead_letter_headers import PROGRESS_PREFIX
 from ...proto.delays import BINDING, INBOX_SUFFIX, LADDER_SUFFIX, PAUSED
+from ...proto.queues import KEEPS_JOBS
 from ...proto.restores import RESTORES
 from ..group_settings import AUTHOR_KEYS, DEAD_LETTER_COPY, DEAD_LETTER_TOPIC, QUEUE_TOPICS, SHARE_START
 from ..image import MetadataImage
@@ -122,6 +123,9 @@ TOOL_STATE: Final = (
     ),
     ToolState(Kind.TOPIC_SETTING, (BINDING,), Guard.WRITE_ON_TARGET, "It makes a topic an inbox or a ladder."),
     ToolState(Kind.TOPIC_SETTING, (PAUSED,), Guard.NONE, "It holds back only the delayed records of that topic."),
+    ToolState(
+        Kind.TOPIC_SETTING, (KEEPS_JOBS,), Guard.NONE, "It lets any queue on that topic hold back `retention.ms`."
+    ),
     ToolState(Kind.TOPIC_SETTING, (DEAD_LETTER_ENABLE,), Guard.NONE, "It lets that topic take dead letters."),
     ToolState(
         Kind.GROUP_SETTING,

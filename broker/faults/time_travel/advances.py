@@ -101,10 +101,17 @@ def added_below(parts: list[AgedPart], end_offset: int) -> int:
     return max((part.added_ms for part in parts if end_offset <= part.end.offset), default=0)
 
 
-def deleted_below(parts: list[AgedPart], segments: Sequence[SegmentAge], config: LogConfig, now_ms: int) -> int:
+def deleted_below(
+    parts: list[AgedPart],
+    segments: Sequence[SegmentAge],
+    config: LogConfig,
+    now_ms: int,
+    finished_below: int | None = None,
+) -> int:
     """Returns the offset below which retention deletes. That is never past the end of the log at the last advance.
 
-    It may be inside a segment: a replica that was down during an advance has begun no new one there.
+    It may be inside a segment: a replica that was down during an advance has begun no new one there. See
+    `deletable_segments` for `finished_below`.
     """
     aged = [
         segment._replace(
@@ -119,8 +126,11 @@ def deleted_below(parts: list[AgedPart], segments: Sequence[SegmentAge], config:
         high_watermark=Offset(parts[0].end.offset),
         retention_ms=config.retention_ms,
         retention_bytes=config.retention_bytes,
+        finished_below=finished_below,
     )
     by_time = 0 if config.retention_ms is None else _older_than(parts, config.retention_ms + 1, now_ms)
+    if finished_below is not None:
+        by_time = min(by_time, finished_below)
     return max(by_time, segments[count - 1].end_offset if count else 0)
 
 

@@ -31,6 +31,7 @@ from ...coordination.shard import ShardState
 from ...delays.movers import Movers
 from ...groups.coordinator import GroupCoordinator
 from ...replication.replica_manager import ReplicaManager
+from ...shares.job_retention import JobRetention
 from ...shares.partition_manager import SharePartitionManager
 from ...transactions.coordinator import TransactionCoordinator
 from ...transactions.metadata import TransactionMetadata
@@ -63,6 +64,7 @@ class TimeCommands:
         groups: GroupCoordinator,
         transactions: TransactionCoordinator,
         share_manager: SharePartitionManager,
+        job_retention: JobRetention,
         movers: Movers,
         is_connected: Callable[[int], bool],
         bucket: BucketCommands | None,
@@ -75,7 +77,7 @@ class TimeCommands:
         self._files = AdvanceFiles(agent.control_socket.parent, config.log_dirs[0])
         self._clients = Clients(is_connected, agent.held_requests)
         self._groups = GroupTimeTravel(groups, self._files.advances, self._clients)
-        self._logs = LogTimeTravel(replicas, self._files.advances, image, clock, config, bucket)
+        self._logs = LogTimeTravel(replicas, self._files.advances, image, clock, config, job_retention, bucket)
         self._shares = ShareTimeTravel(share_manager)
         self._delays = DelayTimeTravel(movers, self._files.advances)
         self._one_at_a_time = asyncio.Lock()

@@ -17,11 +17,13 @@ from ....cluster.topic_names import is_internal_topic
 from ....proto.errors import KafkaStorageError
 from ....proto.identifiers import Offset
 from ...config import BrokerConfig
+from ...groups.offsets_topic import OFFSETS_TOPIC
 from ...log.log_config import LogConfig
 from ...log.partition_log import PartitionLog
 from ...log.retention import SegmentAge
 from ...replication.partition import Partition
 from ...replication.replica_manager import ReplicaManager
+from ...shares.job_retention import JobRetention
 from .advances import Advances, AgedPart, added_below, compacted_below, deleted_below, expired_below, written_ms
 
 if TYPE_CHECKING:
@@ -41,9 +43,11 @@ class LogTimeTravel:
         image: Callable[[], MetadataImage],
         clock: Clock,
         config: BrokerConfig,
+        jobs: JobRetention,
         bucket: BucketCommands | None = None,
     ) -> None:
         self._bucket = bucket
+        self._jobs = jobs
         self._replicas = replicas
         self._logs = replicas.log_dirs
         self._advances = advances
@@ -100,15 +104,35 @@ class LogTimeTravel:
         if log.segments.active.base_offset < end_offset <= log.log_end_offset:
             log.roll(self._clock.wall_ms())
         self._forget_idle_producers(log, parts)
-        if log.config.is_tiered and (reason := await self._age_tiers(partition, parts)):
+        finished_below = 0 if partition.config.klamm_keeps_jobs else None
+        if finished_below is not None and self._may_expire(partition, parts) and self._can_coordinators_answer():
+            finished_below = (await self._jobs.finished_below([partition])).get(partition)
+            if finished_below is None:
+                return "it is not known which of its jobs are finished"
+        if log.config.is_tiered and (reason := await self._age_tiers(partition, parts, finished_below)):
             return reason
-        lagging = self._delete(partition, parts)
+        lagging = self._delete(partition, parts, None if log.config.is_tiered else finished_below)
         is_withheld = self._compacts and await self._compact(partition, parts)
         if partition.high_watermark < end_offset and self._is_replicating(partition):
             return "its newest records are not committed"
         if lagging:
             return f"the followers {lagging} have not deleted the old records"
         return "it waits until all replicas are compacted" if is_withheld else None
+
+    def _may_expire(self, partition: Partition, parts: list[AgedPart]) -> bool:
+        """Returns True if this broker leads, and retention may delete records unless a queue needs them."""
+        log = partition.log
+        if partition.leader is None or log.config.is_tiered:  # the ages of objects may have to be downloaded
+            return partition.leader is not None
+        return deleted_below(parts, _segments(log), log.config, self._clock.wall_ms()) > log.log_start_offset
+
+    def _can_coordinators_answer(self) -> bool:
+        """Returns False if the test has stopped so many brokers that waiting for an answer is in vain."""
+        config = self._image().topic_config(OFFSETS_TOPIC)
+        return all(
+            shard.leader is not None and len(shard.isr) >= config.effective_min_insync_replicas(len(shard.replicas))
+            for shard in self._jobs.shards()
+        )
 
     def _in_sync(self, partition: Partition) -> tuple[int, ...]:
         state = self._image().partition(*partition.topic_id_partition)
@@ -131,7 +155,7 @@ class LogTimeTravel:
             if idle_ms >= limit_ms:
                 states.forget(producer_id)
 
-    async def _age_tiers(self, partition: Partition, parts: list[AgedPart]) -> str | None:
+    async def _age_tiers(self, partition: Partition, parts: list[AgedPart], finished_below: int | None) -> str | None:
         """Applies the whole retention if this broker leads, and uploads what the local retention lets the disks drop.
 
         Returns what is not finished. Nobody waits for a bucket that is down.
@@ -144,7 +168,7 @@ class LogTimeTravel:
         if (ages := bucket.ages(partition)) is None:
             return "its objects are being listed"
         now_ms = self._clock.wall_ms()
-        start = deleted_below(parts, ages, LogConfig.of_both_tiers(partition.config), now_ms)
+        start = deleted_below(parts, ages, LogConfig.of_both_tiers(partition.config), now_ms, finished_below)
         start = min(start, partition.high_watermark)
         if start > max(partition.start_offset, partition.bucket.record.start_offset):
             await listener.commit_start(partition, Offset(start))
@@ -155,13 +179,13 @@ class LogTimeTravel:
         dropped = deleted_below(parts, _segments(log), log.config, now_ms)
         return bucket.upload(partition, min(dropped, partition.last_stable_offset))
 
-    def _delete(self, partition: Partition, parts: list[AgedPart]) -> list[int]:
+    def _delete(self, partition: Partition, parts: list[AgedPart], finished_below: int | None) -> list[int]:
         """Applies retention if this broker leads. Returns the followers in sync that have not done the same."""
         log = partition.log
         leader = partition.leader
         if leader is None or log.damage:
             return []
-        wanted = deleted_below(parts, _segments(log), log.config, self._clock.wall_ms())
+        wanted = deleted_below(parts, _segments(log), log.config, self._clock.wall_ms(), finished_below)
         if log.config.is_tiered:
             wanted = max(min(wanted, log.uploaded_below), partition.start_offset)
         if (start := min(wanted, partition.high_watermark)) > log.log_start_offset:

@@ -10,6 +10,7 @@ from typing import Any, Final
 from ....proto.delays import BINDING, INBOX_SUFFIX, LADDER_SUFFIX
 from ....proto.errors import ClusterAuthorizationFailedError, ErrorCode, KafkaConfigurationError, KafkaError
 from ....proto.identifiers import TopicPartition
+from ....proto.queues import KEEPS_JOBS
 from ....proto.restores import keeps_more
 from ...admin import AsyncAdmin
 from ...async_consumer import AsyncConsumer
@@ -102,6 +103,10 @@ async def restore(
             restored.settings_left_out = {} if topics else differing
         else:  # before the topics, or a shorter retention could delete their old records at once
             await restore_cluster_settings(admin, manifest, restored)
+        # A copy has no retention. A topic of jobs stays one until its queues are back to hold their jobs.
+        with_jobs = [
+            topic.name for topic in chosen if topic.name in missing and topic.settings.get(KEEPS_JOBS) == "true"
+        ]
         for topic in await _with_lifetime(admin, chosen, on_progress):
             count = 0
             factor = min(topic.replication_factor, brokers)
@@ -111,6 +116,8 @@ async def restore(
             if topic.name in missing:
                 own = {**topic.settings, **(_NO_RETENTION if keep_records else {})}
                 count = await parts[topic.name].run(own, factor)
+                if topic.name not in with_jobs:
+                    await parts[topic.name].finish()
             if topic.name in missing or parts[topic.name].was_finished:
                 restored.ends[topic.name] = saved_topics[topic.name].ends
             if await parts[topic.name].loses_records():
@@ -119,10 +126,12 @@ async def restore(
             restored.records += count
             on_progress(f"{topic.name}: {count} records")
         logs = {partition: log for saved in saved_topics.values() for partition, log in saved.offsets.items()}
-        await _restore_groups(admin, manifest, logs, missing, restored)
         await restore_settings(admin, settings_of_readers(manifest, names), restored)
         # After the settings: without its dead-letter topic, a group would drop the records that wait for it.
         await restore_share_groups(admin, manifest.share_groups, logs, missing, restored)
+        for name in with_jobs:
+            await parts[name].finish()
+        await _restore_groups(admin, manifest, logs, missing, restored)
         for name, ladder in ladders.items():  # after the groups, because due records arrive at once
             count = await parts[name].send_delayed(archive.partition_of(ladder, 0), settings)
             restored.records += count

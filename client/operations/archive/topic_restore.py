@@ -57,7 +57,7 @@ class TopicRestore:
         return bool(restores) and restores[-1].ends == self._saved.ends
 
     async def run(self, settings: dict[str, str], replication_factor: int) -> int:
-        """Gives the topic these settings, fills it, and opens it for producers. Returns the number of new records.
+        """Gives the topic these settings, and fills it. Returns the number of new records. `finish` must follow.
 
         :raises KafkaConfigurationError: a producer has written to the topic since it was found empty
         """
@@ -72,8 +72,16 @@ class TopicRestore:
         for partition in self._saved.offsets:
             count += await self._fill(partition, target.topic_id, batch_bytes_max)
 
-        await self._finish(target)
+        self._target = target
         return count
+
+    async def finish(self) -> None:
+        """Notes whose offsets the topic continues and up to where, and opens it for producers, all in one step."""
+        assert self._target is not None
+        restore = Restore(time.time_ns() // 1_000_000, self._saved.ends)
+        restores = with_restore(self._saved.settings.get(RESTORES, ""), restore)
+        topic_ids = topic_ids_of_copy(str(self._target.topic_id), self._saved.topic_id, self._saved.settings)
+        await self._alter({TOPIC_IDS: topic_ids, RESTORES: restores, COPY_OF: None})
 
     async def loses_records(self) -> bool:
         """Returns True if retention has already deleted the first restored records, or is going to."""
@@ -177,13 +185,6 @@ class TopicRestore:
                 return await self._admin.append_copy(partition, topic_id, -1)  # -1 only asks for the end
             await asyncio.sleep(_LEADER_POLL_SECONDS)
         raise KafkaError(f"the leader of {partition} does not know that it is being restored; run this again")
-
-    async def _finish(self, target: TopicInfo) -> None:
-        """Notes whose offsets the topic continues and up to where, and opens it for producers, all in one step."""
-        restore = Restore(time.time_ns() // 1_000_000, self._saved.ends)
-        restores = with_restore(self._saved.settings.get(RESTORES, ""), restore)
-        topic_ids = topic_ids_of_copy(str(target.topic_id), self._saved.topic_id, self._saved.settings)
-        await self._alter({TOPIC_IDS: topic_ids, RESTORES: restores, COPY_OF: None})
 
     async def _alter(self, settings: Mapping[str, str | None]) -> None:
         await self._admin.alter_configs([ConfigResource("TOPIC", self._saved.name, settings)])

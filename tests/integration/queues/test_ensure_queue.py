@@ -15,9 +15,9 @@ from klamm.proto.errors import GroupAuthorizationFailedError, GroupIdNotFoundErr
 from klamm.testing import Kit
 
 
-def retention_days(admin: Admin, topic: str) -> float:
+def retention_days(admin: Admin, topic: str) -> float | None:
     [[entry]] = admin.describe_configs([ConfigResource("topic", topic, {"retention.ms": None})]).values()
-    return int(entry.value) / 86_400_000
+    return None if entry.value == "-1" else int(entry.value) / 86_400_000
 
 
 def test_many_callers_make_one_queue_and_later_ones_change_nothing(klamm: Kit) -> None:
@@ -30,7 +30,7 @@ def test_many_callers_make_one_queue_and_later_ones_change_nothing(klamm: Kit) -
         klamm.topic("mails").seed(["done", "open"])
         values = "earliest read_committed 20 30000 5000 3600000 true dlq.mails batch_optimized"
         assert list(queue_settings(admin, "mails").values()) == values.split()
-        assert (retention_days(admin, "mails"), retention_days(admin, "dlq.mails")) == (14, 30)
+        assert (retention_days(admin, "mails"), retention_days(admin, "dlq.mails")) == (14, None)
 
         with ShareConsumer("mails", group_id="mails", consumer_timeout_ms=WAIT_MS) as worker:
             next(worker).accept().get()

@@ -128,7 +128,7 @@ def test_queues_lag_backups_and_trim_go_by_the_start_in_the_bucket(klamm: Kit, t
     orders.seed(["a", "b", "c"], timestamp=now_ms - 2 * 3_600_000)
     orders.move_to_bucket()
     assert (queue.progress()[ORDERS].lag, queue.progress()[ORDERS].is_expiring) == (3, False)
-    klamm.topic("orders", settings={"retention.ms": 3 * 3_600_000})
+    klamm.topic("orders", settings={"retention.ms": 3 * 3_600_000, "klamm.keeps.jobs": False})
     assert queue.progress()[ORDERS].is_expiring
     with Admin() as admin:
         admin.alter_consumer_group_offsets("billing", {ORDERS: 1})

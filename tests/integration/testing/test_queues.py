@@ -187,6 +187,7 @@ def test_a_dead_letter_waits_for_its_topic_and_the_status_says_why(klamm: Kit) -
 
 def test_jobs_that_are_deleted_before_they_are_done_are_counted_and_reported(klamm: Kit) -> None:
     queue = klamm.queue("mails")
+    klamm.topic("mails", settings={"klamm.keeps.jobs": False})
     with Admin() as admin, Producer() as producer:
         for age_days in (8, 8, 8, 8, 6):
             producer.send("mails", b"job", timestamp_ms=int((time.time() - age_days * 86_400) * 1000)).get()

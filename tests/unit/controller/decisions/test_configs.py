@@ -52,6 +52,18 @@ def test_replacing_keeps_the_marks_of_delays_only_once_all_controllers_do(level:
     assert (PAUSED in cluster.image.topic_overrides("a")) == is_kept
 
 
+def test_replacing_keeps_the_mark_of_a_queue_which_old_levels_refuse() -> None:
+    cluster = cluster_of(1)
+    cluster.create_topic("a", 1, 1, klamm_keeps_jobs="true", retention_ms="1")
+    cluster.run(
+        incremental_alter_configs={"resources": [{"resource_type": TOPIC, "resource_name": "a", "replace": True}]}
+    )
+    assert dict(cluster.image.topic_overrides("a")) == {"klamm.keeps.jobs": "true"}
+
+    cluster.state = replace(cluster.state, image=replace(cluster.image, metadata_version=KEPT_MARKS_VERSION))
+    assert cluster.create_topic("b", 1, 1, klamm_keeps_jobs="true").error_code == ErrorCode.INVALID_CONFIG
+
+
 def test_an_unknown_key_gets_the_message_that_earlier_controllers_remember() -> None:
     message = cluster_of(1).create_topic("a", 1, 1, xyz="1").error_message
     assert f"compression.type, {BINDING}, delete.retention.ms" in message

@@ -1,0 +1,162 @@
+"""Applies retention.ms to the topics with `klamm.keeps.jobs`, up to the oldest unfinished job of any share group.
+
+The ordinary retention deletes nothing by age in these topics. When records have expired, their leader asks all group
+coordinators, because it does not know the groups whose workers are not running. It acts on the answers at once and
+keeps none, so a reset or a new queue needs no notice. If one answer is missing, nothing is deleted.
+
+This only moves the start of a partition. The segments and objects below it are then deleted as usual.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, Final
+
+from ...cluster.confirmed_clock import confirmed_wall_ms
+from ...cluster.process.time_slice import TimeSlice
+from ...proto.errors import KafkaStorageError, NetworkError
+from ...proto.identifiers import BrokerId, Offset
+from ...proto.share_state_pb2 import ShareStateRequest, ShareStateResponse
+from ...transport.background import keep_running
+from ..groups.offsets_topic import OFFSETS_TOPIC
+from ..log import log_retention
+from ..log.errors import CorruptFileError
+from .snapshot_codec import decode_snapshot
+from .state_requests import AskBroker, partition_of, partition_request, requests_for
+
+if TYPE_CHECKING:
+    from ...cluster.clock import Clock
+    from ...cluster.image import MetadataImage, PartitionImage
+    from ..replication.partition import Partition
+    from ..replication.replica_manager import ReplicaManager
+
+logger = logging.getLogger(__name__)
+
+_FIRST_LOOK_MS: Final = 30_000
+"""The first round comes soon, as that of the ordinary retention does."""
+_ANSWER_MS: Final = 5_000
+
+
+class JobRetention:
+    """One per broker."""
+
+    def __init__(
+        self, replicas: ReplicaManager, ask: AskBroker, image: Callable[[], MetadataImage], clock: Clock
+    ) -> None:
+        self._partitions = replicas.partitions
+        self._ask = ask
+        self._image = image
+        self._clock = clock
+
+    def start(self, interval_ms: int, on_fatal: Callable[[Exception], None]) -> asyncio.Task[None]:
+        """Calls `apply` at this interval, until the returned task is cancelled."""
+
+        async def repeat() -> None:
+            await asyncio.sleep(min(interval_ms, _FIRST_LOOK_MS) / 1000)
+            while True:
+                await self.apply()
+                await asyncio.sleep(interval_ms / 1000)
+
+        return keep_running(repeat, name="job-retention", on_fatal=on_fatal)
+
+    async def apply(self) -> None:
+        """Moves the start of each partition that this broker leads past the expired records that no queue needs."""
+        time_slice = TimeSlice()
+        due = []
+        for partition in tuple(self._partitions.by_key.values()):
+            if partition.config.klamm_keeps_jobs and self._has_expired_records(partition):
+                due.append(partition)
+            await time_slice.pause()
+        tiered = []
+        for partition, offset in (await self.finished_below(due)).items():
+            if partition.config.tiered:
+                tiered.append(self._expire_in_bucket(partition, offset))
+            else:
+                self._expire_on_disk(partition, offset)
+                await time_slice.pause()
+        await asyncio.gather(*tiered)
+
+    def _has_expired_records(self, partition: Partition) -> bool:
+        if not _is_led(partition):
+            return False
+        end = partition.high_watermark
+        if not partition.config.tiered:
+            return log_retention.has_expired_segments(partition.log, confirmed_wall_ms(self._clock), end)
+        bucket = self._partitions.bucket_listener
+        return bucket is not None and bucket.expired_below(partition, end) > partition.start_offset
+
+    def _expire_on_disk(self, partition: Partition, finished_below: Offset) -> None:
+        if not _is_led(partition):
+            return
+        try:
+            now_ms = confirmed_wall_ms(self._clock)
+            log_retention.pass_expired_segments(partition.log, now_ms, partition.high_watermark, finished_below)
+        except (OSError, KafkaStorageError, CorruptFileError) as error:
+            logger.error("retention_failed partition=%s error=%s", partition, error)
+
+    async def _expire_in_bucket(self, partition: Partition, finished_below: Offset) -> None:
+        bucket = self._partitions.bucket_listener
+        if bucket is None or not _is_led(partition):
+            return
+        if (start := bucket.expired_below(partition, finished_below)) > partition.start_offset:
+            await bucket.commit_start(partition, start)  # after an error, the next round tries again
+
+    # --- the coordinators ------------------------------------------------------------------------------------
+
+    def shards(self) -> Sequence[PartitionImage]:
+        """Returns the partitions of the coordinators' topic. Without that topic, there is no queue."""
+        topic = self._image().topics.get(OFFSETS_TOPIC)
+        return () if topic is None else topic.partitions
+
+    async def finished_below(self, partitions: Sequence[Partition]) -> dict[Partition, Offset]:
+        """Returns the offset below which all queues have finished their jobs, for each partition where it is known."""
+        led = {
+            partition.topic_id_partition: (partition, partition.leader, partition.high_watermark)
+            for partition in partitions
+        }
+        finished = {}
+        for request in requests_for(ShareStateRequest.UNFINISHED, "", map(partition_request, led)):
+            if (responses := await self._ask_coordinators(request)) is None:
+                return {}
+            for index, asked in enumerate(request.partitions):
+                partition, leader, end = led[partition_of(asked)]
+                if partition.leader is leader and _is_led(partition):
+                    starts = (start for response in responses for start in response.partitions[index].starts)
+                    finished[partition] = Offset(min([end, *(_first_unfinished(partition, each) for each in starts)]))
+        return finished
+
+    async def _ask_coordinators(self, request: ShareStateRequest) -> list[ShareStateResponse] | None:
+        """Returns the responses, or None unless they cover all groups."""
+
+        async def ask(broker_id: BrokerId) -> ShareStateResponse | None:
+            try:
+                response = await self._ask(broker_id, request, _ANSWER_MS)
+            except NetworkError:
+                return None
+            return response if len(response.partitions) == len(request.partitions) else None
+
+        shards = self.shards()
+        coordinators = sorted({shard.leader for shard in shards if shard.leader is not None})
+        responses = [response for response in await asyncio.gather(*map(ask, coordinators)) if response is not None]
+        missing = {shard.partition for shard in shards}.difference(*(response.shards for response in responses))
+        if missing:
+            logger.info("job_retention_waits: %d partitions of %s have not answered", len(missing), OFFSETS_TOPIC)
+            return None
+        return responses
+
+
+def _is_led(partition: Partition) -> bool:
+    return partition.leader is not None and partition.log.failure is None and not partition.log.closed
+
+
+def _first_unfinished(partition: Partition, start: bytes) -> int:
+    """Returns a group's start offset. After an unclean election, new jobs can have the offsets of finished ones."""
+    from .leased_state import end_of_known_records, may_know_lost_records
+
+    assert partition.leader is not None
+    snapshot = decode_snapshot(start)
+    if may_know_lost_records(snapshot, partition.leader.leader_epoch):
+        return min(snapshot.start_offset, end_of_known_records(partition, snapshot))
+    return snapshot.start_offset

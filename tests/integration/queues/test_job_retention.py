@@ -1,0 +1,146 @@
+"""Retention by time deletes finished jobs, and neither unfinished ones nor dead letters."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from pathlib import Path
+from typing import Any
+
+import pytest
+from harness.klamm_command import run_klamm
+from harness.waiting import WAIT_MS
+from klamm.client import Admin, ConfigResource, NewPartitions, Producer, ShareConsumer, TopicPartition
+from klamm.client.operations.archive import restore as restoring
+from klamm.client.operations.archive.backup import back_up
+from klamm.client.operations.archive.settings import read_topic_settings
+from klamm.proto.queues import KEEPS_JOBS
+from klamm.testing import Kit
+
+pytestmark = pytest.mark.klamm(bucket=True, settings={"log.retention.check.interval.ms": 200})
+
+DAY_MS = 86_400_000
+TIERED = {"remote.storage.enable": True, "local.retention.ms": 3_600_000}
+
+
+def texts(klamm: Kit, topic: str) -> list[str | None]:
+    return [record.text for record in klamm.topic(topic).records()]
+
+
+def settings_of(admin: Admin, topic: str) -> dict[str, str]:
+    return admin._thread.run(read_topic_settings(admin._admin, topic))
+
+
+def month_ago_ms() -> int:
+    return int(1000 * time.time()) - 30 * DAY_MS
+
+
+def wait_for_retention(klamm: Kit) -> None:
+    """Waits until each broker has applied the retention of jobs since this call."""
+    for _ in range(2):  # the first round may have begun earlier
+        with Producer() as producer:
+            for partition in range(3):
+                producer.send("witness", b"old", partition=partition, timestamp_ms=month_ago_ms())
+        klamm.wait_until(lambda: not texts(klamm, "witness"))
+
+
+@pytest.fixture
+def witness(klamm: Kit) -> None:
+    klamm.topic("witness", partitions=3, settings={KEEPS_JOBS: True, "retention.ms": DAY_MS})
+
+
+@pytest.mark.usefixtures("witness")
+@pytest.mark.parametrize("settings", [{}, TIERED], ids=["on disk", "tiered"])
+def test_retention_stops_at_the_oldest_job_of_any_queue(klamm: Kit, settings: dict[str, Any]) -> None:
+    mails = klamm.topic("mails", settings={"retention.ms": DAY_MS, "segment.ms": 1, **settings})
+    mailers = klamm.queue("mailers", "mails")
+    klamm.queue("auditors", "mails")
+    for number, text in enumerate(["the first", "second"]):  # a larger object is not merged with the next
+        mails.seed([text], timestamp=month_ago_ms() + number * DAY_MS)
+        if settings:
+            mails.move_to_bucket()
+    with Admin() as admin:
+        admin.alter_share_group_offsets("mailers", {("mails", 0): 2})
+        mails.move_leader()
+        mailers.move_coordinator()
+        wait_for_retention(klamm)
+        assert texts(klamm, "mails") == ["the first", "second"]
+        assert not mailers.progress()["mails", 0].is_expiring
+
+        admin.alter_share_group_offsets("auditors", {("mails", 0): 1})
+        klamm.wait_until(lambda: texts(klamm, "mails") == ["second"])
+        admin.delete_share_groups(["auditors"])
+        klamm.wait_until(lambda: not texts(klamm, "mails"))
+
+
+@pytest.mark.usefixtures("witness")
+def test_jobs_stay_in_a_partition_that_no_worker_has_seen(klamm: Kit) -> None:
+    with Admin() as admin, Producer() as producer:
+        admin.ensure_queue("mails", partitions=1)
+        admin.create_partitions({"mails": NewPartitions(2)})
+        producer.send("mails", b"job", partition=1, timestamp_ms=month_ago_ms()).get()
+    wait_for_retention(klamm)
+    assert texts(klamm, "mails") == ["job"]
+
+
+def test_advanced_time_deletes_only_finished_jobs(klamm: Kit) -> None:
+    klamm.queue("mails")
+    klamm.topic("mails").seed(["bad"])
+    with ShareConsumer("mails", group_id="mails", consumer_timeout_ms=WAIT_MS) as worker:
+        next(worker).reject().get()
+    klamm.queue("mails").wait_drained()
+    klamm.topic("mails").seed(["waiting"])
+    klamm.time.advance(days=400)
+    assert (texts(klamm, "mails"), texts(klamm, "dlq.mails")) == (["waiting"], ["bad"])
+
+    klamm.topic("mails", settings={"retention.bytes": 0})
+    klamm.wait_until(lambda: not texts(klamm, "mails"))
+
+
+@pytest.mark.parametrize(("days", "expected_ms"), [(30, -1), (None, -1), (3, 3 * DAY_MS)])
+def test_the_setup_upgrades_a_queue_and_keeps_a_chosen_retention(
+    klamm: Kit, days: int | None, expected_ms: int
+) -> None:
+    klamm.topic("mails", settings={"retention.ms": 14 * DAY_MS})
+    klamm.topic("dlq.mails", settings={} if days is None else {"retention.ms": days * DAY_MS})
+    assert run_klamm("queues", "setup", "mails", is_known=True).returncode == 0
+    with Admin() as admin:
+        klamm.wait_until(lambda: settings_of(admin, "mails")[KEEPS_JOBS] == "true")
+        assert settings_of(admin, "dlq.mails")["retention.ms"] == str(expected_ms)
+
+        admin.alter_configs([ConfigResource("topic", "dlq.mails", {"retention.ms": str(30 * DAY_MS)})])
+        admin.ensure_queue("mails")
+        assert settings_of(admin, "dlq.mails")["retention.ms"] == str(30 * DAY_MS)
+
+
+def test_a_cluster_that_refuses_the_mark_gets_a_queue_and_a_warning(
+    klamm: Kit, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr("klamm.client.admin.queue_setup._MARK", {"klamm.of.a.later.level": "true"})
+    with Admin() as admin:
+        admin.ensure_queue("mails")
+        assert list(admin.list_share_group_offsets("mails")) == [TopicPartition("mails", 0)]
+        assert settings_of(admin, "mails")["retention.ms"] == str(14 * DAY_MS)
+    assert "klamm features upgrade" in caplog.text and "klamm queues setup mails --topic mails" in caplog.text
+
+
+def test_a_restored_topic_has_no_retention_until_its_queues_are_back(
+    klamm: Kit, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    servers = klamm.grpc_bootstrap_servers
+    klamm.queue("mails")
+    klamm.topic("mails").seed(["job"], timestamp=month_ago_ms())
+    asyncio.run(back_up(tmp_path, bootstrap_servers=servers))
+    klamm.reset()
+    klamm.topic("witness", partitions=3, settings={KEEPS_JOBS: True, "retention.ms": DAY_MS})
+    restore_share_groups = restoring.restore_share_groups
+
+    async def restore_late(*arguments: Any) -> None:
+        await asyncio.to_thread(wait_for_retention, klamm)
+        await restore_share_groups(*arguments)
+
+    monkeypatch.setattr(restoring, "restore_share_groups", restore_late)
+    asyncio.run(restoring.restore(tmp_path, bootstrap_servers=servers))
+    klamm.topic("mails").seed(["new"])
+    wait_for_retention(klamm)
+    assert texts(klamm, "mails") == ["job", "new"]
