@@ -210,10 +210,10 @@ class TopicConfig:
     max_compaction_lag_ms: int = _topic_setting(
         "max.compaction.lag.ms",
         long(minimum=1),
-        default=LONG_MAX,
+        default=7 * 24 * 60 * 60 * 1000,
         broker_name="log.cleaner.max.compaction.lag.ms",
-        doc="The longest time that a record waits for compaction, even if min.cleanable.dirty.ratio is not reached. "
-        "The newest segment is compacted only after a further write has ended it.",
+        doc="The longest time that a record waits for compaction, even if min.cleanable.dirty.ratio is not reached or "
+        "the partition gets no further writes. Unless it is set, it is at least min.compaction.lag.ms.",
     )
     max_decompressed_message_bytes: int = _topic_setting(
         "max.decompressed.message.bytes",
@@ -530,7 +530,12 @@ def _resolve(
     values = {name: _resolved(frozen.get(key.name, key), topic, cluster) for name, key in _KEYS_BY_FIELD.items()}
     if values["remote_storage_enable"] and "cleanup.policy" not in topic:  # a new default must not compact its history
         values["cleanup_policy"] = str(values["cleanup_policy"]).removeprefix("compact").lstrip(",")
-    return TopicConfig(**values)  # type: ignore[arg-type]
+    config = TopicConfig(**values)  # type: ignore[arg-type]
+    max_lag = TOPIC_CONFIG_KEYS["max.compaction.lag.ms"]
+    is_max_lag_set = max_lag.name in topic or max_lag.broker_synonym in cluster
+    if not is_max_lag_set and config.max_compaction_lag_ms < config.min_compaction_lag_ms:
+        return replace(config, max_compaction_lag_ms=config.min_compaction_lag_ms)
+    return config
 
 
 def _resolved(key: ConfigKey, overrides: Mapping[str, str], cluster_defaults: Mapping[str, str]) -> ConfigValue | None:

@@ -1,8 +1,8 @@
 """Moves the records of one partition of an inbox or a ladder, at its leader (rules D1 to D4).
 
 A mover works in steps. Each step reads committed records whose wait is over, and appends them where `ladder.py` says.
-Once the copies are on a disk, it deletes the originals. So the mover's only state is the log start offset. In these
-topics, that offset survives a kill, and a step ends only when all in-sync replicas have the new offset.
+Once the copies are on a disk, it deletes the originals. So the mover's only state is the log start offset. A step ends
+only when all in-sync replicas have stored the new offset, as for DeleteRecords.
 
 If the leadership moves, the current step continues and sends its deletion to the new leader. The new leader's mover
 waits a moment before it begins, so that it does not move the same records again.

@@ -4,6 +4,7 @@ A flush syncs only the files that have changed, in a thread. Usually that is the
 fdatasync covers all that was appended while the previous one ran.
 
 The recovery point advances only after the sync, and never past a truncation that happened while the sync ran.
+A flush also syncs a new log start, for which the answer to a deletion waits.
 """
 
 from __future__ import annotations
@@ -48,6 +49,8 @@ class _Flush:
         self.target = Offset(0)
         self.truncation: int | None = None
         self.epochs_written = 0
+        self.starts_written = 0
+        self.hidden_below = 0
         self.last_segment: Segment | None = None
 
 
@@ -72,6 +75,8 @@ class Flusher:
         self.recovery_point = recovery_point
         self._epochs_written = 0  # counts writes of the epoch checkpoint
         self._epochs_synced = 0  # the value of the counter that was synced last
+        self._starts_written = 0  # counts the new log starts in the state file
+        self.synced_start: Offset | None = None  # a log start that is on disk, while a later one waits for a flush
         self._own_name_synced = False
         # The last segment, and the value of the counter, whose names a flush has synced. A new checkpoint is renamed.
         self._segment_named: Segment | None = None
@@ -102,6 +107,12 @@ class Flusher:
         self._storage.note_change()
         if synced:
             self._epochs_synced = self._epochs_written
+
+    def start_written(self, previous: Offset) -> None:
+        """Notes that the state file has a later log start than `previous`, which the next flush syncs."""
+        self._starts_written += 1
+        if self.synced_start is None or previous < self.synced_start:
+            self.synced_start = previous
 
     def sync_epochs(self) -> None:
         """Returns once the epoch checkpoint is on the disk; may be called in a thread.
@@ -242,7 +253,7 @@ class Flusher:
 
     def _begin(self, target: Offset, flush: _Flush) -> None:
         storage = self._storage
-        if storage.closed or not self._is_needed(target):
+        if storage.closed or (self.synced_start is None and not self._is_needed(target)):
             flush.ended(None)
             return
         if storage.failure is not None:  # another sync would succeed: the kernel reports an error once
@@ -276,6 +287,8 @@ class Flusher:
             flush.truncation, self._truncation = self._truncation, None
         flush.target = target
         flush.epochs_written = self._epochs_written
+        flush.starts_written = self._starts_written
+        flush.hidden_below = self._state.stored.hidden_below
         for segment in segments[:SEGMENTS_MAX]:
             self._plan_segment(flush, segment)
         for index in self._aborted.unsynced:
@@ -375,6 +388,10 @@ class Flusher:
         self._epochs_named = flush.epochs_written
         self._segment_named = flush.last_segment
         self._own_name_synced = True
+        if flush.starts_written == self._starts_written:
+            self.synced_start = None
+        elif self._truncation is None:  # a truncation may have lowered the log start
+            self.synced_start = Offset(flush.hidden_below)
         target = flush.target
         if self._truncation is None:
             self._state.set_truncation_pending(False)

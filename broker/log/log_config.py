@@ -30,7 +30,7 @@ class LogConfig:
     min_cleanable_dirty_ratio: float = 0.5
     min_compaction_lag_ms: int = 0
     max_compaction_lag_ms: int | None = None
-    writes_log_start: bool = False  # at once, because it says which delayed records were moved
+    holds_delayed_records: bool = False  # an inbox or a ladder, whose log start says which records were moved
     keeps_jobs: bool = False  # retention_ms applies only to the records that all queues have finished
     is_tiered: bool = False  # the two retentions are the local ones, and apply only to what the bucket has
     is_known: bool = True  # False: the topic's settings are not known yet, so nothing may be deleted
@@ -60,7 +60,7 @@ class LogConfig:
             min_cleanable_dirty_ratio=topic_config.min_cleanable_dirty_ratio,
             min_compaction_lag_ms=topic_config.min_compaction_lag_ms,
             max_compaction_lag_ms=None if max_lag_ms > _NEVER else max_lag_ms,
-            writes_log_start=bool(topic_config.delay_topic_id),
+            holds_delayed_records=bool(topic_config.delay_topic_id),
             keeps_jobs=topic_config.klamm_keeps_jobs and not topic_config.tiered,
             is_tiered=topic_config.tiered,
         )

@@ -94,7 +94,7 @@ def _count_deletable(log: PartitionLog, now_ms: int | None, high_watermark: Offs
     ends = log.segments.ends(log.log_end_offset)
     # Followers, inboxes and ladders delete only segments below the log start. That includes the active segment, because
     # an inbox or a ladder has no retention that would delete it later.
-    if not log.applies_retention or log.config.writes_log_start:
+    if not log.applies_retention or log.config.holds_delayed_records:
         count = bisect_right(ends, min(log.log_start_offset, high_watermark))
         return count - (count == len(segments) and not segments.active.size)
     ages = [

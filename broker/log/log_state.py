@@ -6,7 +6,7 @@
     log_start_offset     where the log starts, so a missing first segment is noticed      a segment below it is deleted
     explained_to         retention or DeleteRecords deleted what is below (rule 36)       (with the log start)
     due_ms               the leader's time at that deletion, if age was the reason        (with the log start)
-    moved_below          delayed records below it were moved on, so they stay hidden      (it need only survive a kill)
+    hidden_below         the records below it were deleted, although their segment stays  the deletion is acknowledged
     cleaned_by           compaction has left gaps, because of records below this offset   the first gap is
     removed_below        tombstones and markers below it may be gone (rule 41)            they are removed
     copied_clean_below   the log was copied from logs that were compacted up to here      the records are copied
@@ -44,6 +44,7 @@ class LogState:
         # These two may be ahead of the file, which gets them with the next log start.
         self.explained_to = stored.explained_to
         self.due_ms = stored.due_ms
+        self.is_ahead_of_checkpoint = False  # recovery has found the log start only in this file, which may be unsynced
         # Summaries and the checkpoint repeat this version. If they were ahead of the file, it would seem to be old.
         self.durable_version = stored.version
         self._is_owed = False  # a full disk has refused a change
@@ -240,16 +241,19 @@ class LogState:
     def explain_by_checkpoint(self, offset: int) -> None:
         """Takes the log start that recovery has found in other files as explained, unless this file contradicts that.
 
-        A log start that moves without deleting a segment may only be in the checkpoint.
+        In a log that an earlier build wrote, a start that moved without deleting a segment is only in the checkpoint.
         """
+        self.is_ahead_of_checkpoint = self.stored.hidden_below > offset
         if not self.is_start_unexplained:
             self.explained_to = max(self.explained_to, offset)
 
-    def write_log_start(self, offset: Offset, *, is_moved: bool = False) -> None:
-        """Writes the log start and its explanation, without waiting for the disk."""
+    def write_log_start(self, offset: Offset, *, hidden_below: int = 0) -> None:
+        """Writes the log start and its explanation, without waiting for the disk.
+
+        :param hidden_below: recovery must not show the records below this offset again, even if it finds them.
+        """
         stored = self._starting_at(offset)
-        if is_moved:
-            stored = stored._replace(moved_below=offset)
+        stored = stored._replace(hidden_below=max(stored.hidden_below, hidden_below))
         if stored != self.stored:
             try:
                 self.write(stored)
@@ -266,7 +270,7 @@ class LogState:
 
     def _starting_at(self, offset: Offset) -> StoredState:
         explained_to, due_ms = (self.explained_to, self.due_ms) if offset else (0, 0)
-        stored = self.stored._replace(moved_below=min(self.stored.moved_below, offset))
+        stored = self.stored._replace(hidden_below=min(self.stored.hidden_below, offset))
         return stored._replace(log_start_offset=offset, explained_to=explained_to, due_ms=due_ms)
 
     # -- compaction

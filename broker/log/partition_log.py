@@ -155,6 +155,8 @@ class PartitionLog:
         self.flusher = Flusher(storage, segments, parts.aborted, state, parts.recovery_point, backlink.log_end_offset)
         if parts.epochs_unsynced:
             self.flusher.epochs_written(synced=False)
+        if state.is_ahead_of_checkpoint:
+            self.flusher.start_written(Offset(segments.base_offset))
         self._reader = LogReader(storage, segments, parts.epoch_cache, state, self.damage)
         self._epochs = LeaderEpochs(parts.epoch_cache, storage, self.flusher, is_owed=parts.epochs_owed)
         self._snapshots = parts.snapshots
@@ -553,6 +555,8 @@ class PartitionLog:
             self.log_start_offset = min(log_start_offset, self.log_end_offset)
             if headers[0].base_offset < log_start_offset:
                 self._epochs.truncate_from_start(self.log_start_offset)
+        if restarts:
+            self._write_start(self.log_start_offset)
 
     def _would_roll(self, headers: list[RecordBatchHeader], size: int, now_ms: int) -> bool:
         """Returns True if one of these batches, which have `size` bytes together, is likely to need a new segment."""
@@ -825,7 +829,7 @@ class PartitionLog:
             # examine anything below the recovery point.
             self.log_start_offset = min(log_start_offset, end_offset)
             try:
-                if end_offset < self.state.stored.moved_below:
+                if end_offset < self.state.stored.hidden_below:
                     self.state.store_log_start(self.log_start_offset)
                 self.lower_checkpoints()
             except OSError as error:
@@ -958,8 +962,8 @@ class PartitionLog:
     def advance_log_start_to(self, offset: Offset, *, at_once: bool = False) -> bool:
         """Hides all records below `offset`, and returns True if the log start has moved.
 
-        This serves DeleteRecords, and followers that adopt their leader's log start. With `at_once`, the call blocks to
-        write the log start to disk, so that it survives if the process is killed.
+        The new start survives a kill at once, and a power cut when `owes_start_sync` is False again, unless the topic's
+        syncs are off. With `at_once`, the call blocks until the state file and the checkpoints have it on disk.
 
         :raises OffsetOutOfRangeError: `offset` is past the log end.
         :raises KafkaStorageError: the log start had to be written, and the disk failed.
@@ -972,11 +976,7 @@ class PartitionLog:
             self.note_change()
             self._epochs.truncate_from_start(offset)
         self.state.explain(offset, self.log_start_offset)
-        if self.config.writes_log_start:
-            try:
-                self.state.write_log_start(self.log_start_offset, is_moved=True)
-            except OSError as error:
-                raise self.storage.error("cannot write the log start", error) from error
+        self._write_start(offset)
         if at_once and (moves or self._owes_log_start) and self._directory_listener is not None:
             self._owes_log_start = True  # stays set if the write fails, so that a later call repeats it
             try:
@@ -986,6 +986,31 @@ class PartitionLog:
                 raise self.storage.error("cannot write a checkpoint", error) from error
             self._owes_log_start = False
         return moves
+
+    def _write_start(self, offset: Offset) -> None:
+        """Notes in the state file that the records below `offset` are deleted, and has a thread sync that."""
+        previous = Offset(max(self.state.stored.hidden_below, self.segments.base_offset))
+        if offset > previous:
+            try:
+                self.state.write_log_start(self.log_start_offset, hidden_below=offset)
+            except OSError as error:
+                raise self.storage.error("cannot write the log start", error) from error
+            self.flusher.start_written(previous)
+        if self.owes_start_sync:
+            self.want_flush()
+
+    @property
+    def owes_start_sync(self) -> bool:
+        """True if the log start needs a flush before a deletion is acknowledged."""
+        return self.flusher.synced_start is not None and self._flush_messages is not None
+
+    @property
+    def stored_start_offset(self) -> Offset:
+        """The log start that may be acknowledged. It is behind `log_start_offset` while a sync is owed."""
+        synced = self.flusher.synced_start
+        if synced is None or self._flush_messages is None:
+            return self.log_start_offset
+        return min(synced, self.log_start_offset)
 
     def begin_to_hide_below(self, offset: Offset) -> None:
         """Moves the log start, and leaves the wait for the disk to the next `advance_log_start_to` with `at_once`.
@@ -1044,9 +1069,9 @@ class PartitionLog:
 
     @property
     def flush_due(self) -> bool:
-        """True if flush.messages records, a rolled segment, a postponed roll or flush.ms call for a flush."""
+        """True if flush.messages, flush.ms, a rolled segment, a postponed roll or a new start calls for a flush."""
         has_rolled = self.segments.active.base_offset > self.flusher.recovery_point
-        return has_rolled or self._needs_full_flush()
+        return has_rolled or self.owes_start_sync or self._needs_full_flush()
 
     def _needs_full_flush(self) -> bool:
         return self.log_end_offset >= self._flush_at or self.flusher.is_first_name_wanted or self._is_full_flush_wanted
@@ -1100,7 +1125,7 @@ class PartitionLog:
             limit = 1
         self._flush_messages = limit
         self.note_flushed()
-        if self.owes_flush:
+        if self.owes_flush or self.owes_start_sync:
             self.want_flush()
 
     def close(self) -> None:

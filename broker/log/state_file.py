@@ -60,7 +60,7 @@ class StoredState(NamedTuple):
     copied_clean_below: int = 0
     truncation_pending: bool = False
     doubt: int = Doubt.NONE
-    moved_below: int = 0
+    hidden_below: int = 0
 
     @property
     def version(self) -> StateVersion:

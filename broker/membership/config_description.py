@@ -155,6 +155,8 @@ class ConfigDescriber:
             default = key.default
             if default is None:
                 default = _default_min_insync_replicas(replication_factor)
+            elif key.name == "max.compaction.lag.ms":
+                default = self._default_max_compaction_lag(image, overrides)
             if key.broker_synonym:
                 synonyms = self._broker_synonyms(
                     image, str(self.broker_id), CLUSTER_CONFIG_KEYS[key.broker_synonym], default
@@ -170,6 +172,14 @@ class ConfigDescriber:
             yield described_by(
                 key.name, synonyms, key.type, key.documentation, read_only=read_only, is_ignored=is_ignored
             )
+
+    def _default_max_compaction_lag(self, image: MetadataImage, overrides: Mapping[str, str]) -> str:
+        """Returns the lag that applies to a topic unless it is set, which depends on the topic's minimum."""
+        key = TOPIC_CONFIG_KEYS["min.compaction.lag.ms"]
+        of_brokers = CLUSTER_CONFIG_KEYS[key.broker_synonym]
+        inherited = self._broker_synonyms(image, str(self.broker_id), of_brokers, key.default)[0].value
+        minimum = overrides.get(key.name) or inherited or ""
+        return str(TopicConfig.resolve({key.name: minimum}).max_compaction_lag_ms)
 
     def _broker_synonyms(
         self, image: MetadataImage, broker_name: str, key: ConfigKey, default: str | None

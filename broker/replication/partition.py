@@ -364,7 +364,7 @@ class Partition:
     def log_flushed(self) -> None:
         if self.leader is not None:
             self.leader.flushed()
-        elif self.epoch_state.waits_for_flush and not self.log.owes_flush:
+        elif self.epoch_state.waits_for_flush and not self._must_flush_first:
             self.epoch_state.set_waiting_for_flush(False)
             self.fetch_again()
 
@@ -487,12 +487,17 @@ class Partition:
         """Returns True if this follower must flush its log before it sends its position, which it then does.
 
         The leader counts every record below a position as replicated, so flush.messages applies to them (rule 3).
+        It also takes the position's log start as stored, and acknowledges a deletion with it.
         """
-        owes_flush = self.log.owes_flush
+        owes_flush = self._must_flush_first
         if owes_flush:
             self.epoch_state.set_waiting_for_flush(True)
             self.log.want_flush()
         return owes_flush
+
+    @property
+    def _must_flush_first(self) -> bool:
+        return self.log.owes_flush or self.log.owes_start_sync
 
     def fetch_succeeded(self, confirm_round: int) -> None:
         """Notes that a response was applied. If it asked for a confirmation, the next fetch sends that."""

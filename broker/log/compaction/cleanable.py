@@ -3,6 +3,7 @@
 The rules are those of Kafka's LogCleanerManager: never the active segment, nothing past the high watermark or past what
 is known to be on disk, no segment with a record younger than min.compaction.lag.ms. A log is compacted when more than
 min.cleanable.dirty.ratio of it is dirty, or when its oldest dirty record is older than max.compaction.lag.ms.
+Unlike in Kafka, the age of a dirty segment counts too, so timestamps in the future do not postpone that.
 """
 
 from __future__ import annotations
@@ -26,6 +27,7 @@ class SegmentFacts(NamedTuple):
     max_timestamp_ms: int  # -1: no record has one
     first_timestamp_ms: int
     modified_ms: int
+    age_ms: int = 0  # since it was created
 
 
 class Cleanable(NamedTuple):
@@ -65,6 +67,7 @@ def find_cleanable(
             break
         dirty_bytes += segment.size_bytes
         end_offset = segment.end_offset
+        oldest_ms = min(oldest_ms, now_ms - segment.age_ms)
         if segment.first_timestamp_ms > 0:
             oldest_ms = min(oldest_ms, segment.first_timestamp_ms)
     if not dirty_bytes:

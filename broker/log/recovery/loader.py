@@ -361,8 +361,8 @@ class LogLoader:
             # A log start that is too high would delete records on every replica, so two files must confirm it.
             known = sorted((last_run.deleted_below, marked, by_epochs))[1]
         state.explain_by_checkpoint(known)
-        # The state file alone hides no record: the deletion that it announces may not have begun.
-        known = max(known, min(marked, segments[0].base_offset) if segments else marked, state.stored.moved_below)
+        # `marked` alone hides no record: the deletion that it announces may not have begun.
+        known = max(known, min(marked, segments[0].base_offset) if segments else marked, state.stored.hidden_below)
         if not segments:
             segments.append(self._new_segment(known))
         first = segments[0].base_offset

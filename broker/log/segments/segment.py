@@ -208,9 +208,11 @@ class Segment:
         self.start_indexes()
 
     def measure(self) -> None:
-        """Takes its size from the file; 0 if there is none."""
+        """Takes its size and its age from the file. The size is 0 if there is none."""
         status = self._file_system.status(self.path)
         self.size = 0 if status is None else status.size
+        if status is not None:
+            self._created_ms = min(self._created_ms, status.modified_ms)
 
     def file_ends_at(self, size: int) -> None:
         """Notes the size of a file that was cut or copied, or has damage after the last batch that was noted."""
@@ -304,6 +306,15 @@ class Segment:
             first = self.first_timestamp
         age_ms = max_timestamp - first if first >= 0 else now_ms - self._created_ms
         return age_ms > config.segment_ms or self.offset_index.is_full or self.time_index.is_full
+
+    def age_ms(self, now_ms: int) -> int:
+        """Returns how long ago this segment was created, at least. The records' timestamps do not count.
+
+        No file has the time of creation, so a segment that was found at a start is as old as its last write.
+        """
+        if not 0 < self._created_ms <= now_ms:  # a truncation has no clock, or the clock was set back
+            self._created_ms = now_ms
+        return now_ms - self._created_ms
 
     @property
     def first_timestamp(self) -> int:

@@ -58,7 +58,7 @@ MUTANTS: Final = (
         "A start takes the log start of a ladder from the last checkpoint.",
         "Each level repeats the work of the last seconds.",
         "D3",
-        rewrite(LogLoader, "_find_start", (", state.stored.moved_below", "")),
+        rewrite(LogLoader, "_find_start", (", state.stored.hidden_below", "")),
     ),
     _mutant(
         "step_ends_before_the_followers_know",
@@ -72,7 +72,7 @@ MUTANTS: Final = (
         "A follower of a ladder joins the ISR as soon as it has all records.",
         "If it is elected at once, it repeats the steps that it has missed.",
         "D3",
-        rewrite(LeaderReplica, "_has_log_start", ("not log.config.writes_log_start or", "True or")),
+        rewrite(LeaderReplica, "_has_log_start", ("not log.config.holds_delayed_records or", "True or")),
     ),
     _mutant(
         "new_leader_moves_at_once",

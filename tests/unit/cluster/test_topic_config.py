@@ -159,6 +159,21 @@ def test_keys_that_cannot_stand_together_are_named() -> None:
     assert "min.compaction.lag.ms (6) > max.compaction.lag.ms (5)" in words
 
 
+@pytest.mark.parametrize(
+    ("own", "of_cluster", "days"),
+    [
+        ({}, {}, 7),
+        ({"min.compaction.lag.ms": "86400000"}, {}, 7),
+        ({"min.compaction.lag.ms": "864000000"}, {}, 10),
+        ({}, {"log.cleaner.min.compaction.lag.ms": "864000000"}, 10),
+        ({"min.compaction.lag.ms": "864000000"}, {"log.cleaner.max.compaction.lag.ms": "86400000"}, 1),
+    ],
+)
+def test_the_longest_compaction_lag_is_a_week_or_the_shortest_unless_it_is_set(own, of_cluster, days) -> None:
+    assert TopicConfig.resolve(own, of_cluster).max_compaction_lag_ms == days * 86_400_000
+    assert conflict(own) is None
+
+
 def test_the_cleanup_policy_is_a_list() -> None:
     for text, policy, compacted, deleted in (
         ("delete", "delete", False, True),

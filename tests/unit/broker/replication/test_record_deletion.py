@@ -48,6 +48,40 @@ def test_all_replicas_begin_later_when_it_is_answered() -> None:
     simulated(test)
 
 
+@pytest.mark.parametrize("has_syncs", [True, False])
+def test_deleted_records_stay_deleted_if_all_brokers_die_right_after_the_answer(has_syncs: bool) -> None:
+    async def test(cluster: ReplicaWorld) -> None:
+        await topic_with_records(cluster, flush_messages="1" if has_syncs else str(2**63 - 1))
+        assert await delete(cluster, 4) == RecordDeletionOutcome(ErrorCode.NONE, Offset(4))
+        brokers = cluster.brokers.values()
+        if has_syncs:  # so the disks keep nothing else
+            for number, broker in cluster.brokers.items():
+                synced = broker.disk.files[partition(cluster, number).log.state.path].durable
+                assert synced == partition(cluster, number).log.state.stored.encode()
+        await asyncio.gather(*(each.cut_power(has_synced=True) if has_syncs else each.kill() for each in brokers))
+        for broker in brokers:
+            await broker.start()
+            assert [log.log_start_offset for log in broker.log_manager.logs.values()] == [4]
+
+    simulated(test)
+
+
+@pytest.mark.parametrize("number", [1, 3])
+def test_the_answer_waits_for_the_sync_of_the_leader_and_of_a_follower(number: int) -> None:
+    async def test(cluster: ReplicaWorld) -> None:
+        await topic_with_records(cluster, flush_messages="1")
+        flusher = partition(cluster, number).log.flusher
+        await flusher.pause()
+        deletion = asyncio.ensure_future(delete(cluster, 4))
+        await cluster.until(lambda: log_starts(cluster) == [4, 4, 4])
+        await asyncio.sleep(1)
+        assert not deletion.done()
+        flusher.resume()
+        assert await deletion == RecordDeletionOutcome(ErrorCode.NONE, Offset(4))
+
+    simulated(test)
+
+
 @pytest.mark.parametrize("offset", [-2, 11, 2**62])
 def test_what_is_not_committed_cannot_be_deleted(offset: int) -> None:
     async def test(cluster: ReplicaWorld) -> None:

@@ -24,6 +24,7 @@ from harness.keyed_logs import (
     table,
 )
 from harness.log_builder import expire
+from harness.log_listeners import play_role
 from klamm.broker.log.checkpoints import CLEANER_CHECKPOINT, read_offsets
 from klamm.broker.log.compaction.cleanable import Cleanable
 from klamm.broker.log.compaction.offset_map import BYTES_PER_KEY
@@ -87,6 +88,27 @@ def test_tombstones_may_be_kept_for_ever() -> None:
     assert disk.clean()
     assert disk.log.compaction.uncleanable is None
     assert (records(disk.log)[0].key, records(disk.log)[0].value) == (b"key", None)
+
+
+@pytest.mark.parametrize("timestamp", [-1, 1, 2**50])
+@pytest.mark.parametrize("is_restarted", [False, True])
+def test_a_quiet_log_is_compacted_after_the_lag_whatever_its_timestamps(timestamp: int, is_restarted: bool) -> None:
+    config = replace(COMPACTED, min_cleanable_dirty_ratio=1.0, max_compaction_lag_ms=7 * DAY_MS)
+    disk = CleanedDisk(config=config)
+    disk.disk.now_ms = disk.clock.wall_ms()
+    play_role(disk.log, is_leader=False)
+    append_keyed(disk.log, (b"ann", b"street"), (b"bob", b"lane"), (b"ann", None), timestamp=timestamp)
+    disk.clock.advance(7 * DAY_MS)
+    assert not disk.clean() and disk.log.segment_count == 1
+    if is_restarted:
+        disk = disk.restarted(clean=True)
+    disk.clock.advance(1)
+    disk.clean()
+    assert disk.log.segment_count == 2
+    disk.clean()
+    assert [(record.key, record.value) for record in records(disk.log)] == [(b"bob", b"lane"), (b"ann", None)]
+    disk.clock.advance(8 * DAY_MS)
+    assert not disk.clean() and disk.log.segment_count == 2
 
 
 def fill(log: PartitionLog, random: Random, count: int, *, producers: dict[int, int] | None = None) -> None:

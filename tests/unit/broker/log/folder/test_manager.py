@@ -199,7 +199,7 @@ def test_torn_checkpoints_lose_nothing(place: Place) -> None:
                 damaged.files["/data/klamm-checkpoint"].data.clear()
                 log = opened((damaged, place[1])).logs[KEY]
                 assert content(log, 3) == before
-                assert log.log_start_offset == (0 if name.startswith("log-start") else 3)
+                assert log.log_start_offset == 3  # the log's state file has it too
 
 
 def test_the_checkpoints_are_kafkas(place: Place) -> None:

@@ -328,7 +328,9 @@ def test_records_whose_deletion_was_lost_come_back_with_their_epochs(
         if epoch == 0:
             log.roll(0)
     kept = log.epoch_cache.between(start, log.log_end_offset)
+    before = log.state.stored
     log.advance_log_start_to(Offset(deleted_below))
+    log.state.write(before)  # as after a power cut before the sync, or with an earlier build
     log.summarize_if_due()
     if is_rolled:
         log.roll(0)
