@@ -9,16 +9,18 @@ from contextlib import contextmanager, nullcontext, suppress
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any, Final, cast
+from typing import TYPE_CHECKING, Annotated, Any, Final, cast, get_args
 from uuid import uuid4
 
 import typer
 
 from ..client.operations.archive.schema_log import is_bound_to_offset
+from ..client.operations.key_placement import cleanup_policy, is_compacted, reason_not_to_write_keys
 from ..client.operations.record_json import NewRecord, parse_json_line
 from ..client.operations.record_range import parse_time_ms
 from ..client.operations.units import parse_duration_ms
 from ..client.operations.wording import count_of
+from ..client.strategies.partitioner import CRC32_PARTITIONER, PartitionerName
 from ..client.structs import SCHEMAS_TOPIC, NewTopic
 from ..proto.client_warnings.typos import meant_topic
 from ..proto.errors import (
@@ -124,6 +126,14 @@ def produce(
             help="With --json: send each record to the partition that its line names. Default: choose by the key.",
         ),
     ] = False,
+    partitioner: Annotated[
+        str | None,
+        typer.Option(
+            "--partitioner",
+            help="Place keys as Kafka's Java client does (murmur2_random), or as confluent-kafka does "
+            "(consistent_random). Default: as Java does, unless a compacted topic has its keys elsewhere.",
+        ),
+    ] = None,
     delay: Annotated[
         str | None, typer.Option("--delay", help="Deliver each record after this time, such as 90s or 2d.")
     ] = None,
@@ -188,6 +198,12 @@ def produce(
 
     if keep_partitions and (partition is not None or not json_lines):
         raise typer.BadParameter("--keep-partitions requires --json, and cannot be used with --partition")
+    if partitioner not in (None, *get_args(PartitionerName)):
+        raise typer.BadParameter(f"use {' or '.join(get_args(PartitionerName))}", param_hint="--partitioner")
+    if partitioner and (keep_partitions or partition is not None):
+        raise typer.BadParameter("--partitioner cannot be used with --partition or --keep-partitions")
+    if partitioner == CRC32_PARTITIONER and (delay or at):
+        raise typer.BadParameter("brokers place delayed records with murmur2_random", param_hint="--partitioner")
     if create_topic and (delay or at):
         raise typer.BadParameter("--create-topic cannot be used with --delay or --at; run `klamm queues setup` first")
     if transactional and acks not in ("all", "-1"):
@@ -199,7 +215,8 @@ def produce(
         "key": Choice(key_schema, key_subject, key_message),
         "value": Choice(value_schema, value_subject, value_message),
     }
-    if any(choices["key"]) and key is None and key_separator is None and not json_lines:
+    has_keys = key is not None or key_separator is not None or json_lines
+    if any(choices["key"]) and not has_keys:
         raise typer.BadParameter("a schema for keys requires --key, --key-separator or --json")
     if encoding := _encoding(context, registry_url, topic, choices, None if json_lines else parse, raw=raw):
         parse = encoding.parse
@@ -218,9 +235,12 @@ def produce(
 
     outcome = _Outcome()
     bootstrap_servers = reachable_servers(bootstrap_servers)
+    if has_keys and not (partitioner or keep_partitions or partition is not None):
+        _refuse_misplaced_keys(bootstrap_servers, topic)
     producer = Producer(
         bootstrap_servers=bootstrap_servers,
         client_id="klamm-produce",
+        partitioner=cast("PartitionerName | None", partitioner),
         acks=cast("Acks", int(acks) if acks in ("0", "1") else acks),
         compression_type=None if compression == "none" else cast("Compression", compression),
         linger_ms=0 if sys.stdin.isatty() and file is None else 5,
@@ -252,6 +272,19 @@ def produce(
     _report(outcome, topic, is_new)
     if outcome.failed:
         raise typer.Exit(1)
+
+
+def _refuse_misplaced_keys(bootstrap_servers: str | None, topic: str) -> None:
+    """Raises a `KafkaError` if keys would miss their earlier records in a compacted topic."""
+    with connected_admin(bootstrap_servers) as admin:
+        if not is_compacted(cleanup_policy(admin, topic)):
+            return
+    from ..client.consumer import Consumer  # here, because it imports grpc
+
+    consumer = Consumer(bootstrap_servers=bootstrap_servers, client_id="klamm-produce", auto_offset_reset="earliest")
+    with explained_waits(), consumer:
+        if reason := reason_not_to_write_keys(consumer, topic, "--partitioner {}"):
+            raise KafkaError(f"{reason}. Nothing was written")
 
 
 def _when(delay: str | None, at: str | None) -> dict[str, Any]:

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
+from ..client.operations.key_placement import reason_not_to_add_partitions
 from ..client.operations.offsets import offsets_by_time
 from ..client.operations.partitions import name_of
 from ..client.operations.restored_ends import ends_text
@@ -262,6 +263,9 @@ def alter_topic(
         list[str] | None,
         typer.Option("--delete-config", metavar="KEY", help="Reset a setting to its default. Can be repeated."),
     ] = None,
+    force: Annotated[
+        bool, typer.Option("--force", help="Add partitions even to a compacted topic that has records.")
+    ] = False,
     bootstrap_servers: BootstrapServers = None,
 ) -> None:
     """Add partitions to a topic, or change its settings."""
@@ -273,6 +277,8 @@ def alter_topic(
         **dict.fromkeys(delete_config or []),
     }
     with connected_admin(bootstrap_servers) as admin, suggesting([name], admin.list_topics):
+        if partitions and not force and (reason := reason_not_to_add_partitions(admin, name, partitions, changes)):
+            raise KafkaError(f"{reason}, or add --force. Nothing was changed")
         if changes:
             admin.alter_configs([ConfigResource(ConfigResourceType.TOPIC, name, changes)])
         if partitions is not None:

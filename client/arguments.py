@@ -20,7 +20,7 @@ from .consumer_record import K, V
 from .security import SECURITY_DEFAULTS, SecurityArguments
 from .serialization.registry import SchemaRegistry, SchemaSource
 from .strategies.assignors import Assignor
-from .strategies.partitioner import Partitioner
+from .strategies.partitioner import Partitioner, PartitionerName
 from .structs import LostJob
 
 REQUEST_SIZE_MAX: Final = GRPC_MESSAGE_BYTES_MAX - 1024 * 1024
@@ -108,8 +108,11 @@ class ProducerArguments(_RecordClientArguments[V, K], total=False):
     """Turns keys into bytes. None: they are bytes."""
     value_serializer: Annotated[Serializer | SerializerObject | None, Argument(None)]
     """Turns values into bytes: a function, or an object of confluent-kafka or kafka-python. None: they are bytes."""
-    partitioner: Annotated[Partitioner | None, _function()]
-    """Gets the key, all partitions and the available ones, and returns one. None: as Kafka's Java client does."""
+    partitioner: Annotated[Partitioner | PartitionerName | None, _function_or_one_of(PartitionerName)]
+    """Places keys. None or "murmur2_random": as Kafka's Java client does. "consistent_random": as confluent-kafka does.
+
+    A function gets the key, all partitions and the available ones, and returns one.
+    """
     acks: Annotated[Acks, Argument("all", _check_acks)]
     """Who must acknowledge a record: all in-sync replicas ("all" or -1), the leader (1), or nobody (0)."""
     compression_type: Annotated[Compression, _one_of(None, Compression)]
@@ -326,6 +329,12 @@ def _one_of(default: object, literal: object) -> Argument:
 
 def _function() -> Argument:
     return _where(None, lambda value: value is None or callable(value), "a function")
+
+
+def _function_or_one_of(literal: object) -> Argument:
+    names = get_args(literal)
+    wanted = "a function, or one of " + ", ".join(map(repr, names))
+    return _where(None, lambda value: value is None or callable(value) or value in names, wanted)
 
 
 def _check_acks(name: str, value: Any) -> Any:

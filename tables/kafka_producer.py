@@ -8,6 +8,7 @@ from typing import Any, Final
 
 import confluent_kafka as ck
 
+from ..client.strategies.partitioner import DEFAULT_PARTITIONER
 from ..client.structs import Headers
 from ..proto.access_control import Operation
 from ..proto.errors import KafkaError
@@ -18,7 +19,7 @@ _DEFAULTS: Final = {
     "enable.idempotence": True,
     "linger.ms": 100,
     "compression.type": "lz4",
-    "partitioner": "murmur2_random",  # as in the SDK and in Java
+    "partitioner": DEFAULT_PARTITIONER,  # as in the SDK and in Java
     "delivery.timeout.ms": 120_000,
     "log_level": 0,
 }

@@ -222,7 +222,7 @@ class KafkaSource(AbstractContextManager["KafkaSource"]):
         )
 
     def poll(self, timeout_ms: float, max_records: int) -> dict[TopicPartition, list[ConsumerRecord]]:
-        """Returns records with nothing but their place, for `offsets_of_range`, which only counts them."""
+        """Returns records with only their place, key and value, which is all that `client.operations` looks at."""
         polled: dict[TopicPartition, list[ConsumerRecord]] = {}
         for message in self._messages(timeout_ms, max_records):
             partition = TopicPartition(message.topic(), message.partition())
@@ -233,8 +233,8 @@ class KafkaSource(AbstractContextManager["KafkaSource"]):
                 offset=message.offset(),
                 timestamp=-1,
                 timestamp_type=-1,
-                key=None,
-                value=None,
+                key=message.key(),
+                value=message.value(),
                 headers=[],
                 checksum=None,
                 serialized_key_size=-1,

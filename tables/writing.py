@@ -9,14 +9,16 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, ExitStack, suppress
 from functools import partial
 from tempfile import SpooledTemporaryFile
-from typing import IO, Any, Final, Literal, NamedTuple, Unpack
+from typing import IO, Any, Final, Literal, NamedTuple, Unpack, get_args
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from ..client.arguments import FOR_ANY_RECORD
 from ..client.consume.collector import without_collector
+from ..client.operations.key_placement import is_compacted, reason_not_to_write_keys
 from ..client.producer import Producer
+from ..client.strategies.partitioner import PartitionerName
 from ..cluster.topic_names import topic_name_error
 from ..proto.errors import InvalidTopicError, KafkaError, TopicAuthorizationFailedError, UnknownTopicOrPartitionError
 from ..schemas import wire_format
@@ -67,6 +69,7 @@ def write(
     frame: Any,
     *,
     key: str | Sequence[str] | None = None,
+    partitioner: PartitionerName | None = None,
     format: Literal["avro", "protobuf", "json"] | None = None,
     message: str | None = None,
     transactional_id: str | None = None,
@@ -89,6 +92,8 @@ def write(
     :param topic: the name of the topic
     :param frame: anything with `__arrow_c_stream__`, such as a frame of polars or pandas, a query of DuckDB, or a scan
     :param key: the column with the keys, or a list of columns for keys with fields. They also stay in the value.
+    :param partitioner: places keys as Kafka's Java client does ("murmur2_random"), or as confluent-kafka does
+        ("consistent_random"). The default is the first, and refuses a compacted topic that has its keys elsewhere.
     :param format: for a subject that does not exist yet. The default is Avro, or plain JSON if no registry is known.
     :param message: the name of the values' Protobuf message, if it is not the first one of its schema
     :param transactional_id: readers of committed records see all rows or none. The call may take up to 15 minutes.
@@ -105,6 +110,8 @@ def write(
     """
     if format not in (None, "avro", "protobuf", "json"):
         raise ValueError(f'format must be "avro", "protobuf" or "json", not {format!r}')
+    if partitioner not in (None, *get_args(PartitionerName)):
+        raise ValueError(f'partitioner must be "murmur2_random" or "consistent_random", not {partitioner!r}')
     if problem := topic_name_error(topic):  # before a schema is registered for it
         raise InvalidTopicError(problem)
     if not hasattr(frame, "__arrow_c_stream__") or hasattr(frame, "to_frame"):
@@ -118,6 +125,9 @@ def write(
         reader = stack.enter_context(_reader_of(frame))
         registry = connection.registry()
         has_fields = any(not name.startswith(prefix) for name in reader.schema.names)
+        has_keys = bool(key) or (key is None and f"{prefix}key" in reader.schema.names)
+        if has_keys and partitioner is None and "partitioner" not in (connection.kafka or ()):
+            _refuse_misplaced_keys(topic, connection)
         chooses_format = format is None and has_fields
         if chooses_format and registry is not None:  # first, because `_Records` registers a schema
             _refuse_schema_beside_json(topic, registry, arguments)
@@ -129,7 +139,7 @@ def write(
             if _is_in_memory(frame):
                 spool = stack.enter_context(SpooledTemporaryFile(_CHECKED_BYTES_MAX))
                 slices = _all_checked(slices, _limits_of(topic, connection), spool)
-            producer = stack.enter_context(_producer(connection, transactional_id))
+            producer = stack.enter_context(_producer(connection, transactional_id, partitioner))
             if transactional_id is not None:
                 stack.enter_context(producer.transaction())
             for rows in slices:
@@ -197,6 +207,15 @@ def _refuse_schema_beside_json(topic: str, registry: RegistryClient, arguments: 
             f"{topic} has JSON without schema ids, which scans could not read beside a schema. "
             'To write plain JSON, pass registry_url="". To create a schema anyway, pass format="avro".'
         )
+
+
+def _refuse_misplaced_keys(topic: str, connection: Connection) -> None:
+    """Raises a `KafkaError` if keys would miss their earlier records in a compacted topic."""
+    with suppress(UnknownTopicOrPartitionError, TopicAuthorizationFailedError), connection.source() as source:
+        if is_compacted(source.topic_settings(topic)) and (
+            reason := reason_not_to_write_keys(source, topic, 'partitioner="{}"')
+        ):
+            raise KafkaError(f"{reason}. No row was written.")
 
 
 def _newest_records(topic: str, arguments: ConnectionArguments) -> pa.RecordBatch:
@@ -277,12 +296,15 @@ def _note_failed_row(error: KafkaError, row: int, first: int) -> None:
     error.add_note(f"Row {row} has failed. Other rows from {first} on may have reached the topic.")
 
 
-def _producer(connection: Connection, transactional_id: str | None) -> AbstractContextManager[RecordProducer]:
+def _producer(
+    connection: Connection, transactional_id: str | None, partitioner: PartitionerName | None = None
+) -> AbstractContextManager[RecordProducer]:
     if connection.kafka is None:
-        return Producer(**_PRODUCER | connection.arguments, transactional_id=transactional_id)
+        return Producer(**_PRODUCER | connection.arguments, transactional_id=transactional_id, partitioner=partitioner)
     from .kafka_producer import KafkaProducer
 
-    return KafkaProducer(connection.kafka, transactional_id, _PRODUCER["transaction_timeout_ms"])
+    kafka = connection.kafka if partitioner is None else {**connection.kafka, "partitioner": partitioner}
+    return KafkaProducer(kafka, transactional_id, _PRODUCER["transaction_timeout_ms"])
 
 
 def _slices(reader: pa.RecordBatchReader) -> Iterator[pa.RecordBatch]:

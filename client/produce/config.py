@@ -14,7 +14,7 @@ from ..arguments import (
 from ..config import CommonConfig, common_values
 from ..serialization.config import pop_serializer
 from ..serialization.serializer import RecordSerializer
-from ..strategies.partitioner import Partitioner
+from ..strategies.partitioner import Partitioner, PartitionerName
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,7 +29,7 @@ class ProducerConfig(CommonConfig):
     retries: int
     batch_size: int
     linger_ms: int
-    partitioner: Partitioner | None
+    partitioner: Partitioner | PartitionerName | None
     buffer_memory: int
     max_block_ms: int
     max_request_size: int

@@ -35,7 +35,7 @@ from ..network.fork import inherited_client_error
 from ..network.locks import interrupt_safe
 from ..network.loop_thread import INTERRUPTED, is_mine
 from ..network.waiter import Waiter
-from ..strategies.partitioner import KeyHashes, StickyPartition
+from ..strategies.partitioner import DEFAULT_PARTITIONER, KeyHashes, StickyPartition
 from .accumulator import BUSY, Accumulator, QueueForgottenError
 from .config import ProducerConfig
 from .delivery_future import AsyncDeliveryFuture, BaseDeliveryFuture, DeliveryFuture, delivery_future
@@ -121,8 +121,10 @@ class ProducerCore:
             config, self.cluster, self._accumulator, self._on_release, self.transactions, self.failures
         )
         self._topics: dict[str, _Topic] = {}  # each queue in it also belongs to the accumulator
-        self._key_hashes = KeyHashes()
-        self._partitioner = config.partitioner  # cached, like the next field, because every record needs it
+        partitioner = config.partitioner
+        self._key_hashes = KeyHashes(partitioner if isinstance(partitioner, str) else DEFAULT_PARTITIONER)
+        # Cached, like the next field, because every record needs it.
+        self._partitioner = None if isinstance(partitioner, str) else partitioner
         # Subtract 2, because `try_send` counts a missing key or value as -1 bytes.
         self._unchecked_bytes_max = min(config.max_request_size, config.buffer_memory) - _BATCH_OVERHEAD_MAX - 2
         self.cluster.on_change.append(self._on_metadata)

@@ -2,6 +2,7 @@
 KIP-794).
 
 A record with a key goes to the same partition as with the Java client, so that programs in both languages agree.
+On request it goes by CRC-32 instead, as with librdkafka and so with confluent-kafka. Both ways have librdkafka's names.
 Records without a key go to one partition until it got `batch_size` bytes, and then to another random one. This gives
 full batches and an even distribution. Unlike with KIP-480, a slow broker does not get more records because it is slow.
 """
@@ -10,12 +11,17 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from random import Random
-from typing import Final
+from typing import Final, Literal
+from zlib import crc32
 
 from ...proto.records.key_hash import murmur2
 
 Partitioner = Callable[[bytes, Sequence[int], Sequence[int]], int]
 """kafka-python's signature: (key bytes, all partitions, available partitions) -> partition"""
+
+PartitionerName = Literal["murmur2_random", "consistent_random"]
+DEFAULT_PARTITIONER: Final[PartitionerName] = "murmur2_random"
+CRC32_PARTITIONER: Final[PartitionerName] = "consistent_random"
 
 _CACHED_KEYS_MAX: Final = 8192
 
@@ -25,9 +31,10 @@ class KeyHashes:
     repeated.
     """
 
-    __slots__ = ("_hashes",)
+    __slots__ = ("_hashes", "_uses_crc32")
 
-    def __init__(self) -> None:
+    def __init__(self, partitioner: PartitionerName = DEFAULT_PARTITIONER) -> None:
+        self._uses_crc32 = partitioner == CRC32_PARTITIONER
         self._hashes: dict[bytes, int] = {}
 
     def partition(self, key: bytes, partition_count: int) -> int:
@@ -35,7 +42,7 @@ class KeyHashes:
         if key_hash is None:
             if len(self._hashes) >= _CACHED_KEYS_MAX:
                 self._hashes.clear()
-            key_hash = self._hashes[key] = murmur2(key) & 0x7FFFFFFF
+            key_hash = self._hashes[key] = crc32(key) if self._uses_crc32 else murmur2(key) & 0x7FFFFFFF
         return key_hash % partition_count
 
 

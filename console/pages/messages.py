@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 import csv
 import io
 import json
 from collections.abc import AsyncIterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
-from typing import Final
+from typing import Any, Final
 
 from starlette.datastructures import FormData
 from starlette.exceptions import HTTPException
@@ -16,7 +17,8 @@ from starlette.requests import Request
 from starlette.responses import Response, StreamingResponse
 from starlette.routing import Route
 
-from ...client import AsyncProducer
+from ...client import Admin, AsyncProducer, Consumer
+from ...client.operations.key_placement import cleanup_policy, is_compacted, reason_not_to_write_keys
 from ...client.structs import LATEST
 from ...proto.errors import KafkaError
 from ...schemas.registry_client import RegistryError
@@ -193,11 +195,26 @@ async def _bytes_of(request: Request, form: FormData, part: Part) -> tuple[bytes
         raise ValueError(f"the schema of the {part} is not known: {error}. You can write the text as it is") from None
 
 
+def _refuse_misplaced_keys(settings: Mapping[str, Any], topic: str) -> None:
+    """Raises a `ValueError` if a key would miss its earlier records in a compacted topic. Blocks."""
+    with Admin(**settings) as admin:
+        if not is_compacted(cleanup_policy(admin, topic)):
+            return
+    with Consumer(**settings, auto_offset_reset="earliest") as consumer:
+        if reason := reason_not_to_write_keys(consumer, topic, "the partitioner {}"):
+            raise ValueError(reason)
+
+
 async def _send(request: Request, form: FormData) -> str:
     partition = str(form.get("partition", "")).strip()
     key, _ = await _bytes_of(request, form, "key")
     value, schema = await _bytes_of(request, form, "value")
-    async with AsyncProducer(**visit_of(request).workspace.settings) as producer:
+    settings = visit_of(request).workspace.settings
+    if partitioner := str(form.get("partitioner", "")):
+        settings = settings | {"partitioner": partitioner}
+    elif key and not partition:
+        await asyncio.to_thread(_refuse_misplaced_keys, settings, request.path_params["topic"])
+    async with AsyncProducer(**settings) as producer:
         written = await producer.send_and_wait(
             request.path_params["topic"], value, key or None, partition=int(partition) if partition else None
         )

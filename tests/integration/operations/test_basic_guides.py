@@ -65,6 +65,14 @@ def test_retention_is_set_and_removed(klamm: Kit) -> None:
     assert len(clicks.records()) == 1
 
 
+def test_a_customer_is_erased(klamm: Kit) -> None:
+    for line in sample("retention-erase").splitlines():
+        run_line(klamm, line)
+    assert [record.value for record in klamm.topic("customers").records()] == [b"12 Mill Lane", None]
+    klamm.time.advance(days=1, minutes=5)
+    assert not any(record.value for record in klamm.topic("customers").records())
+
+
 @pytest.mark.klamm_allow_warnings("refused_records")
 def test_a_compacted_topic_takes_keys_and_tombstones(klamm: Kit) -> None:
     for line in sample("retention-compact").splitlines():
