@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, nullcontext, suppress
 from datetime import UTC, datetime
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Final, cast, get_args
 from uuid import uuid4
@@ -21,13 +21,14 @@ from ..client.operations.record_range import parse_time_ms
 from ..client.operations.units import parse_duration_ms
 from ..client.operations.wording import count_of
 from ..client.strategies.partitioner import CRC32_PARTITIONER, PartitionerName
-from ..client.structs import SCHEMAS_TOPIC, NewTopic
+from ..client.structs import SCHEMAS_TOPIC, ConfigResource, ConfigResourceType, NewTopic
 from ..proto.client_warnings.typos import meant_topic
 from ..proto.errors import (
     KafkaError,
     KafkaTimeoutError,
     MessageSizeTooLargeError,
     TopicAlreadyExistsError,
+    TopicAuthorizationFailedError,
     UnknownTopicOrPartitionError,
 )
 from ..proto.spelling import did_you_mean
@@ -188,7 +189,8 @@ def produce(
 ) -> None:
     """Write the lines of a file or of standard input to a topic.
 
-    Each line is one record. At a line that is not valid, the command stops and prints its number.
+    Each line is one record. At a line that is not valid, or whose timestamp is older than the topic's retention, the
+    command stops and prints its number.
     If the topic has a schema in a known registry, lines are JSON, and are encoded with it.
 
     If the topic is missing and another one has nearly the same name, the command asks before it creates the topic.
@@ -221,8 +223,12 @@ def produce(
     if encoding := _encoding(context, registry_url, topic, choices, None if json_lines else parse, raw=raw):
         parse = encoding.parse
 
+    check_age = cache(lambda: _age_check(bootstrap_servers, topic))  # by its first call, the topic exists
+
     def record_of(line: bytes) -> NewRecord:
         record = parse(line)
+        if record.timestamp_ms is not None and not when:  # a delayed record gets a new timestamp
+            check_age()(record.timestamp_ms)
         if topic == SCHEMAS_TOPIC and is_bound_to_offset(record.key):
             raise ValueError(
                 "a registry ignores a copy of its record at another offset; move schemas with `klamm schemas export` "
@@ -334,6 +340,27 @@ def _line_parser(key: str | None, key_separator: str | None, json_lines: bool) -
     if not key_separator:
         raise typer.BadParameter("the separator cannot be empty", param_hint="--key-separator")
     return partial(_split, _unescaped(key_separator))
+
+
+def _age_check(bootstrap_servers: str | None, topic: str) -> Callable[[int], None]:
+    """Returns a function that raises a ValueError for a timestamp that the topic's retention has passed.
+
+    Writing needs no permission to see the topic's settings. Without it, every timestamp passes.
+    """
+    from ..cluster.topic_config import TopicConfig, expiry_refusal  # here, so that the command starts quickly
+
+    settings = {}
+    with suppress(TopicAuthorizationFailedError), connected_admin(bootstrap_servers) as admin:
+        (entries,) = admin.describe_configs([ConfigResource(ConfigResourceType.TOPIC, topic)]).values()
+        settings = {entry.name: entry.value for entry in entries}
+    config = TopicConfig.resolve(settings)
+
+    def check(timestamp_ms: int) -> None:
+        age_ms = int(time.time() * 1000) - timestamp_ms
+        if timestamp_ms >= 0 and (problem := expiry_refusal(topic, config, age_ms)):
+            raise ValueError(problem)
+
+    return check
 
 
 def _send_all(

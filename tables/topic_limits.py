@@ -5,11 +5,11 @@ The brokers' own rules are in `broker/replication/batches/record_validation.py`.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
 from ..client.arguments import FOR_ANY_RECORD
-from ..cluster.topic_config import TopicConfig
+from ..cluster.topic_config import TopicConfig, expiry_refusal
 from ..proto.errors import (
     ArgumentTypeError,
     InvalidRecordError,
@@ -77,6 +77,17 @@ class TopicLimits:
             return InvalidTimestampError("its time is further ahead of this clock than message.timestamp.after.max.ms")
         if self._now_ms - time_ms > config.message_timestamp_before_max_ms:
             return InvalidTimestampError("its time is further behind this clock than message.timestamp.before.max.ms")
+        return None
+
+    def expiry_of(self, topic: str, times_ms: Iterable[int | None]) -> tuple[int, KafkaError] | None:
+        """Returns the index of the first record that retention would delete at once, with its error."""
+        if self._config is None or self._config.retention_ms < 0:
+            return None
+        for index, time_ms in enumerate(times_ms):
+            if time_ms is None or time_ms == _NO_TIMESTAMP:
+                continue
+            if problem := expiry_refusal(topic, self._config, self._now_ms - time_ms):
+                return index, InvalidTimestampError(problem)
         return None
 
     def _size_problem(self, size: int, value: bytes | None, key: bytes | None, headers: list[Any]) -> str | None:

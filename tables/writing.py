@@ -5,9 +5,9 @@ from __future__ import annotations
 import marshal
 import time
 from bisect import bisect_left
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, ExitStack, suppress
-from functools import partial
+from functools import cache, partial
 from tempfile import SpooledTemporaryFile
 from typing import IO, Any, Final, Literal, NamedTuple, Unpack, get_args
 
@@ -105,8 +105,8 @@ def write(
         writers must apply, or the topic's newest records have schemas and no registry is known
     :raises TypeError: `frame` is not a table
     :raises ValueError: another argument is not valid
-    :raises KafkaError: the topic would refuse a record, or one was not acknowledged. A note on each error says which
-        rows were written.
+    :raises KafkaError: the topic would refuse a record, its retention would delete one at once, or one was not
+        acknowledged. A note on each error says which rows were written.
     """
     if format not in (None, "avro", "protobuf", "json"):
         raise ValueError(f'format must be "avro", "protobuf" or "json", not {format!r}')
@@ -135,10 +135,11 @@ def write(
         if chooses_format and registry is None:
             _refuse_json_beside_schemas(topic, arguments)
         try:
-            slices = _encoded_slices(reader, records)
+            limits = cache(partial(_limits_of, topic, connection))
+            slices = _unexpired(_encoded_slices(reader, records), topic, limits)
             if _is_in_memory(frame):
                 spool = stack.enter_context(SpooledTemporaryFile(_CHECKED_BYTES_MAX))
-                slices = _all_checked(slices, _limits_of(topic, connection), spool)
+                slices = _all_checked(slices, limits(), spool)
             producer = stack.enter_context(_producer(connection, transactional_id, partitioner))
             if transactional_id is not None:
                 stack.enter_context(producer.transaction())
@@ -258,6 +259,19 @@ def _limits_of(topic: str, connection: Connection) -> TopicLimits:
                 producer.partitions_for(topic)  # creates the topic, if the first record would
             settings = source.topic_settings(topic)
     return TopicLimits(settings, connection.kafka, _PRODUCER["compression_type"], now_ms=int(time.time() * 1000))
+
+
+def _unexpired(slices: Iterable[_Encoded], topic: str, limits: Callable[[], TopicLimits]) -> Iterator[_Encoded]:
+    """Stops at a record that retention would delete at once. Brokers accept those, so streams need this check too."""
+    first = 0
+    for rows in slices:
+        has_times = rows.times_ms.count(None) < len(rows.times_ms)
+        if has_times and (expired := limits().expiry_of(topic, rows.times_ms)):
+            index, refusal = expired
+            refusal.add_note(f"Row {first + index} does not fit the topic.")
+            raise refusal
+        yield rows
+        first += len(rows.values)
 
 
 def _all_checked(slices: Iterable[_Encoded], limits: TopicLimits, spool: IO[bytes]) -> Iterator[_Encoded]:

@@ -15,6 +15,7 @@ import pytest
 from harness.registry_api import record
 from harness.samples import KAFKA_SERVERS, SDK_SERVERS, run_python, run_shell, sample
 from klamm.client.errors import KafkaError, MessageSizeTooLargeError
+from klamm.proto.errors import InvalidTimestampError
 from klamm.proto.records.key_hash import partition_for_key
 from klamm.schemas.registry_client import RegistryClient
 from klamm.tables import InvalidRecordError, InvalidSchemaError, RegistrySettings, scan, write, writing
@@ -344,3 +345,17 @@ def test_the_samples_of_the_page(klamm: Kit, tmp_path: Path) -> None:
     found: dict[str, Any] = {}
     exec("import polars as pl\nfrom klamm.tables import scan\n" + sample("frames-bad"), found)
     assert found["bad"].select("_offset", "_value").rows() == [(3, b"no order")]
+
+
+@pytest.mark.parametrize("is_stream", [False, True], ids=["in memory", "a stream"])
+def test_rows_that_retention_would_delete_at_once_are_refused(klamm: Kit, is_stream: bool) -> None:
+    table = pa.table({"degrees": [1, 2], "_timestamp": pa.array([None, 1000], pa.timestamp("ms", "UTC"))})
+
+    def write_to(topic: str) -> int:
+        return write(topic, table.to_reader() if is_stream else table, registry_url="")
+
+    with pytest.raises(InvalidTimestampError, match=r"readings --config retention\.ms=-1") as refused:
+        write_to("readings")  # a test cluster has Kafka's week
+    assert refused.value.__notes__ == ["Row 1 does not fit the topic.", "Rows written before that: 0."]
+    assert klamm.topic("readings").records() == []
+    assert write_to(klamm.topic("stamped", settings={"message.timestamp.type": "LogAppendTime"}).name) == 2
