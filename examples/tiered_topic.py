@@ -8,7 +8,7 @@ from klamm.testing import Kit
 
 EVENTS = TopicPartition("events", 0)
 # The disks keep an hour, and the bucket keeps everything.
-SETTINGS = {"remote.storage.enable": "true", "local.retention.ms": "3600000", "retention.ms": "-1"}
+SETTINGS = {"remote.storage.enable": "true", "local.retention.ms": "3600000"}
 
 
 def write(servers, numbers):

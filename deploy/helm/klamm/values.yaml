@@ -31,7 +31,7 @@ allowInsecure: false
 # A value can be a list or have several lines. Write a backslash as two, as in a properties file.
 settings: {}
 #  num.partitions: 6
-#  log.retention.ms: 86400000
+#  log.retention.hours: 168 # without a retention, records stay until you delete them
 #  config.providers: secret
 #  config.providers.secret.class: org.apache.kafka.common.config.provider.DirectoryConfigProvider
 #  ssl.keystore.password: ${secret:/etc/kafka/secrets:keystore-password}

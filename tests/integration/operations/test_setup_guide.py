@@ -131,6 +131,8 @@ def test_the_guide_works_on_one_machine_and_its_backup_lives_on_with_three_serve
     assert "User:shop" in me.klamm("klamm acls list")
     change_a_key_store(me, servers[0])
     assert HEALTHY in servers[0].run(sample("restart-node"))
+    me.klamm(sample("upgrade-keep-week"))
+    assert "604800000" in me.klamm("klamm configs describe")
     assert HEALTHY in servers[1].run(sample("upgrade-node"))
     assert "metadata.version" in me.klamm(sample("upgrade-features"))
     replace_a_machine(servers[2])

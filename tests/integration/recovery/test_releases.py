@@ -26,6 +26,7 @@ from harness.klamm_command import run_klamm
 from harness.repository import RELEASES, ROOT
 from harness.waiting import WAIT_MS, WAIT_S, wait_for
 from klamm.client import Admin, ConfigResource, Consumer, ConsumerRecord, Producer, ShareConsumer, TopicPartition
+from klamm.client.operations.archive.archive import Archive
 from klamm.deploy.local import LocalCluster
 from klamm.deploy.machine.client_settings import settings_path
 from klamm.deploy.machine.security_files import create_secrets, user_folder, write_private
@@ -87,6 +88,29 @@ def test_the_backup_of_a_release_is_restored(archive: Path, tmp_path: Path) -> N
         check_content(archive, cluster, ORDERS)
 
 
+def test_the_week_that_a_backup_has_inherited_is_not_restored(archive: Path, tmp_path: Path) -> None:
+    """The archives were written without a retention, so this gives the topics the default of their release."""
+    with new_cluster(archive, tmp_path, "backup") as cluster:
+        backup = Archive(tmp_path / "backup")
+        manifest = backup.read()
+        assert manifest is not None
+        for topic in manifest.topics:
+            topic.settings.pop("retention.ms", None)
+            topic.lifetime["retention.ms"] = "604800000"
+        backup.write(manifest)
+        klamm(cluster, "restore", str(tmp_path / "backup"))
+        with Admin(**admin_login(cluster)) as admin:
+            assert setting(admin, "topic", "orders", "retention.ms") == "-1"
+        check_records(cluster, admin_login(cluster), ORDERS)
+
+
+def test_the_bucket_of_a_release_outlasts_a_shorter_retention_in_the_new_files(archive: Path, tmp_path: Path) -> None:
+    cluster = new_cluster(archive, tmp_path, "bucket", settings={**SETTINGS, "log.retention.ms": 604_800_000})
+    cluster.restore_from_bucket(timeout_s=WAIT_S)
+    with cluster, Admin(**admin_login(cluster)) as admin:
+        assert setting(admin, "topic", "prices", "retention.ms") == "-1"  # it has none of its own
+
+
 def test_the_script_does_not_overwrite_the_archive_of_a_release(archive: Path) -> None:
     content = archive.read_bytes()
     command = [sys.executable, ROOT / "scripts/write_release_archive.py", archive.name.removesuffix(".tar.xz")]
@@ -101,7 +125,7 @@ def level_of(archive: Path) -> int:
     return LEVELS[archive.name.removesuffix(".tar.xz")]
 
 
-def new_cluster(archive: Path, folder: Path, *prefixes: str) -> LocalCluster:
+def new_cluster(archive: Path, folder: Path, *prefixes: str, settings: dict[str, int] = SETTINGS) -> LocalCluster:
     """Unpacks the files whose names have these prefixes, and returns a cluster with new ports and certificates."""
     create_secrets(folder, "127.0.0.1")
     write_private(user_folder(folder, "admin") / "password", "password-of-admin")
@@ -110,7 +134,7 @@ def new_cluster(archive: Path, folder: Path, *prefixes: str) -> LocalCluster:
         files.extractall(folder, [member for member in files if member.name.startswith(prefixes)])
     for node_folder in folder.glob("node-*"):
         (node_folder / "node.properties").touch()  # or the cluster takes the folder for somebody else's
-    return LocalCluster(3, 3, data_folder=folder, combined=True, secure=True, bucket=True, settings=SETTINGS)
+    return LocalCluster(3, 3, data_folder=folder, combined=True, secure=True, bucket=True, settings=settings)
 
 
 def admin_login(cluster: LocalCluster) -> Login:
