@@ -15,6 +15,7 @@ from ..client.operations.restored_ends import ends_text
 from ..client.operations.status.health import is_under_replicated
 from ..client.operations.status.problems import line_of, of_topic
 from ..client.operations.status.topic_state import may_be_tiered, topic_state, write_refusals
+from ..client.operations.topic_sizes import topic_sizes
 from ..client.operations.units import shown_value, size_text, timestamp_text
 from ..client.operations.wording import count_of, id_list
 from ..client.structs import (
@@ -63,6 +64,7 @@ commands = command_group()
 _RARE: Final = ("offline", "adding", "removing", "elr")
 """Columns that are empty for a healthy topic, and then left out."""
 _TIERS_MS_MAX: Final = 3_000
+_SIZES_MS_MAX: Final = 3_000
 _NO_CONTROLLER: Final = (
     "klamm: no controller is active, or you may not describe the cluster. So writes may fail for a reason that is not "
     "shown here; see `klamm status`."
@@ -140,19 +142,35 @@ def list_topics(
     bootstrap_servers: BootstrapServers = None,
     as_json: Json = False,
 ) -> None:
-    """List the topics."""
+    """List the topics.
+
+    The size is that of one replica on disk. It is unknown if a broker does not answer, or if you may not describe the
+    cluster.
+    """
     with connected_admin(bootstrap_servers) as admin:
         topics = [topic for topic in admin.describe_topics() if internal or not topic.is_system]
         full, reported = _cluster_state(admin)
+        sizes = _sizes(admin, topics)
     if as_json:
-        print_json([{"name": topic.name, "partitions": len(topic.partitions)} for topic in topics])
+        print_json(
+            [
+                {"name": topic.name, "partitions": len(topic.partitions), "size_bytes": sizes.get(topic.name)}
+                for topic in topics
+            ]
+        )
         return
     rows = [
-        (topic.name, len(topic.partitions), _replication_factor(topic), topic_state(topic, full, reported))
+        (
+            topic.name,
+            len(topic.partitions),
+            _replication_factor(topic),
+            _shown_size(sizes.get(topic.name)),
+            topic_state(topic, full, reported),
+        )
         for topic in topics
     ]
     if rows:
-        print_table(("topic", "partitions", "replicas", "state"), rows)
+        print_table(("topic", "partitions", "replicas", "size", "state"), rows)
         if any(topic.delays_for for topic in topics):
             say("The topics NAME.delayed and NAME.ladder keep the delayed records of NAME until they are due.")
     else:
@@ -174,13 +192,14 @@ def describe_topics(
     bootstrap_servers: BootstrapServers = None,
     as_json: Json = False,
 ) -> None:
-    """Show the partitions, leaders, replicas and settings of topics.
+    """Show the size, settings, partitions, leaders and replicas of topics.
 
     If a partition refuses writes, say why. For a tiered topic, also show what it has in the bucket.
     """
     with connected_admin(bootstrap_servers) as admin:
         with suggesting(names or (), admin.list_topics):
             topics = admin.describe_topics(names or None)
+        sizes = _sizes(admin, topics)
         if under_replicated or unavailable:
             filtered = (_with_problems(topic, under_replicated, unavailable) for topic in topics)
             topics = [topic for topic in filtered if topic.partitions]
@@ -198,7 +217,12 @@ def describe_topics(
         tiers = admin.describe_tiers(led, within_ms=_TIERS_MS_MAX) if led else {}
     if as_json:
         pairs = zip(topics, resources, strict=True)
-        print_json([_document(topic, configs[resource], full, reported, tiers) for topic, resource in pairs])
+        print_json(
+            [
+                _document(topic, configs[resource], full, reported, tiers, sizes.get(topic.name))
+                for topic, resource in pairs
+            ]
+        )
         return
     if not topics:
         print("There are no such partitions." if under_replicated or unavailable else "There are no topics.")
@@ -207,6 +231,7 @@ def describe_topics(
         for refusal in write_refusals(topic, configs[resource], full):
             say(refusal.message)
         print(f"id: {topic.topic_id}")
+        print(f"size of one replica: {_shown_size(sizes.get(topic.name))}")
         set_here = [
             f"{entry.name}={shown_value(entry.name, entry.value)}"
             for entry in configs[resource]
@@ -337,6 +362,18 @@ def _replication_factor(topic: TopicInfo) -> int:
     return max((len(partition.replicas) for partition in topic.partitions), default=0)
 
 
+def _sizes(admin: Admin, topics: list[TopicInfo]) -> dict[str, int]:
+    """Returns the sizes that are known soon. Topics must also be shown without a broker or a permission."""
+    try:
+        return topic_sizes(topics, admin.describe_log_dirs(within_ms=_SIZES_MS_MAX)) if topics else {}
+    except KafkaError:
+        return {}
+
+
+def _shown_size(size_bytes: int | None) -> str:
+    return "unknown" if size_bytes is None else size_text(size_bytes)
+
+
 def _cluster_state(admin: Admin, warning: str | None = None) -> tuple[set[int], ProblemList]:
     """Returns the brokers whose disks are full, and the problems of the nodes; none if there is no active controller.
 
@@ -379,12 +416,18 @@ def _tiers_of(topic: TopicInfo, tiers: Tiers) -> dict[int, PartitionTiers]:
 
 
 def _document(
-    topic: TopicInfo, configs: list[ConfigEntry], full: set[int], reported: ProblemList, tiers: Tiers
+    topic: TopicInfo,
+    configs: list[ConfigEntry],
+    full: set[int],
+    reported: ProblemList,
+    tiers: Tiers,
+    size_bytes: int | None,
 ) -> dict[str, Any]:
     return {
         "name": topic.name,
         "topic_id": str(topic.topic_id),
         "is_internal": topic.is_internal,
+        "size_bytes": size_bytes,
         "partitions": [partition._asdict() for partition in topic.partitions],
         "restores": [restore._asdict() for restore in topic.restores],
         "tiers": [{"partition": number, **tier._asdict()} for number, tier in _tiers_of(topic, tiers).items()],

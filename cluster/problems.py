@@ -23,6 +23,8 @@ PROBLEMS_MAX: Final = 100
 """How many problems of one node are passed on. The others are only counted."""
 EVENTS_MAX: Final = 20
 MESSAGE_LENGTH_MAX: Final = 600
+LARGEST_TOPICS: Final = " Largest topics: "
+"""In the message about a disk, only names with commas between them follow these words, so that they can be hidden."""
 GROUP_ID_LENGTH_MAX: Final = 256
 """Longer ids are cut, so one of this length may be incomplete."""
 

@@ -25,6 +25,8 @@ from ..transport.cancellation import end_tasks
 PER_SECOND: Final = 20
 PARTITIONS: Final = 3
 COMMIT_INTERVAL_MS: Final = 1000
+_RETENTION: Final = {"retention.ms": "86400000", "segment.ms": "86400000"}
+"""The load may run for weeks, and nobody needs its records."""
 
 
 class Load:
@@ -76,7 +78,7 @@ class Load:
             return
         self._reset()
         with contextlib.suppress(TopicAlreadyExistsError):
-            await self._admin().create_topics([NewTopic(self.topic, PARTITIONS)])
+            await self._admin().create_topics([NewTopic(self.topic, PARTITIONS, topic_configs=_RETENTION)])
         self._tasks = [keep_running(partial(self._keep, work), name="load") for work in (self._produce, self._consume)]
 
     async def stop(self) -> None:

@@ -6,7 +6,6 @@ A page must not wait for a broker that hangs. So each figure has a time limit, a
 from __future__ import annotations
 
 import asyncio
-from collections import Counter
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -15,6 +14,7 @@ from typing import Final
 from ..client import AsyncAdmin
 from ..client.operations.offsets import OffsetsByTime, offsets_by_time_within
 from ..client.operations.partitions import name_of
+from ..client.operations.topic_sizes import topic_sizes
 from ..client.structs import EARLIEST, LATEST, OffsetAndMetadata, PartitionTiers, TopicInfo
 from ..proto.errors import KafkaError
 from ..proto.identifiers import TopicPartition
@@ -81,22 +81,10 @@ async def tiers_of(admin: AsyncAdmin, topic: TopicInfo) -> dict[int, PartitionTi
 
 
 async def sizes_of(admin: AsyncAdmin, topics: Sequence[TopicInfo]) -> dict[str, int]:
-    """Returns the bytes of one copy of each topic: of each partition, the largest replica.
-
-    Unknown ones are left out.
-    """
-    largest: dict[TopicPartition, int] = {}
-    with suppress(KafkaError, TimeoutError):  # it takes the permission to describe the cluster
-        async with asyncio.timeout(OFFSETS_MS_MAX / 1000):
-            by_broker = await admin.describe_log_dirs()
-        for log_dir in (log_dir for log_dirs in by_broker.values() for log_dir in log_dirs):
-            for partition, size in log_dir.log_sizes.items():
-                largest[partition] = max(size, largest.get(partition, 0))
-    sizes: Counter[str] = Counter()
-    for partition, size in largest.items():
-        sizes[partition.topic] += size
-    known = (topic for topic in topics if all(name_of(partition) in largest for partition in topic.partitions))
-    return {topic.name: sizes[topic.name] for topic in known}
+    """Returns the sizes of the topics, without the unknown ones."""
+    with suppress(KafkaError):  # it takes the permission to describe the cluster
+        return topic_sizes(topics, await admin.describe_log_dirs(within_ms=OFFSETS_MS_MAX))
+    return {}
 
 
 async def readers_of(admin: AsyncAdmin) -> Readers:

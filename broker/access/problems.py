@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from ...cluster.image import MetadataImage, TopicImage
-from ...cluster.problems import GROUP_ID_LENGTH_MAX
+from ...cluster.problems import GROUP_ID_LENGTH_MAX, LARGEST_TOPICS
 from ...proto.broker_pb2 import HiddenTopics
 from ...proto.identifiers import NONE_ID
 from ...proto.problems_pb2 import Problem, ProblemReport
@@ -23,6 +23,9 @@ def hide_topics(report: ProblemReport, sees_topic: Callable[[str], bool] | None)
             problem.topic = problem.group_id = ""
             problem.message = _hidden_message(problem, "topic")
             problem.partition = problem.first_offset = problem.end_offset = NONE_ID
+        message, _, largest = problem.message.partition(LARGEST_TOPICS)
+        if largest and not all(map(sees_topic, largest.removesuffix(".").split(", "))):
+            problem.message = message
 
 
 def hide_groups(report: ProblemReport, sees_group: Callable[[str], bool] | None) -> None:

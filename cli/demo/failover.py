@@ -74,7 +74,9 @@ def _run(cluster: LocalCluster, body: list[SentRecord], view: View) -> DemoOutco
     # The records stay in memory to the end; checking them again and again would cost more than sending them.
     gc.freeze()
     with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
-        admin.create_topics([NewTopic(TOPIC, PARTITIONS, REPLICATION_FACTOR)])
+        admin.create_topics(
+            [NewTopic(TOPIC, PARTITIONS, REPLICATION_FACTOR, topic_configs={"retention.ms": "86400000"})]
+        )
     ledger = AckLedger(PARTITIONS)
     producer = LoadProducer(body, ledger, pace_seconds=PACE_SECONDS)
     consumer = LoadConsumer(PARTITIONS)

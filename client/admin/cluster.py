@@ -7,6 +7,7 @@ call is sent to another one. If the cluster refuses a request, the call raises t
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Collection, Coroutine, Iterable, Mapping, Sequence
 from functools import wraps
 from types import TracebackType
@@ -19,6 +20,7 @@ from ...proto.errors import (
     ErrorCode,
     IllegalStateError,
     KafkaError,
+    KafkaTimeoutError,
     LeaderNotAvailableError,
     UnknownTopicOrPartitionError,
     error_for,
@@ -452,15 +454,23 @@ class AsyncAdmin(
             )
         return reassignments
 
-    async def describe_log_dirs(self) -> dict[int, list[LogDirInfo]]:
-        """Returns the log directories of each running broker, with the sizes of their logs (KIP-113), by broker id."""
-        responses: dict[int, pb.DescribeLogDirsResponse] = await ask_every_broker(
-            self._client(),
-            "DescribeLogDirs",
-            pb.DescribeLogDirsRequest(),
-            "sizes of logs",
-            self._config.request_timeout_ms,
-        )
+    async def describe_log_dirs(self, *, within_ms: int | None = None) -> dict[int, list[LogDirInfo]]:
+        """Returns the log directories of each running broker, with the sizes of their logs (KIP-113), by broker id.
+
+        :param within_ms: how long to wait for all brokers, in milliseconds, if less than `request_timeout_ms`
+        :raises KafkaTimeoutError: a broker has not answered in time
+        """
+        try:
+            async with asyncio.timeout(None if within_ms is None else within_ms / 1000):
+                responses: dict[int, pb.DescribeLogDirsResponse] = await ask_every_broker(
+                    self._client(),
+                    "DescribeLogDirs",
+                    pb.DescribeLogDirsRequest(),
+                    "sizes of logs",
+                    self._config.request_timeout_ms,
+                )
+        except TimeoutError:
+            raise KafkaTimeoutError(f"could not list the sizes of logs within {within_ms} ms") from None
         return {broker_id: _log_dirs_of(response) for broker_id, response in responses.items()}
 
     async def alter_replica_log_dirs(

@@ -139,3 +139,24 @@ def test_a_regular_expression_finds_new_topics(run: Run, plain_cluster: LocalClu
             assert (reader.stdout.read(), reader.wait()) == ("new\n", 0)
         finally:
             reader.kill()
+
+
+@pytest.mark.usefixtures("clean_cluster")
+def test_produce_stops_at_a_record_that_retention_would_delete_at_once(run: Run) -> None:
+    lines = '{"value": "new"}\n{"value": "old", "timestamp": 1000}\n'
+    run("topics create readings -c retention.ms=7d")
+    said = " ".join(run("produce readings --json", lines, code=1).split())
+    assert "Wrote 1 record" in said and "line 2: its timestamp is older" in said
+    assert "readings --config retention.ms=-1" in said
+    run("produce history --json", lines)  # a new topic has no retention
+    assert run("consume history --offset :end").split() == ["new", "old"]
+
+
+@pytest.mark.usefixtures("clean_cluster")
+def test_topics_are_shown_with_the_size_of_one_replica(run: Run) -> None:
+    run("topics create blobs -p 2")
+    run("produce blobs", "x" * 100_000 + "\n")
+    (listed,) = json.loads(run("topics list --json"))
+    assert 100_000 < listed["size_bytes"] < 100_500
+    assert "100 kB" in run("topics list")
+    assert "size of one replica: 100 kB" in run("topics describe blobs")

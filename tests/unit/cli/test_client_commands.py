@@ -41,7 +41,10 @@ def test_topics(cluster: FakeCluster) -> None:
     assert (again.exit_code, again.stderr) == (1, "klamm: new: a topic of this name exists\n")
     assert klamm("topics", "create", "new", "--if-not-exists", cluster=cluster).exit_code == 0
     listed = klamm("topics", "list", "--json", cluster=cluster)
-    assert json.loads(listed.stdout) == [{"name": "new", "partitions": 3}, {"name": "orders", "partitions": 2}]
+    assert json.loads(listed.stdout) == [
+        {"name": "new", "partitions": 3, "size_bytes": None},
+        {"name": "orders", "partitions": 2, "size_bytes": None},
+    ]
     table = klamm("topics", "list", cluster=cluster).stdout
     assert "orders" in table and "healthy" in table
     assert klamm("topics", "delete", "new", cluster=cluster).exit_code == 0
@@ -356,27 +359,6 @@ def test_a_deletion_asks_on_a_terminal_and_names_the_cluster(
     klamm("topics", "create", "orders", cluster=cluster)
     unasked = klamm("topics", "delete", "orders", "--yes", cluster=cluster)
     assert (unasked.stdout, unasked.stderr) == (f"Deleted topic orders {where}.\n", "")
-
-
-@pytest.mark.parametrize("command", [("create", "new"), ("alter", "orders")])
-@pytest.mark.parametrize(
-    ("settings", "is_told"),
-    [
-        (["remote.storage.enable=true"], True),
-        (["remote.storage.enable=true", "local.retention.ms=1h"], False),
-        (["remote.storage.enable=true", "local.retention.bytes=1GB"], False),
-        (["remote.storage.enable=false"], False),
-    ],
-)
-def test_tiering_without_a_local_limit_says_that_it_frees_no_disk(
-    command: tuple[str, str], settings: list[str], is_told: bool, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    admin = MagicMock()
-    admin.create_topics.return_value[0].configure_mock(num_partitions=1, replication_factor=1)
-    connect_commands_to(admin, monkeypatch)
-    done = klamm("topics", *command, *(f"--config={setting}" for setting in settings))
-    assert done.exit_code == 0
-    assert ("local.retention.ms" in done.stderr) == is_told
 
 
 def test_trim_shows_what_would_go_and_asks(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -52,7 +52,7 @@ class LongNames(FakeAdmin):
         broker = BrokerInfo(1001, HOST, 9192, "europe-west1-b", 123456, True, False, endpoints)
         return ClusterInfo("id", 1, (broker,), None, 1)
 
-    def describe_log_dirs(self) -> dict[int, list[LogDirInfo]]:
+    def describe_log_dirs(self, **_: object) -> dict[int, list[LogDirInfo]]:
         return {1001: [LogDirInfo("/var/lib/klamm", None, None, {PARTITION: 123_456_789})]}
 
     def list_consumer_groups(self, _: object = None) -> list[GroupListing]:
@@ -82,8 +82,13 @@ def narrow(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 TABLES = {
-    "topics list": (TOPIC,),
-    "topics describe --under-replicated-partitions --unavailable-partitions": (TOPIC, "1001,1002,1003,1004", "1003"),
+    "topics list": (TOPIC, "123 MB"),
+    "topics describe --under-replicated-partitions --unavailable-partitions": (
+        TOPIC,
+        "1001,1002,1003,1004",
+        "1003",
+        "123 MB",
+    ),
     "topics offsets": (TOPIC, "12345999"),
     "brokers": (f" {HOST}:9192", f"kafka.{HOST}:9092", "europe-west1-b"),
     "groups list": (GROUP,),

@@ -1,0 +1,39 @@
+"""The notice about a disk that fills up."""
+
+from __future__ import annotations
+
+from uuid import UUID
+
+import pytest
+from harness.log_builder import SMALL, append
+from harness.several_disks import FakeFileSystem, registered
+from klamm.broker.access.problems import hide_topics
+from klamm.broker.monitoring.disk_watch import check_log_dirs
+from klamm.proto.controller_pb2 import DISK_NEARLY_FULL
+from klamm.proto.problems_pb2 import Problem, ProblemKind, ProblemReport
+
+
+@pytest.fixture
+def message() -> str:
+    dirs = registered(FakeFileSystem(), "/a")
+    sizes = [("logs", 0, 100), ("clicks", 0, 200), ("clicks", 1, 200), ("orders", 0, 300), ("tiny", 0, 1)]
+    for number, (topic, partition, size) in enumerate(sizes, 1):
+        append(dirs.create(topic, UUID(int=number), partition, SMALL), bytes(size))
+    dirs.gauges[0].state = DISK_NEARLY_FULL
+    (finding,) = check_log_dirs(dirs)
+    assert finding.kind == ProblemKind.DISK_FILLS_UP
+    return finding.message
+
+
+def test_it_names_the_largest_topics_and_the_command_that_limits_them(message: str) -> None:
+    assert message.endswith(
+        "`klamm topics alter TOPIC --config retention.ms=7d`. Largest topics: clicks, orders, logs."
+    )
+
+
+@pytest.mark.parametrize(("hidden", "is_named"), [("logs", False), ("tiny", True)])
+def test_it_names_no_topic_that_the_user_may_not_describe(message: str, hidden: str, is_named: bool) -> None:
+    report = ProblemReport(problems=[Problem(kind=ProblemKind.DISK_FILLS_UP, message=message)])
+    hide_topics(report, lambda topic: topic != hidden)
+    assert "a tenth of its space" in report.problems[0].message
+    assert ("logs" in report.problems[0].message) == is_named
