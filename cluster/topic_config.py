@@ -548,7 +548,8 @@ def _resolved(key: ConfigKey, overrides: Mapping[str, str], cluster_defaults: Ma
 
 def expiry_refusal(topic: str, config: TopicConfig, age_ms: int) -> str | None:
     """Returns a message for the user if retention would delete a record of this age at once, otherwise None."""
-    if not config.has_retention or config.log_append_time or not 0 <= config.retention_ms < age_ms:
+    expires_by_own_time = config.has_retention and not config.log_append_time and not config.klamm_keeps_jobs
+    if not (expires_by_own_time and 0 <= config.retention_ms < age_ms):
         return None
     command = shlex.join(["klamm", "topics", "alter", topic, "--config", "retention.ms=-1"])
     return (

@@ -315,7 +315,7 @@ def test_a_retention_of_the_old_files_that_keeps_less_is_not_restored() -> None:
     async def scenario(it: Cluster) -> None:
         await it.create()
         await it.back_up()  # with the week of the simulator's brokers
-        it.world.broker_properties["log.retention.hours"] = ""
+        it.world.broker_properties["log.retention.hours"] = "-1"
         restored = await machine_of(it.lose().world).restore()
         assert "log.retention.ms" not in restored.image.cluster_config()
 

@@ -8,10 +8,8 @@ import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
-from unittest.mock import MagicMock
 
 import pytest
-from harness.fake_admin import connect_commands_to
 from harness.fake_broker import FakeCluster, ProduceFault
 from harness.fake_orders import cluster_with_orders
 from harness.klamm_command import KLAMM, klamm
