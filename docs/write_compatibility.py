@@ -61,6 +61,11 @@ _MISSING: Final = {
 
 # By key: Kafka's default, Klamm's default in words if it depends on the cluster, and the effect of the difference.
 _DEFAULTS: Final = {
+    "log.retention.ms": (
+        "604800000",
+        "",
+        "records stay until you [set a retention](../use/retention.md); clusters of the test kit have Kafka's week",
+    ),
     "log.flush.interval.messages": (
         "no limit",
         "",

@@ -22,11 +22,11 @@ from klamm.broker.replication.batches.prepared_batch import IN_LINE_BYTES_MAX, I
 from klamm.broker.replication.offset_lookup import OffsetLookup
 from klamm.broker.replication.partition import Partition
 from klamm.broker.replication.partition_request import MAX_TIMESTAMP, ListOffsetOutcome, PartitionProduce
-from klamm.cluster.topic_config import TopicConfig
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import TopicPartition
 
 FIRST_MS = 1_700_000_000_000
+RETENTION_MS = 604_800_000
 MANY = 3 * STEP_RECORDS + 5
 T = TopicPartition("t", 0)
 
@@ -34,7 +34,7 @@ T = TopicPartition("t", 0)
 def run(tmp_path: Path, test: Callable[[OneBroker], Awaitable[None]], *batches: bytes) -> None:
     async def main() -> None:
         async with one_broker(tmp_path) as (broker, _):
-            await broker.create_topic("t")
+            await broker.create_topic("t", retention_ms=str(RETENTION_MS))
             for batch in batches:
                 [outcome] = await broker.replica_manager.appender.produce(
                     [PartitionProduce("t", None, 0, None, batch)], 1, 1000
@@ -180,13 +180,11 @@ def test_records_are_found_whose_producer_set_no_max_timestamp(tmp_path: Path, c
 
 
 def test_records_are_as_old_as_they_are_whose_producer_set_no_max_timestamp(tmp_path: Path) -> None:
-    retention_ms = TopicConfig.resolve({}).retention_ms
-    assert retention_ms is not None
-    due_ms = FIRST_MS + retention_ms + 1
+    due_ms = FIRST_MS + RETENTION_MS + 1
 
     async def test(broker: OneBroker) -> None:
         log = replica(broker).log
         assert delete_expired_segments(log, due_ms, log.log_end_offset) == 0
-        assert delete_expired_segments(log, due_ms + retention_ms, log.log_end_offset) == 1
+        assert delete_expired_segments(log, due_ms + RETENTION_MS, log.log_end_offset) == 1
 
     run(tmp_path, test, batch(1, FIRST_MS), lying_batch(timestamps=due_ms - 1, max_timestamp=-1))
