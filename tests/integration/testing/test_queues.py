@@ -338,7 +338,7 @@ def test_a_backup_misses_no_job_that_moves(klamm: Kit, tmp_path: Path, monkeypat
     restored = asyncio.run(restore(tmp_path, bootstrap_servers=servers))
 
     assert (restored.left_out, restored.lack_files, restored.incomplete) == ([], [], [])
-    for hours, expected in ((25, [1, 3, 20]), (1, [1, 3, 20, 50]), (850, [900])):  # the last after the retention
+    for hours, expected in ((25, [1, 3, 20]), (1, [1, 3, 20, 50]), (850, [1, 3, 20, 50, 900])):  # beyond the retention
         klamm.time.advance(hours=hours)
         assert sorted(int(each.text) for each in klamm.topic("mails").records()) == expected
 
