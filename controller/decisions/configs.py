@@ -67,6 +67,9 @@ NEAREST_KEYS_MAX: Final = 10
 
 _OPERATIONS: Final = frozenset(command_pb2.AlterConfigOperation.values())
 _NAME_LENGTH_MAX: Final = 1_000
+_SCHEMAS_TOPIC: Final = "_schemas"
+_POLICY: Final = "cleanup.policy"
+_LIFETIME_KEYS: Final = frozenset({_POLICY, "retention.ms", "retention.bytes", "delete.retention.ms"})
 _DEFAULT_POLICY: Final = "log.cleanup.policy"
 _NO_CLIENT_METRICS: Final = ItemError(
     ErrorCode.INVALID_REQUEST,
@@ -171,10 +174,15 @@ def _changes(
         if isinstance(value, ItemError):
             return value
         wanted[config.name] = value
+    keeps_lifetime = _keeps_lifetime(image, resource)
+    if keeps_lifetime and _POLICY in wanted and not _is_compact_or_same(wanted[_POLICY], stored.get(_POLICY)):
+        message = f"{resource.resource_name!r} holds state that must not expire, so it needs {_POLICY}=compact"
+        return ItemError(ErrorCode.INVALID_CONFIG, message)
     if resource.replace:
         # Tools do not know the marks, and must not promote a copy or release its delayed records by accident.
         kept = TOPIC_MARKS if image.metadata_version >= KEPT_MARKS_VERSION else ADMINISTRATOR_SETTINGS
-        wanted |= dict.fromkeys(stored.keys() - wanted.keys() - kept)
+        lifetime = _LIFETIME_KEYS if keeps_lifetime else frozenset()
+        wanted |= dict.fromkeys(stored.keys() - wanted.keys() - kept - lifetime)
     for name, author_key in AUTHOR_KEYS.items():
         copied_author = wanted.pop(author_key, None)  # it changes only with its setting
         if name in wanted:
@@ -207,6 +215,18 @@ def _changes(
         changed = [name for name in SIZE_LIMITS if name in wanted and wanted[name] != stored.get(name)]
         records += [config_record(CONFIG_RESOURCE_TOPIC, inbox, name, wanted[name]) for name in changed]
     return records
+
+
+def _keeps_lifetime(image: MetadataImage, resource: command_pb2.AlterConfigsResource) -> bool:
+    """Returns True for the topics of the coordinators, and for the registry's topic if it is compacted."""
+    if resource.resource_type != CONFIG_RESOURCE_TOPIC or image.metadata_version < RECORDED_DECISIONS_VERSION:
+        return False
+    name = resource.resource_name
+    return is_internal_topic(name) or (name == _SCHEMAS_TOPIC and image.topic_config(name).compacted)
+
+
+def _is_compact_or_same(policy: str | None, stored: str | None) -> bool:
+    return policy == stored or list(_words(policy or "")) == ["compact"]
 
 
 def _within_count(

@@ -340,3 +340,26 @@ def test_the_note_of_a_restore_changes_nothing_until_a_stopping_broker_has_left_
     cluster.shut_down(2)
     assert not cluster.send(command).response.error_code
     assert cluster.partition("restored").leader_epoch > id_floor(restored_ms)
+
+
+@pytest.mark.parametrize("name", ["__consumer_offsets", "__transaction_state", "_schemas"])
+def test_the_clusters_own_topics_stay_compacted(name: str) -> None:
+    cluster = cluster_of(1)
+    cluster.create_topic(name, 1, 1, cleanup_policy="compact", retention_ms="-1", segment_bytes="2000000")
+    for policy in ("delete", "compact,delete", None):
+        assert cluster.configure(name, cleanup_policy=policy).error_code == ErrorCode.INVALID_CONFIG
+    resource = {"resource_type": TOPIC, "resource_name": name, "replace": True}
+    cluster.run(incremental_alter_configs={"resources": [resource]})
+    assert cluster.image.topic_overrides(name) == {"cleanup.policy": "compact", "retention.ms": "-1"}
+
+
+@pytest.mark.parametrize("name", ["__consumer_offsets", "_schemas"])
+def test_a_policy_that_was_changed_at_an_earlier_level_can_be_set_back(name: str) -> None:
+    cluster = cluster_of(1)
+    newest = cluster.image.metadata_version
+    cluster.state = replace(cluster.state, image=replace(cluster.image, metadata_version=KEPT_MARKS_VERSION))
+    cluster.create_topic(name, 1, 1, cleanup_policy="compact")
+    assert cluster.configure(name, cleanup_policy="delete").error_code == ErrorCode.NONE
+    cluster.state = replace(cluster.state, image=replace(cluster.image, metadata_version=newest))
+    assert cluster.configure(name, retention_ms="-1").error_code == ErrorCode.NONE
+    assert cluster.configure(name, cleanup_policy="compact").error_code == ErrorCode.NONE
