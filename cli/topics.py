@@ -98,7 +98,7 @@ def create_topic(
         typer.Option(
             "--replication-factor",
             "-r",
-            help="The number of replicas of each partition. Default: 3, or the number of brokers if there are fewer.",
+            help="The number of replicas of each partition. Default: the cluster's default.replication.factor.",
         ),
     ] = None,
     config: Configs = None,

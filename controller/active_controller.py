@@ -50,6 +50,7 @@ from .decisions.file_settings import file_records
 from .decisions.limits import ENTRIES_PER_COMMAND_MAX
 from .decisions.reassignment import is_target_damaged
 from .decisions.security import SECRET_BYTES
+from .decisions.topics import with_replication_advice
 from .history_check import HistoryCheck
 from .mutation_quota import FREE, MutationQuota
 from .proposer import Proposer
@@ -217,6 +218,8 @@ class ActiveController:
             response = await self._propose_past_shutdowns(command, timeout_ms)
         if kind == "unregister_broker" and not response.error_code:
             await self._publish_file_settings()
+        if kind == "create_topics":
+            response = with_replication_advice(command.create_topics, response, self.image)
         pause_ms = charge.settle(response, self._clock.monotonic_ms())
         response.throttle_time_ms = charge.refused_ms if command.refuses_excess else pause_ms
         return response

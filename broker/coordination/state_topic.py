@@ -39,6 +39,7 @@ class StateTopicConfig:
     partition_count: int
     replication_factor: int | None  # None: 3, or as many as there are brokers
     configs: Mapping[str, str]
+    replication_setting: str = "its replication factor"  # for the log
 
 
 class StateTopic:
@@ -92,6 +93,8 @@ class StateTopic:
             code, message = ErrorCode.of(created.error_code), created.error_message
         if code in (ErrorCode.NONE, ErrorCode.TOPIC_ALREADY_EXISTS):
             return ErrorCode.NONE
+        if code is ErrorCode.INVALID_REPLICATION_FACTOR:
+            message += f" Start the missing brokers, or lower {config.replication_setting}."
         self._retry_at_ms = self._clock.monotonic_ms() + _RETRY_MS
         logger.warning("state_topic_not_created topic=%s error=%s message=%s", self.name, code.name, message)
         return ErrorCode.COORDINATOR_NOT_AVAILABLE

@@ -16,6 +16,7 @@ def offsets_topic_config(config: GroupConfig) -> StateTopicConfig:
         name=OFFSETS_TOPIC,
         partition_count=config.offsets_topic_num_partitions,
         replication_factor=config.offsets_topic_replication_factor,
+        replication_setting="offsets.topic.replication.factor",
         configs={
             "cleanup.policy": "compact",
             "compression.type": "producer",

@@ -7,6 +7,7 @@ change, so that the next request to this broker sees it.
 from __future__ import annotations
 
 import asyncio
+import logging
 import uuid
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass, field
@@ -22,6 +23,8 @@ from ...transport.background import start_task
 from .config_changes import ConfigChanges, names_dead_letter_topic
 from .config_description import ConfigDescriber
 from .controller_client import ControllerClient
+
+logger = logging.getLogger(__name__)
 
 TIMEOUT_MS_MAX: Final = 300_000
 AUTO_CREATE_TIMEOUT_MS: Final = 5_000
@@ -138,6 +141,10 @@ class AdminCommands:
         command = Command(create_topics=CreateTopicsCommand(topics=creatable), refuses_excess=True)
         sign(command)
         response = await self.submit(command, AUTO_CREATE_TIMEOUT_MS)
+        for topic in response.create_topics.topics:
+            if topic.error_code == ErrorCode.INVALID_REPLICATION_FACTOR:  # the client only sees an unknown topic
+                logger.warning("topic_not_created topic=%s message=%s", topic.name, topic.error_message)
+                break
         return response.error_code != ErrorCode.REQUEST_TIMED_OUT
 
 

@@ -76,7 +76,7 @@ class TransactionConfig:
         None,
         parse_int(minimum=1, maximum=2**15 - 1),
         "The replication factor of __transaction_state. It takes effect when the topic is created. Default: 3, or "
-        "the number of brokers if there are fewer.",
+        "the number of brokers if there are fewer, but see [nodes with both roles](#default-replication-factors).",
     )
     topic_min_isr: int | None = setting(
         "transaction.state.log.min.isr",

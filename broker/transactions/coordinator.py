@@ -77,6 +77,7 @@ def transactions_topic_config(config: TransactionConfig) -> StateTopicConfig:
         partition_count=config.topic_num_partitions,
         replication_factor=config.topic_replication_factor,
         configs=configs,
+        replication_setting="transaction.state.log.replication.factor",
     )
 
 

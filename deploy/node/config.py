@@ -24,6 +24,7 @@ from ...cluster.settings.node_config import (
     without_process_roles,
 )
 from ...cluster.settings.unknown_keys import declared_only
+from ...cluster.topic_config import default_replication_factor
 from ...controller.config import CONTROLLER_DEFINITION, LISTENER_NAME, VOTERS, ControllerConfig
 from ...proto.errors import KafkaConfigurationError
 from ...proto.identifiers import BrokerId
@@ -31,6 +32,12 @@ from ...transport.node_network import NodeNetwork
 
 _DEFINITION: Final = ConfigDefinition(
     {**CONTROLLER_DEFINITION.keys, **BROKER_DEFINITION.keys}.values(), prefixes=BROKER_DEFINITION.prefixes
+)
+
+_REPLICATION_FACTORS: Final = (
+    "default.replication.factor",
+    "offsets.topic.replication.factor",
+    "transaction.state.log.replication.factor",
 )
 
 
@@ -90,6 +97,8 @@ class CombinedConfig:
         translation = from_kafka(without_process_roles(properties, "klamm.deploy.node"), roles, errors)
         properties = declared_only(translation.properties, _DEFINITION, errors)
         remarks = (*translation.remarks, *errors.take_remarks())
+        if VOTERS.name in properties:
+            properties = {**_replication_defaults(properties[VOTERS.name]), **properties}
         of_controller = _of(CONTROLLER_DEFINITION, properties, for_controller=True)
         controller = errors.result(lambda: ControllerConfig.from_properties(of_controller, errors))
         of_broker = _of(BROKER_DEFINITION, properties, for_controller=False)
@@ -110,6 +119,19 @@ class CombinedConfig:
             )
         check_ports(len(broker.worker_ids) + 1, broker.ports, {LISTENER_NAME: controller.listen.port})
         return config
+
+
+def _replication_defaults(voters: str) -> dict[str, str]:
+    """Returns the replication factors for a file that sets none: the number of voters, up to three.
+
+    The number of registered brokers would be too small while a node is late at the first start. A single voter cannot
+    be late, and a factor of 1 would keep replicas off the brokers that join it.
+    """
+    try:
+        factor = default_replication_factor(len(parse_voters(voters)))
+    except ValueError:  # the controller's settings report that
+        return {}
+    return dict.fromkeys(_REPLICATION_FACTORS, str(factor)) if factor > 1 else {}
 
 
 def _of(definition: ConfigDefinition, properties: Mapping[str, str], *, for_controller: bool) -> dict[str, str]:

@@ -78,3 +78,19 @@ def test_the_error_of_an_invalid_file_names_the_mistake(text: str, message: str)
 def test_a_file_that_is_not_there(tmp_path: Path) -> None:
     with pytest.raises(KafkaConfigurationError, match="cannot read"):
         CombinedConfig.load(tmp_path / "nowhere")
+
+
+@pytest.mark.parametrize(("voters", "factor"), [(1, None), (2, 2), (3, 3), (5, 3)])
+def test_the_replication_factors_default_to_the_number_of_voters(voters: int, factor: int | None) -> None:
+    quorum = ",".join(f"{number}@127.0.0.1:{9291 + number}" for number in range(1, voters + 1))
+    config = CombinedConfig.parse(FILE.replace("1@127.0.0.1:9292,2@127.0.0.1:9293,3@127.0.0.1:9294", quorum))
+    assert config.broker.groups.offsets_topic_replication_factor == factor
+    assert config.broker.transactions.topic_replication_factor == factor
+    for role in (config.broker, config.controller):
+        assert role.cluster_wide.get("default.replication.factor") == (factor and str(factor))
+
+
+def test_a_replication_factor_in_the_file_takes_precedence_over_the_voters() -> None:
+    config = CombinedConfig.parse(FILE + "default.replication.factor=1\n")
+    assert config.controller.cluster_wide["default.replication.factor"] == "1"
+    assert config.broker.groups.offsets_topic_replication_factor == 3
