@@ -54,6 +54,15 @@ _STATES: Final = (
 )
 _READER: Final = ("member", "host", "client id")
 """Columns that are left out if the group has no members."""
+_NAMES_SHOWN_MAX: Final = 10
+_EmptyFor = Annotated[
+    str | None,
+    typer.Option(
+        "--empty-for",
+        metavar="DURATION",
+        help="All groups that have had neither a member nor a commit for this long, such as 30d. Leaves out queues.",
+    ),
+]
 
 
 @commands.command("list")
@@ -63,18 +72,22 @@ def list_groups(
         list[str] | None,
         typer.Option("--state", help="Show only groups in this state, such as Stable or Empty. Can be repeated."),
     ] = None,
+    empty_for: _EmptyFor = None,
     bootstrap_servers: BootstrapServers = None,
     as_json: Json = False,
 ) -> None:
     """List the groups and their states."""
     states = [parse_state(text, _STATES) for text in state or ()]
+    empty_for_ms = _empty_for_ms(empty_for)
     with connected_admin(bootstrap_servers) as admin:
-        groups = admin.list_consumer_groups(states)
+        groups = admin.list_consumer_groups(states, empty_for_ms=empty_for_ms)
     if as_json:
         print_json([group._asdict() for group in groups])
     elif groups:
         rows = [(group.group_id, group.state, group.type, group.protocol_type or None) for group in groups]
         print_table(("group", "state", "type", "protocol type"), rows)
+    elif empty_for_ms:
+        print("No group has been empty for that long.")
     else:
         print("There are no groups." if not states else f"There are no groups in state {' or '.join(states)}.")
 
@@ -237,17 +250,50 @@ def delete_offsets(
 @commands.command("delete")
 @client_errors()
 def delete_groups(
-    groups: Annotated[list[str], typer.Argument(help="The groups to delete.", autocompletion=complete_group)],
+    groups: Annotated[
+        list[str] | None, typer.Argument(help="The groups to delete.", autocompletion=complete_group)
+    ] = None,
+    empty_for: _EmptyFor = None,
     yes: Yes = False,
     bootstrap_servers: BootstrapServers = None,
 ) -> None:
     """Delete empty groups with their offsets and settings."""
+    if bool(groups) == (empty_for is not None):
+        raise typer.BadParameter("name the groups to delete, or use --empty-for, but not both")
+    if not groups:
+        _delete_empty_groups(_empty_for_ms(empty_for), bootstrap_servers, yes=yes)
+        return
     what = f"group{'s' if len(groups) > 1 else ''} {', '.join(groups)}"
     with connected_admin(bootstrap_servers) as admin, suggesting(groups, lambda: _names(admin)):
         check_deletion("group", groups, lambda: _names(admin))
         confirm(f"Delete {what} with all offsets and settings", bootstrap_servers, yes=yes)
         admin.delete_consumer_groups(groups)
     say(f"Deleted {what} on {cluster_at(bootstrap_servers)}.")
+
+
+def _delete_empty_groups(empty_for_ms: int, bootstrap_servers: str | None, *, yes: bool) -> None:
+    with connected_admin(bootstrap_servers) as admin:
+        names = [group.group_id for group in admin.list_consumer_groups(complete=True, empty_for_ms=empty_for_ms)]
+        if not names:
+            say("No group has been empty for that long.")
+            return
+        shown = ", ".join(names[:_NAMES_SHOWN_MAX]) + (", ..." if len(names) > _NAMES_SHOWN_MAX else "")
+        what = f"{count_of(len(names), 'group')} ({shown})"
+        confirm(f"Delete {what} with all offsets and settings", bootstrap_servers, yes=yes)
+        deleted = admin.delete_empty_consumer_groups(names, empty_for_ms)
+    say(f"Deleted {count_of(len(deleted), 'group')} on {cluster_at(bootstrap_servers)}.")
+
+
+def _empty_for_ms(text: str | None) -> int:
+    """Reads --empty-for. The result is 0 only if the option is not given."""
+    if text is None:
+        return 0
+    if text.strip().isdecimal():  # somebody who means 30 days must not get 30 ms
+        raise typer.BadParameter(f"{text!r} needs a unit, as in 30d", param_hint="--empty-for")
+    duration_ms = _duration_ms(text, "--empty-for")
+    if not 0 < duration_ms < 2**63:
+        raise typer.BadParameter(f"{text!r} must be a positive duration, such as 30d", param_hint="--empty-for")
+    return duration_ms
 
 
 def parse_reset(given: dict[str, Any]) -> OffsetReset:
@@ -271,13 +317,13 @@ def parse_reset(given: dict[str, Any]) -> OffsetReset:
         case "shift-by":
             return OffsetReset(shift=value)
         case "by-duration":
-            return OffsetReset(timestamp=max(0, int(time.time() * 1000) - _duration_ms(value)))
+            return OffsetReset(timestamp=max(0, int(time.time() * 1000) - _duration_ms(value, "--by-duration")))
         case "to-datetime":
             return OffsetReset(timestamp=parse_time(value, "--to-datetime"))
     return OffsetReset()
 
 
-def _duration_ms(text: str) -> int:
+def _duration_ms(text: str, option: str) -> int:
     with suppress(ValueError):
         return parse_duration_ms(text)
     try:
@@ -285,7 +331,7 @@ def _duration_ms(text: str) -> int:
     except ValueError:
         raise typer.BadParameter(
             f"{text!r} must be a duration such as 90m or 7d, or in ISO 8601, such as PT1H30M",
-            param_hint="--by-duration",
+            param_hint=option,
         ) from None
 
 

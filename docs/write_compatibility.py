@@ -80,9 +80,10 @@ _DEFAULTS: Final = {
     ),
     "default.replication.factor": (
         "1",
-        "3, or the number of brokers if there are fewer",
+        "3, or the number of [voters or brokers](configuration.md#default-replication-factors) if there are fewer",
         "new topics have three replicas by default",
     ),
+    "offsets.retention.minutes": ("10080", "", "a group keeps its committed offsets until you delete it"),
     "replica.lag.time.max.ms": (
         "30000",
         "",

@@ -3042,6 +3042,9 @@ class ListGroupsRequest(_message.Message):
 
     STATES_FIELD_NUMBER: _builtins.int
     TYPES_FIELD_NUMBER: _builtins.int
+    EMPTY_FOR_MS_FIELD_NUMBER: _builtins.int
+    empty_for_ms: _builtins.int
+    """only groups that have had neither a member nor a commit for this long; 0: all"""
     @_builtins.property
     def states(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """"Stable", "Empty" ...; none: all"""
@@ -3055,10 +3058,11 @@ class ListGroupsRequest(_message.Message):
         *,
         states: _abc.Iterable[_builtins.str] | None = ...,
         types: _abc.Iterable[_builtins.str] | None = ...,
+        empty_for_ms: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["states", b"states", "types", b"types"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["empty_for_ms", b"empty_for_ms", "states", b"states", "types", b"types"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -3100,8 +3104,11 @@ class ListGroupsResponse(_message.Message):
     GROUPS_FIELD_NUMBER: _builtins.int
     SERVED_PARTITIONS_FIELD_NUMBER: _builtins.int
     PARTITION_COUNT_FIELD_NUMBER: _builtins.int
+    EMPTY_FOR_MS_FIELD_NUMBER: _builtins.int
     error_code: _builtins.int
     partition_count: _builtins.int
+    empty_for_ms: _builtins.int
+    """as in the request; 0 from a broker that does not know that filter"""
     @_builtins.property
     def groups(self) -> _containers.RepeatedCompositeFieldContainer[Global___ListedGroup]: ...
     @_builtins.property
@@ -3115,10 +3122,11 @@ class ListGroupsResponse(_message.Message):
         groups: _abc.Iterable[Global___ListedGroup] | None = ...,
         served_partitions: _abc.Iterable[_builtins.int] | None = ...,
         partition_count: _builtins.int = ...,
+        empty_for_ms: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["error_code", b"error_code", "groups", b"groups", "partition_count", b"partition_count", "served_partitions", b"served_partitions"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["empty_for_ms", b"empty_for_ms", "error_code", b"error_code", "groups", b"groups", "partition_count", b"partition_count", "served_partitions", b"served_partitions"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -3248,16 +3256,20 @@ class DeleteGroupsRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     GROUP_IDS_FIELD_NUMBER: _builtins.int
+    EMPTY_FOR_MS_FIELD_NUMBER: _builtins.int
+    empty_for_ms: _builtins.int
+    """a group that has been empty for a shorter time gets NON_EMPTY_GROUP"""
     @_builtins.property
     def group_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     def __init__(
         self,
         *,
         group_ids: _abc.Iterable[_builtins.str] | None = ...,
+        empty_for_ms: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["group_ids", b"group_ids"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["empty_for_ms", b"empty_for_ms", "group_ids", b"group_ids"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -196,13 +196,13 @@ class ClientGroups:
     # --- lists, descriptions, deletion -----------------------------------------------------------------------
 
     async def list_groups(
-        self, states: Collection[str], types: Collection[str], served: set[int] | None = None
+        self, states: Collection[str], types: Collection[str], served: set[int] | None = None, empty_for_ms: int = 0
     ) -> tuple[ErrorCode, list[ListedGroup]]:
         """Lists the groups that the client may see.
 
         A client with Describe on the cluster sees all groups. Others see those that they may describe.
         """
-        error, groups = await self._groups.list_groups(states, types, served)
+        error, groups = await self._groups.list_groups(states, types, served, empty_for_ms)
         client = self._client
         if client.is_free or client.may(Operation.DESCRIBE, ResourceType.CLUSTER, audited=False):
             return error, groups
@@ -277,11 +277,12 @@ class ClientGroups:
             return group
         return DescribedConsumerGroup(group.group_id, _TOPIC, _TOPIC.message)
 
-    async def delete_groups(self, group_ids: Sequence[str]) -> list[ErrorCode]:
+    async def delete_groups(self, group_ids: Sequence[str], empty_for_ms: int = 0) -> list[ErrorCode]:
         refused = {
             group_id: error for group_id in group_ids if (error := self._client.group_error(Operation.DELETE, group_id))
         }
-        errors = iter(await self._groups.delete_groups([group_id for group_id in group_ids if group_id not in refused]))
+        allowed = [group_id for group_id in group_ids if group_id not in refused]
+        errors = iter(await self._groups.delete_groups(allowed, empty_for_ms))
         return [refused[group_id] if group_id in refused else next(errors) for group_id in group_ids]
 
 

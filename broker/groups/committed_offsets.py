@@ -8,11 +8,11 @@ high watermark reaches that offset.
 Offsets that were committed in a transaction wait for its end (`WaitingCommits`). The marker that commits it makes
 them changes like all others, at the place of the marker.
 
-Expiry follows KIP-211. The offsets of a group expire together, one retention time after the group became empty. In a
-group that never had members, or for a topic that no member reads any more, each offset expires one retention time after
-its own commit. Unlike in Kafka, this also holds for an offset that is committed when the group is already empty:
-somebody has reset it, and should find it there. No offset expires while a newer one waits for its transaction, nor does
-its group (KAFKA-19163): the tombstone would delete that one, too.
+Offsets expire only if a retention is set, and then by KIP-211. The offsets of a group expire together, one retention
+time after the group became empty. In a group that never had members, or for a topic that no member reads any more, each
+offset expires one retention time after its own commit. Unlike in Kafka, this also holds for an offset that is committed
+when the group is already empty: somebody has reset it, and should find it there. No offset expires while a newer one
+waits for its transaction, nor does its group (KAFKA-19163): the tombstone would delete that one, too.
 
 An offset belongs to a topic id, not to a name. It is outdated if its topic was deleted, even if a new topic has the
 name. An outdated offset is no longer shown, and the next expiry writes its tombstone.
@@ -222,6 +222,10 @@ class CommittedOffsets:
         if group_id in self._waiting:
             return True
         return bool(self._committed.get(group_id) if group_id not in self._newest else self.latest(group_id))
+
+    def has_waiting(self, group_id: str) -> bool:
+        """Returns True if an offset of the group waits for its transaction."""
+        return group_id in self._waiting
 
     def group_ids(self) -> list[str]:
         """Returns all groups that have offsets, or may have."""

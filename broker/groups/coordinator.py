@@ -195,6 +195,10 @@ class GroupCoordinator(Coordinator["GroupShard"]):
         """Returns the group's shard, or an error if the shard cannot serve requests. Test clusters use this."""
         return self._shard(group_id)
 
+    def age_groups(self, added_age_ms: Callable[[int], int]) -> None:
+        """Makes empty groups older than the clock says, as in `ExpiryRule`. Test clusters use this."""
+        self._context.added_age_ms = added_age_ms
+
     # --- the classic protocol ---
 
     async def join(self, request: JoinRequest) -> JoinResult:
@@ -415,6 +419,27 @@ class GroupCoordinator(Coordinator["GroupShard"]):
             for entry in tuple(shard.entries.values()):
                 yield entry.machine
 
+    def group_count(self) -> int:
+        """Returns how many groups this broker coordinates."""
+        return sum(len(shard.entries) for shard in self._active_shards())
+
+    def recent_groups(self) -> Iterator[Group]:
+        """Like `groups`, but leaves out the dormant ones (`shard.py`)."""
+        for shard in self._active_shards():
+            for entry in shard.recent_entries():
+                yield entry.machine
+
+    def is_dormant(self, group_id: str) -> bool:
+        """Returns True if this broker coordinates the group, and it is dormant."""
+        shard = self._shard(group_id)
+        return not isinstance(shard, ErrorCode) and shard.is_dormant(group_id)
+
+    def share_groups(self) -> Iterator[Group]:
+        """Like `groups`, but yields only the share groups."""
+        for shard in self._active_shards():
+            for entry in tuple(shard.share_groups.values()):
+                yield entry.machine
+
     def groups_with_members(self) -> Iterator[tuple[Group, OffsetsOfGroup]]:
         """Yields the groups that have members, with their committed offsets. They may change during the iteration."""
         for shard in self._active_shards():
@@ -431,27 +456,30 @@ class GroupCoordinator(Coordinator["GroupShard"]):
         return shard.offsets.committed(group_id)
 
     def committed_offsets(self) -> Iterator[tuple[str, OffsetsOfGroup]]:
-        """Yields the committed offsets of this broker's groups, including groups that consist only of offsets."""
+        """Yields the committed offsets of the groups that are not dormant, even if they have never had members."""
         for shard in self._active_shards():
             shard.settle_offsets()
-            for group_id in shard.offsets.group_ids():
-                yield group_id, shard.offsets.committed(group_id)
+            for entry in shard.recent_entries():
+                yield entry.key, shard.offsets.committed(entry.key)
 
     async def list_groups(
-        self, states: Collection[str], types: Collection[str], served: set[int] | None = None
+        self, states: Collection[str], types: Collection[str], served: set[int] | None = None, empty_for_ms: int = 0
     ) -> tuple[ErrorCode, list[ListedGroup]]:
         """Lists the groups that this broker coordinates, filtered by state and type. An empty filter allows all.
 
         The error is COORDINATOR_LOAD_IN_PROGRESS while any shard is still loading.
 
         :param served: a set that receives the numbers of the `__consumer_offsets` partitions that the list covers
+        :param empty_for_ms: if it is not 0, only groups that have been empty for this long are listed
         """
         if self._down:
             return ErrorCode.COORDINATOR_NOT_AVAILABLE, []
         wanted_states = {state.lower() for state in states}
         wanted_types = {kind.lower() for kind in types}
         shards = dict(self._shards)
-        results = await ask_each(tuple(shards.values()), lambda shard: list_shard(shard, wanted_states, wanted_types))
+        results = await ask_each(
+            tuple(shards.values()), lambda shard: list_shard(shard, wanted_states, wanted_types, empty_for_ms)
+        )
         groups: list[ListedGroup] = []
         for number, (error, listed) in zip(shards, results, strict=True):
             if error not in (ErrorCode.NONE, ErrorCode.NOT_COORDINATOR):
@@ -479,19 +507,29 @@ class GroupCoordinator(Coordinator["GroupShard"]):
 
         return await ask_each(group_ids, describe)
 
-    async def delete_groups(self, group_ids: Sequence[str]) -> list[ErrorCode]:
-        """Deletes groups that have no members, together with their offsets and settings."""
+    async def delete_groups(self, group_ids: Sequence[str], empty_for_ms: int = 0) -> list[ErrorCode]:
+        """Deletes groups that have no members, together with their offsets and settings.
+
+        :param empty_for_ms: a group that has been empty for a shorter time gets NON_EMPTY_GROUP
+        """
         if group_ids:  # their settings may just have been changed through another broker
             await self._refresh.wait_briefly()
-        return await ask_each(group_ids, self._delete_group)
+        return await ask_each(group_ids, lambda group_id: self._delete_group(group_id, empty_for_ms))
 
-    async def _delete_group(self, group_id: str) -> ErrorCode:
+    async def _delete_group(self, group_id: str, empty_for_ms: int) -> ErrorCode:
         """Deletes one group.
 
         A group that has only settings is deleted too, so a retry completes a deletion that was interrupted.
         """
         shard = self._shard(group_id)
-        error = shard if isinstance(shard, ErrorCode) else await self.share_offsets.delete_group(shard, group_id)
+        if isinstance(shard, ErrorCode):
+            return shard
+        if empty_for_ms:
+            shard.queue.flush()  # a queued commit keeps the group
+            entry = shard.entries.get(group_id)
+            if entry is not None and not shard.has_been_empty_for(entry, empty_for_ms):
+                return ErrorCode.NON_EMPTY_GROUP
+        error = await self.share_offsets.delete_group(shard, group_id)
         settings = self._image.group_overrides(group_id)
         if error not in (ErrorCode.NONE, ErrorCode.GROUP_ID_NOT_FOUND) or not settings:
             return error

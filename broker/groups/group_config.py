@@ -20,6 +20,7 @@ from enum import StrEnum
 from typing import Final
 
 from ...cluster.group_settings import ASSIGNMENT_INTERVAL_DEFAULT
+from ...cluster.settings.deleting import UNLIMITED_MINUTES
 from ...cluster.settings.node_config import ConfigValues, parse_int
 from ...cluster.settings.setting import build, key_of, section, setting
 from ...proto.errors import KafkaConfigurationError
@@ -80,6 +81,13 @@ def _parse_migration_policy(text: str) -> MigrationPolicy:
         return MigrationPolicy(text.strip().lower())
     except ValueError:
         raise ValueError(f"must be one of {', '.join(policy.value for policy in MigrationPolicy)}") from None
+
+
+def _parse_retention_minutes(text: str) -> int:
+    minutes = parse_int(minimum=-1, maximum=_INT_MAX)(text)
+    if minutes == 0:
+        raise ValueError("must be at least 1, or -1 to keep offsets until they are deleted")
+    return minutes
 
 
 @dataclass(frozen=True, slots=True)
@@ -222,11 +230,11 @@ class GroupConfig:
     )
     offsets_retention_ms: int = setting(
         "offsets.retention.minutes",
-        10_080,
-        parse_int(minimum=1, maximum=_INT_MAX),
+        -1,
+        _parse_retention_minutes,
         "How long committed offsets are kept after their group has lost its last member, or, in a group without "
-        "members, after the commit.",
-        convert=lambda minutes: minutes * _MINUTE_MS,
+        "members, after the commit. With -1, they are kept until you delete them.",
+        convert=lambda minutes: (UNLIMITED_MINUTES if minutes == -1 else minutes) * _MINUTE_MS,
     )
     offsets_retention_check_interval_ms: int = setting(
         "offsets.retention.check.interval.ms",
@@ -251,7 +259,7 @@ class GroupConfig:
         None,
         parse_int(minimum=1, maximum=2**15 - 1),
         "The replication factor of __consumer_offsets. It takes effect when the topic is created. Default: 3, or the "
-        "number of brokers if there are fewer.",
+        "number of brokers if there are fewer, but see [nodes with both roles](#default-replication-factors).",
     )
     offsets_topic_segment_bytes: int = setting(
         "offsets.topic.segment.bytes",

@@ -28,8 +28,12 @@ _STATES: Final = {
 
 
 def group_families(groups: GroupCoordinator, end_offset_of: EndOffsetOf) -> Iterator[Family]:
-    """Yields metrics with a sample for each group, and for each partition of which it has committed an offset."""
-    states = Counter(group.state for group in groups.groups())
+    """Yields metrics with a sample for each group, and for each partition of which it has committed an offset.
+
+    Groups that have been empty for a week are only counted.
+    """
+    states = Counter(group.state for group in groups.recent_groups())
+    states[GroupState.EMPTY] += groups.group_count() - states.total()
     prefix = "kafka_coordinator_group_groupmetadatamanager_numgroups"
     yield gauge(prefix, "Groups that this broker coordinates.", states.total())
     for name, state in _STATES.items():
@@ -38,7 +42,7 @@ def group_families(groups: GroupCoordinator, end_offset_of: EndOffsetOf) -> Iter
         "kafka_consumergroup_members",
         Kind.GAUGE,
         "Members of the group.",
-        (Sample(group.member_count, label("consumergroup", group.group_id)) for group in groups.groups()),
+        (Sample(group.member_count, label("consumergroup", group.group_id)) for group in groups.recent_groups()),
     )
     yield Family(
         "kafka_consumergroup_current_offset", Kind.GAUGE, "The committed offset of the group.", _offsets(groups)

@@ -24,7 +24,7 @@ class _Limit(NamedTuple):
     advice: str
 
 
-_DELETE_GROUPS: Final = "Delete groups that are no longer needed"
+_DELETE_GROUPS: Final = "Delete unused groups with `klamm groups delete --empty-for 30d`"
 _REUSE_IDS: Final = "Make your programs reuse their transactional ids, lower transactional.id.expiration.ms"
 _CLOSE_CLIENTS: Final = "Close clients that are no longer needed"
 LIMITS: Final = {

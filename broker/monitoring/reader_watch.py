@@ -19,15 +19,13 @@ from ...cluster.problems import Finding
 from ...cluster.process.monitoring.metrics import Family, Sample, gauge, label
 from ...cluster.process.time_slice import TimeSlice
 from ...proto.copies import COPY_OF
-from ...proto.copy_notes import NOTES
-from ...proto.dead_letter_headers import PROGRESS_PREFIX
 from ...proto.identifiers import NONE_ID, TopicPartition
 from ...proto.problems_pb2 import ProblemKind
 from ...proto.turns import in_turns
 from ..groups.committed_offsets import OffsetsOfGroup
 from ..groups.coordinator import GroupCoordinator
 from ..groups.group import Group
-from ..groups.group_request import GroupType
+from ..groups.shard import BOOKMARK_PREFIXES
 from .backlogs import MARKS_PER_LIMIT, Backlogs, Subscription, backlog_message, largest_lags
 from .partition_metrics import labels_of
 from .share_metrics import QueueMetrics
@@ -46,8 +44,6 @@ _PAUSE_SECONDS_PER_OFFSET: Final = 0.002
 _PAUSE_SECONDS_PER_QUEUE_PARTITION: Final = 0.02
 _BACKLOGS_KEPT_MAX: Final = 2 * (STALLS_SHOWN_MAX + 1)
 """As many as are shown, plus those that are left out because they are named as stalls."""
-_BOOKMARK_PREFIXES: Final = (NOTES, PROGRESS_PREFIX)
-"""Klamm's tools keep notes in the offsets of these groups, which no consumer is meant to move."""
 _ANY_GROUP: Final = ""
 """An id that has no settings of its own."""
 _MORE: Final = "More groups {} than the status names. `klamm groups list` and `klamm queues list` show all."
@@ -229,7 +225,7 @@ class ReaderWatch:
         return len(seen)
 
     async def check_backlogs(self) -> tuple[int, int]:
-        """Observes the lag of each group once, also of those without members.
+        """Observes the lag of each group once, also of those that have been empty for less than a week.
 
         Returns the number of all offsets, and the shortest stall.warning.ms of a watched group, or else 0. Without
         any offsets it is the broker's default, so that a round does not follow right after the groups are loaded.
@@ -293,8 +289,8 @@ class ReaderWatch:
         """Finds the topics that were changed after a queue had named them, before a dead letter has to wait."""
         findings: dict[str, Finding] = {}
         time_slice = TimeSlice()
-        for group in self._groups.groups():
-            if group.type is GroupType.SHARE and len(findings) < STALLS_SHOWN_MAX:
+        for group in self._groups.share_groups():
+            if len(findings) < STALLS_SHOWN_MAX:
                 settings = self._groups.settings.of(group.group_id)
                 topic = settings.errors_deadletterqueue_topic_name
                 if topic in self._image().topics and (reason := dead_letter_problem(settings, self._image())):
@@ -317,7 +313,7 @@ class ReaderWatch:
         for group_id, offsets in self._groups.committed_offsets():
             limit_ms = self._groups.settings.of(group_id).stall_warning_ms
             count += len(offsets)
-            is_watched = limit_ms and not group_id.startswith(_BOOKMARK_PREFIXES)
+            is_watched = limit_ms and not group_id.startswith(BOOKMARK_PREFIXES)
             for name in tuple(offsets) if is_watched else ():
                 has_left_topic = group_id in with_members and not with_members[group_id].is_subscribed_to(name.topic)
                 is_copy = self._image().topic_overrides(name.topic).get(COPY_OF)  # `copy_watch.py` covers that
@@ -330,6 +326,8 @@ class ReaderWatch:
         return positions, count
 
     def _has_not_moved(self, reader: Reader, stall: Stall) -> bool:
+        if self._groups.is_dormant(reader.group_id):
+            return False
         offsets = self._groups.offsets_of(reader.group_id)
         if offsets is None or not self._groups.settings.of(reader.group_id).stall_warning_ms:
             return False

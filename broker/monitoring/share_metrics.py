@@ -14,7 +14,6 @@ from ...cluster.process.time_slice import TimeSlice
 from ...proto.problems import retention_warnings
 from ...proto.problems_pb2 import ProblemKind
 from ..groups.coordinator import GroupCoordinator
-from ..groups.group_request import GroupType
 from ..shares.delivery import AcknowledgeType
 from ..shares.partition_manager import SharePartitionManager
 from .partition_metrics import labels_of
@@ -97,9 +96,8 @@ class QueueMetrics:
         """Asks the leaders, updates the metrics and the notices, and returns the answers."""
         members = {}
         time_slice = TimeSlice()
-        for group in self._groups.groups():
-            if group.type is GroupType.SHARE:
-                members[group.group_id] = group.member_count
+        for group in self._groups.share_groups():
+            members[group.group_id] = group.member_count
             await time_slice.pause()
         waiting = iter(members)
         self._known = {group_id: self._known[group_id] for group_id in members if group_id in self._known}
@@ -126,8 +124,7 @@ class QueueMetrics:
         return seen
 
     def families(self) -> Iterator[Family]:
-        groups = self._groups.groups()
-        members = {group.group_id: group.member_count for group in groups if group.type is GroupType.SHARE}
+        members = {group.group_id: group.member_count for group in self._groups.share_groups()}
         if not members:
             return
         rows = [row for group_id in members for row in self._known.get(group_id, {}).items()]

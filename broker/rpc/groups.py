@@ -299,11 +299,13 @@ class GroupCalls(broker_pb2_grpc.BrokerServicer):
         self, request: broker_pb2.ListGroupsRequest, context: Context
     ) -> broker_pb2.ListGroupsResponse:
         served: set[int] = set()
-        error, groups = await self._parts.seen_by(context).groups.list_groups(request.states, request.types, served)
+        access = self._parts.seen_by(context).groups
+        error, groups = await access.list_groups(request.states, request.types, served, request.empty_for_ms)
         offsets_topic = self._image().topics.get(OFFSETS_TOPIC)
         return broker_pb2.ListGroupsResponse(
             error_code=error,
             served_partitions=sorted(served),
+            empty_for_ms=request.empty_for_ms,
             partition_count=0 if offsets_topic is None else len(offsets_topic.partitions),
             groups=[
                 broker_pb2.ListedGroup(
@@ -346,7 +348,7 @@ class GroupCalls(broker_pb2_grpc.BrokerServicer):
     ) -> broker_pb2.DeleteGroupsResponse:
         await check_count(context, request.group_ids, GROUPS_PER_REQUEST_MAX, "groups")
         names = list(dict.fromkeys(request.group_ids))
-        errors = await self._parts.seen_by(context).groups.delete_groups(names)
+        errors = await self._parts.seen_by(context).groups.delete_groups(names, request.empty_for_ms)
         return broker_pb2.DeleteGroupsResponse(
             groups=[
                 broker_pb2.DeletedGroup(group_id=name, error_code=error, error_message=error.message)

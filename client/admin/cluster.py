@@ -724,6 +724,7 @@ class Admin:
     list_consumer_group_offsets = _blocking(AsyncAdmin.list_consumer_group_offsets)
     alter_consumer_group_offsets = _blocking(AsyncAdmin.alter_consumer_group_offsets)
     delete_consumer_groups = _blocking(AsyncAdmin.delete_consumer_groups)
+    delete_empty_consumer_groups = _blocking(AsyncAdmin.delete_empty_consumer_groups)
     delete_consumer_group_offsets = _blocking(AsyncAdmin.delete_consumer_group_offsets)
     remove_members_from_consumer_group = _blocking(AsyncAdmin.remove_members_from_consumer_group)
     list_offsets = _blocking(AsyncAdmin.list_offsets)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
+from contextlib import suppress
 from typing import Final, TypeVar
 
 from ...proto import broker_pb2 as pb
@@ -18,7 +19,15 @@ from ...proto.consumer_protocol import (
     ConsumerProtocolError,
     ConsumerProtocolSubscription,
 )
-from ...proto.errors import ErrorCode, KafkaError, KafkaTimeoutError, NonEmptyGroupError, error_for
+from ...proto.errors import (
+    ErrorCode,
+    GroupIdNotFoundError,
+    KafkaError,
+    KafkaTimeoutError,
+    NonEmptyGroupError,
+    UnsupportedVersionError,
+    error_for,
+)
 from ...proto.identifiers import NONE_ID, TopicPartition
 from ..config import CommonConfig
 from ..consume.group.offset_messages import fetched_offsets, offsets_given, offsets_to_commit
@@ -60,7 +69,12 @@ class AsyncGroupAdmin:
         raise NotImplementedError
 
     async def list_consumer_groups(
-        self, states: Collection[str] = (), types: Collection[str] = (), *, complete: bool = False
+        self,
+        states: Collection[str] = (),
+        types: Collection[str] = (),
+        *,
+        complete: bool = False,
+        empty_for_ms: int = 0,
     ) -> list[GroupListing]:
         """Returns the name, state and type of each group, sorted by name.
 
@@ -68,9 +82,11 @@ class AsyncGroupAdmin:
         :param types: list only these types: "classic", "consumer", "share" or "streams". The default is all.
         :param complete: pass True to wait until every group has a coordinator. Otherwise, as in Kafka, groups are left
             out while they have none.
+        :param empty_for_ms: list only groups that have had neither a member nor a commit for this long. Queues and the
+            groups in which Klamm's tools keep their notes are then left out.
         :raises KafkaTimeoutError: the list could not be completed within `request_timeout_ms`
         """
-        request = pb.ListGroupsRequest(states=list(states), types=list(types))
+        request = pb.ListGroupsRequest(states=list(states), types=list(types), empty_for_ms=empty_for_ms)
         responses: dict[int, pb.ListGroupsResponse] = await ask_every_broker(
             self._client(),
             "ListGroups",
@@ -79,6 +95,8 @@ class AsyncGroupAdmin:
             self._config.request_timeout_ms,
             _unserved if complete else lambda _: None,
         )
+        if any(response.empty_for_ms != empty_for_ms for response in responses.values()):
+            raise UnsupportedVersionError("A broker cannot tell how long its groups have been empty. Upgrade it first.")
         # While a group moves to another coordinator, both brokers may list it.
         groups = {group.group_id: group for response in responses.values() for group in response.groups}
         return sorted(
@@ -155,15 +173,39 @@ class AsyncGroupAdmin:
         :raises GroupIdNotFoundError: a group does not exist; those before it are deleted
         """
         for group_id in group_ids:
+            await self._delete_group(group_id)
 
-            async def delete(client: CoordinatorClient, group_id: str = group_id) -> None:
-                response: pb.DeleteGroupsResponse = await client.call(
-                    "DeleteGroups", pb.DeleteGroupsRequest(group_ids=[group_id]), _REMOVAL_TIMEOUT_MS
-                )
-                for group in response.groups:
-                    raise_for(group.error_code, group.error_message, f"group {group_id!r}")
+    async def delete_empty_consumer_groups(self, group_ids: Iterable[str], empty_for_ms: int) -> list[str]:
+        """Deletes those of the groups that have been empty for a given time, and returns their names.
 
-            await self._remove(group_id, "deletion", delete, gone=ErrorCode.GROUP_ID_NOT_FOUND)
+        A group that has been used since `Admin.list_consumer_groups` found it is kept.
+
+        :param group_ids: the names of the groups
+        :param empty_for_ms: for how long a group must have had neither a member nor a commit
+        """
+        waiting = iter(dict.fromkeys(group_ids))
+        deleted: list[str] = []
+
+        async def delete_some() -> None:
+            for group_id in waiting:
+                with suppress(NonEmptyGroupError, GroupIdNotFoundError):
+                    await self._delete_group(group_id, empty_for_ms)
+                    deleted.append(group_id)
+
+        outcomes = await asyncio.gather(*(delete_some() for _ in range(_AT_ONCE_MAX)), return_exceptions=True)
+        for error in filter(None, outcomes):
+            raise error
+        return sorted(deleted)
+
+    async def _delete_group(self, group_id: str, empty_for_ms: int = 0) -> None:
+        request = pb.DeleteGroupsRequest(group_ids=[group_id], empty_for_ms=empty_for_ms)
+
+        async def delete(client: CoordinatorClient) -> None:
+            response: pb.DeleteGroupsResponse = await client.call("DeleteGroups", request, _REMOVAL_TIMEOUT_MS)
+            for group in response.groups:
+                raise_for(group.error_code, group.error_message, f"group {group_id!r}")
+
+        await self._remove(group_id, "deletion", delete, gone=ErrorCode.GROUP_ID_NOT_FOUND)
 
     async def delete_consumer_group_offsets(self, group_id: str, partitions: Collection[Partition]) -> None:
         """Deletes the committed offsets of a group for these partitions (KIP-496).

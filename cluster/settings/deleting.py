@@ -27,6 +27,8 @@ _NO_LIMIT: Final = -1
 _AS_RETENTION: Final = -2
 _CENTURY_MS: Final = 100 * 365 * 86_400_000
 _INT_MAX: Final = 2**31 - 1
+UNLIMITED_MINUTES: Final = _INT_MAX
+"""What offsets.retention.minutes=-1 is published as: 4,000 years. Nodes of metadata.version 36 cannot read -1."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,6 +56,11 @@ def _common_policies(policies: Sequence[str]) -> str:
     return ",".join(sorted(common))
 
 
+def _parse_offsets_retention(text: str) -> int:
+    minutes = parse_int(minimum=_NO_LIMIT, maximum=LONG_MAX)(text)
+    return UNLIMITED_MINUTES if minutes == _NO_LIMIT else minutes
+
+
 def _of_topics(name: str, keeps_most: Callable[[Sequence[Any]], Any], when_unknown: object) -> DeletingSetting:
     return DeletingSetting(CLUSTER_CONFIG_KEYS[name].parse, keeps_most, str(when_unknown))
 
@@ -69,7 +76,7 @@ DELETING_TOPIC_DEFAULTS: Final[Mapping[str, DeletingSetting]] = {
 }
 DELETING_SETTINGS: Final[Mapping[str, DeletingSetting]] = {
     **DELETING_TOPIC_DEFAULTS,
-    OFFSETS_RETENTION: _DURATION,
+    OFFSETS_RETENTION: replace(_DURATION, parse=_parse_offsets_retention),
     TRANSACTIONAL_ID_EXPIRATION: _DURATION,
     PRODUCER_ID_EXPIRATION: _DURATION,
     BACKUP_RETENTION: _DURATION,

@@ -32,6 +32,8 @@ from klamm.proto.identifiers import BrokerId, LeaderEpoch, Offset, ProducerEpoch
 from klamm.proto.records.transaction_marker import TransactionMarker
 
 TRANSACTION = ProducerTransaction("transactional-id")
+KEEPS_A_WEEK = GroupConfig(offsets_retention_ms=7 * 86_400_000)
+"""The default here, so that tests can see what expires and what does not."""
 
 
 def commit_request(
@@ -125,7 +127,7 @@ class CoordinatorUnderTest:
         self.failures: list[Exception] = []
         self.coordinator = new_coordinator(
             broker_id=BrokerId(broker),
-            config=config or GroupConfig(),
+            config=config or KEEPS_A_WEEK,
             logs=self.log.logs(broker),
             submit=self._submit,
             clock=self.clock,

@@ -26,6 +26,7 @@ class GroupTimeTravel:
         self._groups = groups
         self._advances = advances
         self._clients = clients
+        groups.age_groups(advances.for_stored)
 
     def _entries(self) -> Iterator[tuple[GroupShard, GroupEntry]]:
         for shard in self._groups.shards():

@@ -15,10 +15,12 @@ import confluent_kafka
 import pytest
 from harness.librdkafka import FREQUENT_METADATA
 from harness.waiting import WAIT_S
+from klamm.cli.app import app
 from klamm.client import Admin, TopicPartition
 from klamm.deploy.machine.errors import ClusterStateError
 from klamm.proto.records.batch import parse_header
 from klamm.testing import Kit
+from typer.testing import CliRunner
 
 CLASSIC = {"group.protocol": "classic", "heartbeat.interval.ms": 100, "session.timeout.ms": 45_000}
 CONSUMER = {"group.protocol": "consumer"}
@@ -257,6 +259,23 @@ def test_offsets_expire_when_their_group_has_been_empty_for_a_week(klamm: Kit, r
     billing.move_coordinator()
     klamm.time.advance(days=3, hours=1)
     assert billing.committed() == {}
+
+
+def test_the_command_deletes_the_groups_that_have_been_empty_for_a_given_time(klamm: Kit) -> None:
+    def delete(*words: str) -> int:
+        return CliRunner().invoke(app, ["groups", "delete", *words, "--yes"]).exit_code
+
+    klamm.topic("orders").seed(["a"])
+    offsets = {TopicPartition("orders", 0): 1}
+    with Admin() as admin:
+        admin.alter_consumer_group_offsets("old", offsets)
+        klamm.time.advance(days=3)
+        admin.alter_consumer_group_offsets("new", offsets)
+        assert [delete(), delete("--empty-for", "2"), delete("--empty-for", "0d")] == [2, 2, 2]
+        assert delete("new", "--empty-for", "2d") == 2
+        assert admin.delete_empty_consumer_groups(["new", "missing"], 86_400_000) == []
+        assert delete("--empty-for", "2d") == 0
+        assert {group.group_id for group in admin.list_consumer_groups()} & {"old", "new"} == {"new"}
 
 
 # --- logs ---

@@ -163,6 +163,7 @@ def test_offsets_and_transactional_ids_do_not_expire_by_a_wrong_clock() -> None:
             return len(await admin.list_consumer_group_offsets("g")), len(await admin.list_transactions())
 
     async def main(world: ClusterWorld) -> None:
+        world.broker_properties["offsets.retention.minutes"] = "10080"
         world.broker_properties["offsets.retention.check.interval.ms"] = "500"
         await start(world)
         servers.append(world.bootstrap_servers)

@@ -55,7 +55,7 @@ class LongNames(FakeAdmin):
     def describe_log_dirs(self, **_: object) -> dict[int, list[LogDirInfo]]:
         return {1001: [LogDirInfo("/var/lib/klamm", None, None, {PARTITION: 123_456_789})]}
 
-    def list_consumer_groups(self, _: object = None) -> list[GroupListing]:
+    def list_consumer_groups(self, _: object = None, **filters: int) -> list[GroupListing]:
         return [GroupListing(GROUP, "consumer", "PreparingRebalance", "consumer")]
 
     def describe_consumer_groups(self, _: object) -> dict[str, GroupDescription]:

@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 from harness import consumer_groups
 from harness.coordinator import (
+    KEEPS_A_WEEK,
     CoordinatorUnderTest,
     commit_request,
     end_marker,
@@ -429,7 +430,7 @@ def test_offsets_of_a_consumer_group_expire_once_it_is_empty_long_enough_whoever
         assert await committed(under_test) == {}
         assert await coordinator.list_groups((), ()) == (NONE, [])
 
-    run(scenario, config=GroupConfig(consumer=ConsumerGroupConfig(session_timeout_ms=1_800_000)))
+    run(scenario, config=replace(KEEPS_A_WEEK, consumer=ConsumerGroupConfig(session_timeout_ms=1_800_000)))
 
 
 @pytest.mark.parametrize("member_id", ["", "stale"])
@@ -459,7 +460,7 @@ def test_a_classic_consumer_that_never_finishes_to_join_keeps_the_offsets_of_an_
         assert await committed(under_test) == {}
         assert await coordinator.list_groups((), ()) == (NONE, [])
 
-    run(scenario, config=GroupConfig(consumer=ConsumerGroupConfig(session_timeout_ms=1_800_000)))
+    run(scenario, config=replace(KEEPS_A_WEEK, consumer=ConsumerGroupConfig(session_timeout_ms=1_800_000)))
 
 
 def test_an_offset_committed_after_the_group_became_empty_has_the_whole_retention_time() -> None:

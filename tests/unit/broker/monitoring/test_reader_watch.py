@@ -43,6 +43,7 @@ class Readers:
         self.problems = Problems(self.clock, broker_id=1)
         self.committed: dict[str, int | None] = {}  # in partition 0
         self.topics: list[str] = []  # with these, partitions without an offset count too
+        self.dormant: set[str] = set()
         self.without_members: set[str] = set()
         self.unsubscribed: set[str] = set()
         self.limits_ms: dict[str, int] = {}
@@ -62,7 +63,10 @@ class Readers:
             errors_deadletterqueue_topic_name=self.dead_letter_topic,
         )
 
-    def groups(self) -> Any:
+    def is_dormant(self, group_id: str) -> bool:
+        return group_id in self.dormant
+
+    def share_groups(self) -> Any:
         return [SimpleNamespace(group_id="mails", type=GroupType.SHARE)]
 
     def offsets_of(self, group_id: str) -> dict[TopicPartition, Any]:
@@ -239,6 +243,8 @@ async def test_a_consumer_that_hangs_is_named_although_its_library_has_left_the_
     readers.unsubscribed = {"resubscribed"}
     readers.committed["skipped"] = 2
     assert await readers.named_after(LIMIT_MS) == ["hangs"]
+    readers.dormant = {"hangs"}
+    assert await readers.named_after(1) == []
 
 
 @with_share_leader()

@@ -72,13 +72,13 @@ class Groups:
     async def leave(self, request: LeaveRequest) -> Any:
         return self._ask(request)
 
-    async def list_groups(self, states: Sequence[str], types: Sequence[str], served: object) -> Any:
+    async def list_groups(self, states: Sequence[str], types: Sequence[str], served: object, empty_for_ms: int) -> Any:
         return self._ask((tuple(states), tuple(types)))
 
     async def describe_groups(self, group_ids: Sequence[str]) -> Any:
         return self._ask(tuple(group_ids))
 
-    async def delete_groups(self, group_ids: Sequence[str]) -> Any:
+    async def delete_groups(self, group_ids: Sequence[str], empty_for_ms: int) -> Any:
         return self._ask(tuple(group_ids))
 
     def _ask(self, request: Any) -> Any:
@@ -326,7 +326,9 @@ def test_others_have_their_turn_while_many_groups_are_listed(monkeypatch: pytest
     count = 0
 
     class Listing(Groups):
-        async def list_groups(self, states: Sequence[str], types: Sequence[str], served: object) -> Any:
+        async def list_groups(
+            self, states: Sequence[str], types: Sequence[str], served: object, empty_for_ms: int
+        ) -> Any:
             asyncio.get_running_loop().call_soon(another_turn)
             return ErrorCode.NONE, groups
 
