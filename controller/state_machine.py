@@ -42,9 +42,10 @@ class MetadataStateMachine:
         self._snapshot_offset = 0  # where the metadata log ended at the last snapshot
         self._has_finalized = False  # since the last snapshot
         self.own_decisions: Final[dict[bytes, tuple[ControllerState, Replayed]]] = {}
-        """The entries that this controller has in flight, each with the state before it and its effect.
+        """The entries that this controller has in flight, in order, each with the state before it and its effect.
 
-        This saves the active controller a second replay while partitions wait for their leaders.
+        The next command is decided against the last of them. They also save the active controller a second replay while
+        partitions wait for their leaders.
         """
 
     @property
@@ -60,10 +61,12 @@ class MetadataStateMachine:
     def apply(self, entry: bytes, index: int, term: int) -> bytes:
         """Applies one committed entry. Returns a CommandResponse, also for errors, or `SKIPPED`."""
         del index, term  # the entry contains everything it depends on
-        before, replayed = self.own_decisions.get(entry, (None, None))
+        before, replayed = self.own_decisions.pop(entry, (None, None))
         if before is not self._state:
             replayed = replay_entry(self._state, entry)
         if replayed is None:
+            if before is not None:  # the other decisions in flight build on the same wrong state
+                self.own_decisions.clear()
             return SKIPPED
         command, applied = replayed
         if 0 < self.image.metadata_version < applied.state.image.metadata_version:

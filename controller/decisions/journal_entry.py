@@ -65,8 +65,8 @@ def encode_decision(before: ControllerState, command: Command, applied: Applied)
 def replay_entry(state: ControllerState, entry: bytes) -> Replayed | None:
     """Returns the effect of a committed entry, or None if the entry is outdated and every controller skips it.
 
-    A decision is outdated if it was made against another state, as happens after a proposal has timed out. A command is
-    outdated if the finalization of level 37 has overtaken it.
+    A decision is outdated if it was made against another state, as happens if Raft has lost the one before it. A
+    command is outdated if the finalization of level 37 has overtaken it.
 
     :raises StateError: the entry is of a level that this version does not support
     """

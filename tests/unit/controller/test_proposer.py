@@ -138,6 +138,38 @@ def test_a_proposal_that_times_out_spoils_no_other_decision(is_committed: bool) 
     run(test)
 
 
+@pytest.mark.parametrize("hangs_up", [False, True])
+def test_commands_are_carried_out_although_their_callers_stop_waiting(hangs_up: bool) -> None:
+    async def test(quorum):
+        for name in "abc":
+            task = await quorum.create(name)
+            if hangs_up:
+                task.cancel()
+            else:
+                quorum.waiting[-1][1].set_exception(OUTCOME_UNKNOWN)
+            await settle()
+        await quorum.create("patient")
+        await quorum.commit()
+        assert sorted(quorum.standby.image.topics) == ["a", "b", "c", "patient"]
+        assert len(quorum.journal) == quorum.journal_start + 4  # nothing was decided twice
+        assert not quorum.active.own_decisions
+
+    run(test)
+
+
+def test_a_lost_proposal_is_forgotten_although_nobody_waits_for_the_next_one() -> None:
+    async def test(quorum):
+        await quorum.create("lost")
+        quorum.waiting.pop()[1].set_exception(OUTCOME_UNKNOWN)
+        for name in ("behind", "later"):
+            await quorum.create(name)
+            quorum.waiting[-1][1].set_exception(OUTCOME_UNKNOWN)
+            await quorum.commit()
+        assert "later" in quorum.standby.image.topics and "lost" not in quorum.standby.image.topics
+
+    run(test)
+
+
 def test_a_request_that_is_repeated_after_a_timeout_is_carried_out_once() -> None:
     async def test(quorum):
         await quorum.create("a")
