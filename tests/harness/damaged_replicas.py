@@ -66,14 +66,16 @@ class Replicas:
         return [header.base_offset for _, header in batches(records) if header.record_count]
 
 
-def simulated(test: Callable[[Replicas], Coroutine[Any, Any, None]], brokers: tuple[int, ...] = (1, 2, 3)) -> None:
+def simulated(
+    test: Callable[[Replicas], Coroutine[Any, Any, None]], brokers: tuple[int, ...] = (1, 2, 3), **configs: str
+) -> None:
     """Runs a test on a partition that has `COUNT` records on each of these brokers."""
 
     async def main(loop: VirtualLoop) -> None:
         world = ReplicaWorld(loop, Random(7))
         await world.start()
         replicas = Replicas(world)
-        world.create_topic("t", [list(brokers)], retention_ms="-1")
+        world.create_topic("t", [list(brokers)], retention_ms="-1", **configs)
         await world.until(lambda: all(replicas.manager(number).partitions.get("t", 0) for number in brokers))
         for _ in range(COUNT):
             assert await replicas.produce() is ErrorCode.NONE

@@ -11,6 +11,7 @@ import pytest
 from harness.damaged_replicas import COUNT, Replicas, simulated
 from harness.fake_file_system import FakeFileSystem
 from harness.log_listeners import Overriding
+from harness.three_replicas import NO_SYNCS
 from klamm.broker.log.log_retention import delete_expired_segments
 from klamm.broker.replication.problems import ProblemKind
 from klamm.proto.errors import ErrorCode, KafkaStorageError
@@ -85,7 +86,7 @@ def test_a_change_of_a_log_that_has_lost_files_does_not_fail_it(
         await change(replicas)
         await heals(replicas)
 
-    simulated(test)
+    simulated(test, flush_messages=NO_SYNCS)
 
 
 @pytest.mark.rules("40")
@@ -98,7 +99,7 @@ def test_an_append_or_a_roll_begins_the_repair(rolls: bool, path: str, is_open: 
             replicas[2].log.roll(replicas.world.now_ms)
         await heals(replicas)
 
-    simulated(test)
+    simulated(test, flush_messages=NO_SYNCS)
 
 
 @pytest.mark.rules("40")
@@ -131,7 +132,7 @@ def test_a_stop_leaves_a_lost_segment_to_the_next_start() -> None:
         await replicas.world.until(lambda: broker.manager and broker.manager.partitions.get("t", 0))
         await heals(replicas)
 
-    simulated(test)
+    simulated(test, flush_messages=NO_SYNCS)
 
 
 @pytest.mark.rules("40")
@@ -204,7 +205,7 @@ def test_the_status_promises_no_repair_of_a_log_that_has_failed() -> None:
         messages = {problem.kind: problem.message for problem in replicas[2].host.problems.current()}
         assert "waits for a restart" in messages[ProblemKind.DAMAGED]
 
-    simulated(test)
+    simulated(test, flush_messages=NO_SYNCS)
 
 
 @pytest.mark.rules("39")
