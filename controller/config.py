@@ -56,7 +56,6 @@ _WILDCARDS: Final = frozenset({"0.0.0.0", "::"})
 _EVERYWHERE: Final = Address("0.0.0.0", 0)
 
 _RAFT: Final = RaftConfig()
-_RAFT_TIMEOUTS: Final = ("election_timeout_ms_min", "election_timeout_ms_max", "leader_fallback_timeout_ms")
 _QUORUM_ID: Final = re.compile(r"[A-Za-z0-9._-]{1,64}")
 
 
@@ -105,7 +104,7 @@ class QuorumConfig(RaftConfig):
         _RAFT.election_timeout_ms_min,
         parse_int(minimum=20, maximum=60_000),
         "How long a controller waits without hearing from the leader before it starts an election. Each controller "
-        "picks a random time between this and the maximum. Unless one of the quorum's three timeouts is set, they grow "
+        "picks a random time between this and the maximum. Even if they are set, the quorum's three timeouts grow "
         "with the number of partitions, like `broker.session.timeout.ms`.",
     )
     election_timeout_ms_max: int = setting(
@@ -226,8 +225,7 @@ class ControllerConfig:
 
     # The fields below have no keys of their own.
     listen: Address
-    has_default_session_timeout: bool = True  # only the defaults grow with the cluster (size_allowance.py)
-    has_default_raft_timeouts: bool = True
+    has_default_session_timeout: bool = True  # only the default grows with the cluster (size_allowance.py)
     remarks: tuple[str, ...] = ()  # what the log should say about a file of Apache Kafka
 
     @property
@@ -295,7 +293,6 @@ class ControllerConfig:
             monitoring=monitoring,
             listen=listen,
             has_default_session_timeout=not values.is_given(key_of(cls, "session_timeout_ms")),
-            has_default_raft_timeouts=not any(values.is_given(key_of(QuorumConfig, name)) for name in _RAFT_TIMEOUTS),
             remarks=(
                 *remarks,
                 *_even_quorum_remarks(len(given.voters)),

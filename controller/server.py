@@ -146,7 +146,7 @@ class ControllerServer:
             file_system=file_system or DiskFiles(self._spare),
             decision_version=METADATA_VERSION,
             on_file_repaired=self._file_repaired,
-            allowance_ms=allowance.current_ms if config.has_default_raft_timeouts else no_allowance,
+            allowance_ms=allowance.current_ms,
         )
         if not with_broker:  # a broker checks the file that they share, and needs this controller to learn of the ACLs
             self._raft.on_caught_up = self._check_authorizer

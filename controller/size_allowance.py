@@ -48,5 +48,5 @@ class SizeAllowance:
 
 
 def no_allowance() -> int:
-    """Returns 0. It replaces `SizeAllowance.current_ms` for a timeout that the operator has set, which never grows."""
+    """Returns 0. It replaces `SizeAllowance.current_ms` for a session timeout that the operator has set."""
     return 0

@@ -44,18 +44,6 @@ def test_the_time_stays_while_brokers_remove_deleted_partitions() -> None:
     assert allowance.current_ms() == 0
 
 
-@pytest.mark.parametrize(
-    ("line", "session_grows", "raft_grows"),
-    [
-        ("", True, True),
-        ("broker.session.timeout.ms=2000", False, True),
-        ("controller.quorum.election.timeout.min.ms=1300", True, False),
-        ("controller.quorum.election.timeout.max.ms=2000", True, False),
-        ("controller.quorum.leader.fallback.timeout.ms=1100", True, False),
-    ],
-)
-def test_a_timeout_that_is_set_stays_even_if_it_equals_the_default(
-    line: str, session_grows: bool, raft_grows: bool
-) -> None:
-    config = ControllerConfig.parse(FILE + line)
-    assert (config.has_default_session_timeout, config.has_default_raft_timeouts) == (session_grows, raft_grows)
+@pytest.mark.parametrize(("line", "grows"), [("", True), ("broker.session.timeout.ms=2000", False)])
+def test_a_session_timeout_that_is_set_stays_even_if_it_equals_the_default(line: str, grows: bool) -> None:
+    assert ControllerConfig.parse(FILE + line).has_default_session_timeout == grows
