@@ -15,6 +15,7 @@ from uuid import uuid4
 import typer
 
 from ..client.operations.archive.schema_log import is_bound_to_offset
+from ..client.operations.expiry import AgeLimit
 from ..client.operations.key_placement import cleanup_policy, is_compacted, reason_not_to_write_keys
 from ..client.operations.record_json import NewRecord, parse_json_line
 from ..client.operations.record_range import parse_time_ms
@@ -223,12 +224,13 @@ def produce(
     if encoding := _encoding(context, registry_url, topic, choices, None if json_lines else parse, raw=raw):
         parse = encoding.parse
 
-    check_age = cache(lambda: _age_check(bootstrap_servers, topic))  # by its first call, the topic exists
+    age_limit = cache(lambda: _age_limit(bootstrap_servers, topic))  # by its first call, the topic exists
 
     def record_of(line: bytes) -> NewRecord:
         record = parse(line)
-        if record.timestamp_ms is not None and not when:  # a delayed record gets a new timestamp
-            check_age()(record.timestamp_ms)
+        keeps_timestamp = record.timestamp_ms is not None and not when  # a delayed record gets a new one
+        if keeps_timestamp and (problem := age_limit().refusal(record.timestamp_ms, int(time.time() * 1000))):
+            raise ValueError(problem)
         if topic == SCHEMAS_TOPIC and is_bound_to_offset(record.key):
             raise ValueError(
                 "a registry ignores a copy of its record at another offset; move schemas with `klamm schemas export` "
@@ -342,25 +344,12 @@ def _line_parser(key: str | None, key_separator: str | None, json_lines: bool) -
     return partial(_split, _unescaped(key_separator))
 
 
-def _age_check(bootstrap_servers: str | None, topic: str) -> Callable[[int], None]:
-    """Returns a function that raises a ValueError for a timestamp that the topic's retention has passed.
-
-    Writing needs no permission to see the topic's settings. Without it, every timestamp passes.
-    """
-    from ..cluster.topic_config import TopicConfig, expiry_refusal  # here, so that the command starts quickly
-
-    settings = {}
+def _age_limit(bootstrap_servers: str | None, topic: str) -> AgeLimit:
+    """Writing needs no permission to see the topic's settings. Without it, there is no limit."""
     with suppress(TopicAuthorizationFailedError), connected_admin(bootstrap_servers) as admin:
         (entries,) = admin.describe_configs([ConfigResource(ConfigResourceType.TOPIC, topic)]).values()
-        settings = {entry.name: entry.value for entry in entries}
-    config = TopicConfig.resolve(settings)
-
-    def check(timestamp_ms: int) -> None:
-        age_ms = int(time.time() * 1000) - timestamp_ms
-        if timestamp_ms >= 0 and (problem := expiry_refusal(topic, config, age_ms)):
-            raise ValueError(problem)
-
-    return check
+        return AgeLimit(topic, {entry.name: entry.value for entry in entries})
+    return AgeLimit(topic, {})
 
 
 def _send_all(

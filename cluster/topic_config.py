@@ -11,7 +11,6 @@ The checks and their messages also decide the commands of old journals, so a cha
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, fields, replace
 from difflib import get_close_matches
@@ -544,18 +543,6 @@ def _resolved(key: ConfigKey, overrides: Mapping[str, str], cluster_defaults: Ma
         if text is not None and key.check(text) is None:
             return key.parse(text)
     return None
-
-
-def expiry_refusal(topic: str, config: TopicConfig, age_ms: int) -> str | None:
-    """Returns a message for the user if retention would delete a record of this age at once, otherwise None."""
-    expires_by_own_time = config.has_retention and not config.log_append_time and not config.klamm_keeps_jobs
-    if not (expires_by_own_time and 0 <= config.retention_ms < age_ms):
-        return None
-    command = shlex.join(["klamm", "topics", "alter", topic, "--config", "retention.ms=-1"])
-    return (
-        f"its timestamp is older than the topic's retention.ms of {config.retention_ms}, so retention would delete it "
-        f"at once. Leave the timestamps out, or keep old records with `{command}`"
-    )
 
 
 def default_replication_factor(broker_count: int) -> int:

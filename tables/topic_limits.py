@@ -9,7 +9,8 @@ from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
 from ..client.arguments import FOR_ANY_RECORD
-from ..cluster.topic_config import TopicConfig, expiry_refusal
+from ..client.operations.expiry import AgeLimit
+from ..cluster.topic_config import TopicConfig
 from ..proto.errors import (
     ArgumentTypeError,
     InvalidRecordError,
@@ -41,6 +42,7 @@ class TopicLimits:
         self, settings: Mapping[str, str] | None, kafka: Mapping[str, Any] | None, compression: str, now_ms: int
     ) -> None:
         self._config = None if settings is None else TopicConfig.resolve({**_NO_LIMITS, **settings})
+        self._settings = settings or {}
         self._now_ms = now_ms
         self._producer_bytes_max = FOR_ANY_RECORD["max_request_size"] - _OVERHEAD_MAX
         self._header_classes: tuple[type[bytes | str], ...] = (bytes,)
@@ -81,12 +83,9 @@ class TopicLimits:
 
     def expiry_of(self, topic: str, times_ms: Iterable[int | None]) -> tuple[int, KafkaError] | None:
         """Returns the index of the first record that retention would delete at once, with its error."""
-        if self._config is None or self._config.retention_ms < 0:
-            return None
+        limit = AgeLimit(topic, self._settings)
         for index, time_ms in enumerate(times_ms):
-            if time_ms is None or time_ms == _NO_TIMESTAMP:
-                continue
-            if problem := expiry_refusal(topic, self._config, self._now_ms - time_ms):
+            if problem := limit.refusal(time_ms, self._now_ms):
                 return index, InvalidTimestampError(problem)
         return None
 

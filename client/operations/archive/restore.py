@@ -239,7 +239,8 @@ async def _with_lifetime(
         return any(value != default for default in here)
 
     def own(topic: ArchivedTopic) -> dict[str, str]:
-        settings = {name: value for name, value in topic.lifetime.items() if is_needed(name, value)} | topic.settings
+        inherited = {name: value for name, value in topic.lifetime.items() if is_needed(name, value)}
+        settings = {**inherited, **topic.settings}
         has_bucket = all(of_broker.get("remote.log.storage.system.enable") == "true" for of_broker in defaults)
         if not has_bucket and settings.pop("remote.storage.enable", None) == "true":
             on_progress(f"{topic.name}: it is not tiered here, because the cluster has no bucket")

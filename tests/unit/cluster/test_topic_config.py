@@ -11,7 +11,6 @@ from klamm.cluster.topic_config import (
     TOPIC_CONFIG_KEYS,
     TopicConfig,
     conflict,
-    expiry_refusal,
     is_throttled,
     unknown_key_message,
     validate,
@@ -200,20 +199,3 @@ def test_the_cleanup_policy_is_a_list() -> None:
 )
 def test_a_tiered_topic_without_a_retention_keeps_a_week_on_disk(settings: dict[str, str], kept_ms: int) -> None:
     assert TopicConfig.resolve({"remote.storage.enable": "true", **settings}).kept_on_disk_ms == kept_ms
-
-
-@pytest.mark.parametrize(
-    ("settings", "is_refused"),
-    [
-        ({}, True),
-        ({"cleanup.policy": "compact,delete"}, True),
-        ({"remote.storage.enable": "true", "retention.ms": "-1", "local.retention.ms": "1"}, False),
-        ({"retention.ms": "1001"}, False),
-        ({"cleanup.policy": "compact"}, False),
-        ({"message.timestamp.type": "LogAppendTime"}, False),
-        ({"klamm.keeps.jobs": "true"}, False),
-    ],
-)
-def test_a_record_is_refused_only_if_its_age_would_delete_it(settings: dict[str, str], is_refused: bool) -> None:
-    config = TopicConfig.resolve({"retention.ms": "1000", **settings})
-    assert (expiry_refusal("t", config, age_ms=1001) is not None) == is_refused
