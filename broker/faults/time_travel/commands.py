@@ -132,7 +132,7 @@ class TimeCommands:
             dead_members = {(group_id, member_id) for group_id, member_id in arguments.get("dead_members", ())}
             waiting = age_transactions(self._transactions, self._files.advances, arguments.get("dead_producers", {}))
             waiting += await self._groups.end_sessions(dead_members)
-            waiting += await self._groups.expire_offsets()
+            waiting += await self._groups.expire_offsets(is_advancing=bool(arguments))
             waiting += self._shares.unfinished() + self._delays.apply()
             waiting += await self._logs.apply()
             return self._progress(waiting)

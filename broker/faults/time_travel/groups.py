@@ -6,6 +6,7 @@ from collections.abc import Container, Iterator
 from typing import Any
 
 from ....cluster.confirmed_clock import confirmed_wall_ms
+from ....cluster.settings.deleting import UNLIMITED_MINUTES
 from ....faults.seen_request import KIT_CLIENT_PREFIX
 from ...coordination.shard import ShardState
 from ...groups.classic.group import ClassicGroup
@@ -28,9 +29,9 @@ class GroupTimeTravel:
         self._clients = clients
         groups.age_groups(advances.for_stored)
 
-    def _entries(self) -> Iterator[tuple[GroupShard, GroupEntry]]:
+    def _entries(self, *, with_dormant: bool = False) -> Iterator[tuple[GroupShard, GroupEntry]]:
         for shard in self._groups.shards():
-            for entry in tuple(shard.entries.values()):
+            for entry in tuple(shard.entries.values() if with_dormant else shard.recent_entries()):
                 if shard.state is ShardState.ACTIVE and shard.holds(entry):
                     yield shard, entry
 
@@ -91,9 +92,12 @@ class GroupTimeTravel:
     def _heard_ms(self, shard: GroupShard, key: MemberKey) -> int:
         return shard.clock.wall_ms() - shard.clock.monotonic_ms() + int(self._clients.heard_s(key) * 1000)
 
-    async def expire_offsets(self) -> list[str]:
+    async def expire_offsets(self, *, is_advancing: bool) -> list[str]:
+        """Removes the offsets that are too old. Between advances, it visits dormant groups only with a retention."""
+        retentions_ms = (shard.context.offsets_retention_ms() for shard in self._groups.shards())
+        has_retention = any(retention_ms < UNLIMITED_MINUTES * 60_000 for retention_ms in retentions_ms)
         waiting = []
-        for shard, entry in self._entries():
+        for shard, entry in self._entries(with_dormant=is_advancing or has_retention):
             if not self._has_old_offsets(shard, entry):
                 continue
             if confirmed_wall_ms(shard.clock) is None:
