@@ -40,6 +40,14 @@ def described(lines: str = "", **dynamic: str) -> dict[str, DescribedConfig]:
     return by_name
 
 
+@pytest.mark.parametrize(("minimum", "maximum"), [("5", "604800000"), ("864000000", "864000000")])
+def test_a_topic_describes_the_longest_compaction_lag_that_follows_from_its_shortest(minimum, maximum) -> None:
+    broker = CombinedConfig.parse(FILE).broker
+    describer = ConfigDescriber(broker.node_id, BROKER_DEFINITION, broker.properties)
+    configs = describer.of_topic(cluster_of(1).image, {"min.compaction.lag.ms": minimum}, 1)
+    assert [config.value for config in configs if config.name == "max.compaction.lag.ms"] == [maximum]
+
+
 def test_the_lines_of_a_file_of_kafka_are_described_as_written() -> None:
     lines = """
 log.retention.hours=48

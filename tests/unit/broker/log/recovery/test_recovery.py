@@ -349,13 +349,15 @@ def test_a_log_of_which_all_was_deleted_still_knows_its_last_epoch(clean: bool) 
 
 
 def test_a_log_start_that_goes_back_takes_the_epochs_along() -> None:
-    """A process is killed after DeleteRecords, before the log start is checkpointed."""
+    """The power fails during DeleteRecords, before the state file or the checkpoint has the log start."""
     disk = FakeFileSystem()
     log = new_log(disk, LogConfig())
     _fill(log)
     end, epochs = log.log_end_offset, log.epoch_cache.entries
+    before = log.state.stored
     for start in (epochs[1].start_offset + 1, end):
         log.advance_log_start_to(Offset(start))
+        log.state.write(before)
         for _ in range(2):
             again = reopened(disk, LogConfig())
             assert (again.log_start_offset, again.log_end_offset) == (0, end)
