@@ -124,7 +124,7 @@ class TopicConfig:
         default=1,
         broker_name="log.flush.interval.messages",
         doc="Sync the log to disk after this many new records. With 1, a record is acknowledged and read only when it "
-        "is on disk. Kafka's default, 9223372036854775807, turns syncs off.",
+        "is on disk. Any other value turns that off. Kafka's default is no limit, written as the largest long.",
     )
     flush_ms: int = _topic_setting(
         "flush.ms",
