@@ -52,6 +52,7 @@ def test_records_arrive_when_they_are_due_in_real_and_in_moved_time(klamm: Kit, 
     asyncio.run(send_in_transactions())
     (soon,) = klamm.topic("mails").wait_for(1)
     assert soon.value == b"soon" and soon.timestamp >= sent_ms + 500
+    klamm.topic("mails", settings={"klamm.keeps.jobs": False})  # so that jobs expire without a worker
     klamm.time.advance(days=29)
     assert values(klamm) == {b"welcome", b"nudge", b"reminder", b"digest"}  # retention counts from the arrival
     klamm.time.advance(days=1)

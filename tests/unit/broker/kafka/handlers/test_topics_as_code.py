@@ -15,6 +15,7 @@ from klamm.cluster.security.authorization import Authorization
 from klamm.cluster.topic_config import TOPIC_CONFIG_KEYS, TOPIC_MARKS
 from klamm.proto.copies import COPY_OF, TOPIC_IDS
 from klamm.proto.delays import BINDING, PAUSED, REQUIRED_SETTINGS
+from klamm.proto.queues import KEEPS_JOBS
 from klamm.proto.restores import RESTORES
 
 TOPIC, BROKER = 2, 4
@@ -22,6 +23,7 @@ DELETE = 1
 NAME = "orders.delayed"  # only such a name may have a binding
 DECLARED = REQUIRED_SETTINGS
 VALUES = {
+    KEEPS_JOBS: "true",
     COPY_OF: "cluster/topic",
     TOPIC_IDS: "new,old",
     RESTORES: "1800000000000:5",
