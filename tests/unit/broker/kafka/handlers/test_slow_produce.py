@@ -284,7 +284,9 @@ def test_the_topics_settings_are_looked_at_again(tmp_path: Path, gate: Gate) -> 
 
 
 @pytest.mark.parametrize("acks", [0, 1, -1])
-def test_a_batch_whose_producer_is_gone_is_appended_unless_it_has_acks_all(tmp_path: Path, gate: Gate, acks: int) -> None:
+def test_a_batch_whose_producer_is_gone_is_appended_unless_it_has_acks_all(
+    tmp_path: Path, gate: Gate, acks: int
+) -> None:
     async def test(broker: OneBroker, served: Serving) -> None:
         async with served.client() as stays:
             async with served.client() as goes:
