@@ -11,7 +11,8 @@ from typing import Final
 from ..proto.errors import ErrorCode
 from ..proto.identifiers import MAX_TOPIC_NAME_LENGTH
 
-INTERNAL_TOPICS: Final = frozenset({"__consumer_offsets", "__transaction_state"})
+OFFSETS_TOPIC: Final = "__consumer_offsets"
+INTERNAL_TOPICS: Final = frozenset({OFFSETS_TOPIC, "__transaction_state"})
 """Topics for the brokers' own use. Metadata marks them as internal, and first use does not create them."""
 
 CLUSTER_METADATA_TOPIC: Final = "__cluster_metadata"

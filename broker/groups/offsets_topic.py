@@ -2,12 +2,9 @@
 
 from __future__ import annotations
 
-from typing import Final
-
+from ...cluster.topic_names import OFFSETS_TOPIC as OFFSETS_TOPIC
 from ..coordination.state_topic import StateTopicConfig
 from .group_config import GroupConfig
-
-OFFSETS_TOPIC: Final = "__consumer_offsets"
 
 
 def offsets_topic_config(config: GroupConfig) -> StateTopicConfig:

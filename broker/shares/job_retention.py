@@ -16,11 +16,11 @@ from typing import TYPE_CHECKING, Final
 
 from ...cluster.confirmed_clock import confirmed_wall_ms
 from ...cluster.process.time_slice import TimeSlice
+from ...cluster.topic_names import OFFSETS_TOPIC
 from ...proto.errors import KafkaStorageError, NetworkError
 from ...proto.identifiers import BrokerId, Offset
 from ...proto.share_state_pb2 import ShareStateRequest, ShareStateResponse
 from ...transport.background import keep_running
-from ..groups.offsets_topic import OFFSETS_TOPIC
 from ..log import log_retention
 from ..log.errors import CorruptFileError
 from .snapshot_codec import decode_snapshot

@@ -18,6 +18,7 @@ from typing import Final, NamedTuple
 
 from ...cluster.image import MetadataImage
 from ...cluster.process.time_slice import TimeSlice
+from ...cluster.topic_names import OFFSETS_TOPIC
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import LeaderEpoch, TopicPartition
 from ...proto.records.transaction_marker import TransactionMarker
@@ -27,7 +28,6 @@ from ..replication.produce import Appender
 from ..replication.transactions.verification import AddedPartition
 from .requests import TransactionPartition
 
-OFFSETS_TOPIC: Final = "__consumer_offsets"
 TRANSACTIONS_TOPIC: Final = "__transaction_state"
 REPLICATION_TIMEOUT_MS: Final = 1_000
 """How long a marker waits for the in-sync replicas. The result is then REQUEST_TIMED_OUT, and the marker is sent again.
