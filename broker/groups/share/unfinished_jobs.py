@@ -29,7 +29,7 @@ async def unfinished_jobs(shards: Iterable[GroupShard], partitions: Sequence[Top
     serving = [shard for shard in shards if shard.check() is ErrorCode.NONE]
     time_slice = TimeSlice()
     for shard in serving:
-        for entry in tuple(shard.entries.values()):
+        for entry in tuple(shard.share_groups.values()):
             if isinstance(group := entry.machine, ShareGroup):
                 subscribed = map(shard.topic_id_of, group.subscribed_topics())
                 topic_ids = group.stored.topic_ids().union(filter(None, subscribed))

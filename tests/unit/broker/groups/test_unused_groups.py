@@ -8,8 +8,12 @@ from harness.coordinator import CoordinatorUnderTest, commit_request, fetch_requ
 from harness.virtual_loop import run_virtual
 from klamm.broker.groups.group_config import GroupConfig
 from klamm.broker.groups.group_request import LeaveRequest, LeavingMember
+from klamm.broker.groups.share.unfinished_jobs import unfinished_jobs
+from klamm.broker.groups.share_request import ShareHeartbeatRequest
 from klamm.broker.monitoring.group_metrics import group_families
+from klamm.cluster.process.time_slice import TimeSlice
 from klamm.proto.errors import ErrorCode
+from klamm.proto.identifiers import TopicIdPartition
 
 DAY_S = 86_400
 DAY_MS = 1000 * DAY_S
@@ -96,4 +100,24 @@ def test_only_groups_that_are_still_unused_are_deleted_by_their_age():
         errors = await world.coordinator.delete_groups(names, 30 * DAY_MS)
         assert errors == [ErrorCode.NONE, *[ErrorCode.NON_EMPTY_GROUP] * 3]
 
+    run(scenario)
+
+
+def test_the_search_for_unfinished_jobs_visits_only_queues(monkeypatch):
+    visits = []
+
+    class CountingSlice(TimeSlice):
+        async def pause(self):
+            visits.append(self)
+
+    async def scenario(world):
+        await commit(world, *(f"unused-{number}" for number in range(20)))
+        await world.coordinator.share_heartbeat(ShareHeartbeatRequest("mailers", "worker", 0, ("t",)))
+        await world.failover()
+        shards = list(world.coordinator.shards())
+        response = await unfinished_jobs(shards, [TopicIdPartition(shards[0].topic_id_of("t"), 0)])
+        assert len(response.partitions[0].starts) == 1
+        assert len(visits) == 1
+
+    monkeypatch.setattr("klamm.broker.groups.share.unfinished_jobs.TimeSlice", CountingSlice)
     run(scenario)
