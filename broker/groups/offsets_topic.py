@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from ...cluster.topic_names import OFFSETS_TOPIC as OFFSETS_TOPIC
+from ...cluster.topic_names import OFFSETS_TOPIC
 from ..coordination.state_topic import StateTopicConfig
 from .group_config import GroupConfig
 

@@ -17,7 +17,7 @@ from functools import partial
 from typing import Final, NamedTuple, Protocol
 
 from ...cluster.image import MetadataImage
-from ..groups.offsets_topic import OFFSETS_TOPIC
+from ...cluster.topic_names import OFFSETS_TOPIC
 
 SILENCE_SECONDS: Final = 2.0
 """Longer than the second that librdkafka leaves between two searches: it would ignore an earlier close."""

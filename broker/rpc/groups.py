@@ -11,6 +11,7 @@ from functools import partial
 from typing import Final
 
 from ...cluster.image import MetadataImage
+from ...cluster.topic_names import OFFSETS_TOPIC
 from ...proto import broker_pb2, broker_pb2_grpc
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import (
@@ -37,7 +38,6 @@ from ..groups.group_request import (
     SyncRequest,
     TransactionOffsetCommitRequest,
 )
-from ..groups.offsets_topic import OFFSETS_TOPIC
 from ..groups.shard import NO_ROOM
 from ..replication.transactions.verification import ProducerTransaction
 from .clients import ServedParts

@@ -26,6 +26,7 @@ from typing import Final, NamedTuple
 from crc32c import crc32c
 
 from ...cluster.process.time_slice import TimeSlice
+from ...cluster.topic_names import OFFSETS_TOPIC
 from ...proto.errors import ErrorCode, KafkaError
 from ...proto.identifiers import Offset
 from ...proto.kafka_types import WireError
@@ -43,7 +44,6 @@ from ..replication.leader_replica import PartitionKey
 from ..replication.partition import Partition
 from ..replication.partitions import Partitions
 from ..transactions.coordinator import TransactionCoordinator
-from ..transactions.marker_writer import OFFSETS_TOPIC
 from ..transactions.metadata import TransactionMetadata, TransactionState
 from ..transactions.records import parse_metadata
 from ..transactions.transaction import Transaction

@@ -32,6 +32,7 @@ from typing import Final, NamedTuple
 from ...cluster.image import MetadataImage
 from ...cluster.problems import Finding
 from ...cluster.process.time_slice import TimeSlice
+from ...cluster.topic_names import OFFSETS_TOPIC
 from ...proto.command_pb2 import ClaimRoundCommand, Command
 from ...proto.errors import ErrorCode, KafkaError
 from ...proto.forwarding_pb2 import ForwardedRequest, ForwardedResponse
@@ -60,7 +61,7 @@ from ..peers.links import Links, ask
 from ..replication.partitions import Partitions
 from ..replication.problems import ProblemKind
 from ..replication.streams.command_sender import Submit
-from ..transactions.marker_writer import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
+from ..transactions.marker_writer import TRANSACTIONS_TOPIC
 from .cuts import WAIT_MS, Cuts, RestorePointError, put_checked, put_tails
 from .holding_back import (
     EarlierRestorePoint,

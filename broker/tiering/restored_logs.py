@@ -13,6 +13,7 @@ from functools import partial
 from typing import Any, Final, TypeVar
 
 from ...cluster.image import MetadataImage
+from ...cluster.topic_names import OFFSETS_TOPIC
 from ...proto.bucket_pb2 import RemoteLogRecord
 from ...proto.identifiers import LeaderEpoch, Offset, ProducerEpoch, ProducerId
 from ...proto.records.batch import batches, filler
@@ -27,7 +28,6 @@ from ..bucket.round_objects import decode_tail
 from ..bucket.store import DamagedObjectError, Store, UnreadableObjectError
 from ..coordination.batches import decode_batch, encode_batch
 from ..coordination.replay import Replay, TransactionalReplay
-from ..groups.offsets_topic import OFFSETS_TOPIC
 from ..log.partition_log import PartitionLog
 from ..replication.leader_replica import PartitionKey
 from ..transactions.marker_writer import TRANSACTIONS_TOPIC

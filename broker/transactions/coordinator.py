@@ -16,6 +16,7 @@ from ...cluster.clock import Clock
 from ...cluster.confirmed_clock import confirmed_wall_ms
 from ...cluster.process.time_slice import TimeSlice
 from ...cluster.settings.deleting import TRANSACTIONAL_ID_EXPIRATION
+from ...cluster.topic_names import OFFSETS_TOPIC
 from ...proto.errors import ErrorCode, KafkaError
 from ...proto.identifiers import PARTITIONS_PER_REQUEST_MAX, BrokerId, LeaderEpoch, ProducerEpoch, ProducerId, TopicId
 from ..coordination.append_errors import error_of_append
@@ -31,7 +32,7 @@ from ..replication.transactions.verification import VerificationRequest
 from .commit_hold import CommitHold
 from .config import TransactionConfig
 from .decisions import EPOCH_BUMPS, Request, Response, TransactionContext, refused
-from .marker_writer import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
+from .marker_writer import TRANSACTIONS_TOPIC
 from .metadata import PRODUCER_EPOCH_MAX, STATE_TITLES
 from .producer_id_supply import ProducerIdSupply
 from .producer_session import ProducerSession

@@ -6,8 +6,8 @@ import pytest
 from contract.kafka_clients import create_topic
 from contract.share_consumers import accept, configure_group, decide, next_records, send, worker
 from klamm.broker.coordination.keys import partition_of
-from klamm.broker.groups.offsets_topic import OFFSETS_TOPIC
 from klamm.client import Admin, ConfigResource, GroupIdNotFoundError, NewTopic, ShareConsumer, ShareOffsets
+from klamm.cluster.topic_names import OFFSETS_TOPIC
 from klamm.deploy.local import LocalCluster
 
 pytestmark = pytest.mark.job("queues")

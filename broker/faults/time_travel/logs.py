@@ -13,11 +13,10 @@ from typing import TYPE_CHECKING, Any, Final
 
 from ....cluster.clock import Clock
 from ....cluster.image import MetadataImage
-from ....cluster.topic_names import is_internal_topic
+from ....cluster.topic_names import OFFSETS_TOPIC, is_internal_topic
 from ....proto.errors import KafkaStorageError
 from ....proto.identifiers import Offset
 from ...config import BrokerConfig
-from ...groups.offsets_topic import OFFSETS_TOPIC
 from ...log.log_config import LogConfig
 from ...log.partition_log import PartitionLog
 from ...log.retention import SegmentAge

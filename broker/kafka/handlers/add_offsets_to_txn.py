@@ -11,8 +11,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from ....cluster.topic_names import OFFSETS_TOPIC
 from ....proto.identifiers import ProducerEpoch, ProducerId
-from ...groups.offsets_topic import OFFSETS_TOPIC
 from ..client_library import ClientLibrary
 from ..context import RequestContext
 from ..messages import NO_THROTTLE

@@ -12,7 +12,6 @@ from typing import Final
 
 from klamm.broker.coordination.keys import partition_of
 from klamm.broker.groups.consumer.group import ConsumerGroup
-from klamm.broker.groups.offsets_topic import OFFSETS_TOPIC
 from klamm.broker.groups.shard import GroupShard
 from klamm.broker.log.errors import LogDirectoryError
 from klamm.broker.log.partition_log import PartitionLog
@@ -20,6 +19,7 @@ from klamm.broker.replication.partition import Partition
 from klamm.broker.replication.rules.isr import IsrState
 from klamm.broker.replication.rules.leader import LeaderState
 from klamm.cluster.image import MetadataImage, PartitionImage
+from klamm.cluster.topic_names import OFFSETS_TOPIC
 from klamm.proto.errors import CorruptRecordError, KafkaStorageError
 from klamm.proto.identifiers import BrokerId, TopicIdPartition, TopicPartition
 from simulator.disk_moves import LOG_DIRS

@@ -10,8 +10,8 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from klamm.broker.groups.coordinator import GroupCoordinator
-from klamm.broker.groups.offsets_topic import OFFSETS_TOPIC
 from klamm.broker.replication.fetch import Reader
+from klamm.cluster.topic_names import OFFSETS_TOPIC
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import TopicPartition
 from simulator.oracles.hooks import Hooks

@@ -14,7 +14,6 @@ from klamm.broker.groups.classic.pending_append import AssignmentAppend, Pending
 from klamm.broker.groups.classic.rebalance import Rebalance
 from klamm.broker.groups.coordinator import GroupCoordinator
 from klamm.broker.groups.group_request import HeartbeatRequest, OffsetCommitRequest, SyncRequest
-from klamm.broker.groups.offsets_topic import OFFSETS_TOPIC
 from klamm.broker.groups.shard import GroupShard
 from klamm.broker.log import log_retention
 from klamm.broker.log.disks import opening
@@ -30,6 +29,7 @@ from klamm.broker.replication.partition import Partition
 from klamm.broker.replication.partitions import Partitions
 from klamm.broker.replication.produce import Appender
 from klamm.broker.replication.streams import follower_session
+from klamm.cluster.topic_names import OFFSETS_TOPIC
 from klamm.controller.state_machine import MetadataStateMachine
 from klamm.proto.errors import ErrorCode, KafkaStorageError
 from klamm.proto.identifiers import ProducerId, TopicIdPartition, TopicPartition

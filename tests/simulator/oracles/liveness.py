@@ -6,9 +6,9 @@ from collections.abc import Callable
 
 from klamm.broker.coordination.shard import ShardState
 from klamm.broker.groups.group_request import GroupState
-from klamm.broker.groups.offsets_topic import OFFSETS_TOPIC
 from klamm.broker.replication.partition import Partition
 from klamm.cluster.image import MetadataImage, PartitionImage
+from klamm.cluster.topic_names import OFFSETS_TOPIC
 from klamm.controller.raft.contract import RaftRole
 from simulator.oracles.sight import replicas, serving_server
 from simulator.worlds.cluster import ClusterWorld

@@ -9,11 +9,11 @@ from random import Random
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 
 from harness.record_batches import record_batch
-from klamm.broker.groups.offsets_topic import OFFSETS_TOPIC
 from klamm.broker.groups.share_request import ShareHeartbeatRequest, ShareHeartbeatResult
 from klamm.broker.replication.partition_request import ACKS_ALL, PartitionProduce
 from klamm.broker.shares.delivery import Acknowledgement, AcknowledgeType, Acquisition, FetchLimits
 from klamm.broker.shares.share_member import ShareMember
+from klamm.cluster.topic_names import OFFSETS_TOPIC
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import BrokerId, TopicIdPartition
 from simulator.ledger import Place

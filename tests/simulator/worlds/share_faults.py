@@ -7,10 +7,10 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from klamm.broker.groups.offsets_topic import OFFSETS_TOPIC
 from klamm.broker.groups.share.offset_requests import PartitionReset
 from klamm.broker.replication.record_deletion import RecordDeletion
 from klamm.broker.shares.stored_state import Snapshot
+from klamm.cluster.topic_names import OFFSETS_TOPIC
 from klamm.proto.identifiers import Offset, TopicPartition
 from klamm.proto.records.batch import batches
 from simulator.worlds import transaction_faults

@@ -16,11 +16,11 @@ from random import Random
 from typing import Final
 
 from harness.virtual_loop import VirtualClock, VirtualLoop
-from klamm.broker.groups.offsets_topic import OFFSETS_TOPIC
 from klamm.broker.replication.partition import Partition
 from klamm.broker.shares.delivery_rules import DeliveryRules
 from klamm.broker.shares.stored_state import LEASE_MS
 from klamm.cluster.records import CONFIG_RESOURCE_GROUP
+from klamm.cluster.topic_names import OFFSETS_TOPIC
 from klamm.proto.command_pb2 import ALTER_CONFIG_SET, IncrementalAlterConfigsCommand
 from klamm.proto.errors import CorruptRecordError
 from klamm.proto.identifiers import BrokerId, TopicIdPartition

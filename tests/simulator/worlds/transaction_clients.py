@@ -24,7 +24,6 @@ from klamm.broker.groups.group_request import (
     OffsetToCommit,
     TransactionOffsetCommitRequest,
 )
-from klamm.broker.groups.offsets_topic import OFFSETS_TOPIC
 from klamm.broker.replication.partition_request import ACKS_ALL, PartitionProduce
 from klamm.broker.replication.transactions.verification import ProducerTransaction
 from klamm.broker.transactions.requests import (
@@ -33,6 +32,7 @@ from klamm.broker.transactions.requests import (
     InitProducerIdRequest,
     TransactionPartition,
 )
+from klamm.cluster.topic_names import OFFSETS_TOPIC
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import Offset, ProducerEpoch, ProducerId
 from simulator.ledger import Place, Transaction

@@ -7,10 +7,10 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
 from klamm.broker.groups.group_request import OffsetFetchRequest
-from klamm.broker.groups.offsets_topic import OFFSETS_TOPIC
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.replication.partition import Partition
 from klamm.broker.replication.partition_request import Fetch, PartitionFetch
+from klamm.cluster.topic_names import OFFSETS_TOPIC
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import BrokerId, Offset
 from simulator.ledger import Place

@@ -21,9 +21,9 @@ from harness.threads_in_line import threads_in_line
 from harness.virtual_loop import VirtualClock, VirtualLoop, run_virtual
 from klamm.broker.coordination.client_connection import ClientConnection
 from klamm.broker.coordination.keys import partition_of
-from klamm.broker.groups.offsets_topic import OFFSETS_TOPIC
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.transactions.config import TransactionConfig
+from klamm.cluster.topic_names import OFFSETS_TOPIC
 from klamm.proto.identifiers import BrokerId
 from simulator.ledger import Ledger, Place
 from simulator.oracles.breach import Findings, Rule

@@ -10,8 +10,8 @@ from klamm.broker.coordination.keys import partition_of
 from klamm.broker.coordination.shard import Shard, ShardState
 from klamm.broker.groups.coordinator import GroupCoordinator
 from klamm.broker.groups.group_request import GroupState, OffsetCommitRequest
-from klamm.broker.groups.offsets_topic import OFFSETS_TOPIC
 from klamm.cluster.image import MetadataImage
+from klamm.cluster.topic_names import OFFSETS_TOPIC
 from klamm.proto.identifiers import TopicIdPartition
 from simulator.machine.process import Process, current_process
 from simulator.oracles.hooks import Hooks

@@ -6,10 +6,10 @@ from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING, Final
 
 from klamm.broker.coordination.keys import partition_of
-from klamm.broker.groups.offsets_topic import OFFSETS_TOPIC
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.replication.partition import Partition
 from klamm.cluster.image import PartitionImage
+from klamm.cluster.topic_names import OFFSETS_TOPIC
 from klamm.proto.errors import CorruptRecordError
 from klamm.proto.identifiers import BrokerId, TopicIdPartition
 from klamm.proto.records.batch import RecordBatchHeader

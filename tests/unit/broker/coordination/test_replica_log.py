@@ -11,10 +11,10 @@ from harness.kafka_listener import OneBroker
 from harness.three_replicas import cut_off, manager, simulated, topic
 from klamm.broker.coordination.effects import StateRecord
 from klamm.broker.coordination.replica_log import ReplicaStateLog, ReplicaStateLogs
-from klamm.broker.groups.offsets_topic import OFFSETS_TOPIC
 from klamm.cluster.clock import Clock
 from klamm.cluster.process.scheduler import Scheduler
 from klamm.cluster.process.system_clock import SystemClock
+from klamm.cluster.topic_names import OFFSETS_TOPIC
 from klamm.proto.errors import ErrorCode, KafkaStorageError
 from klamm.proto.identifiers import BrokerId, TopicPartition
 from klamm.proto.records.batch import COMPRESSION_NAMES, check_batch

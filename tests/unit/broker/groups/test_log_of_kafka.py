@@ -12,10 +12,10 @@ from harness.strange_batches import batch, record
 from klamm.broker.coordination.replica_log import ReplicaStateLogs
 from klamm.broker.groups.coordinator import GroupCoordinator
 from klamm.broker.groups.group_config import GroupConfig
-from klamm.broker.groups.offsets_topic import OFFSETS_TOPIC
 from klamm.broker.groups.records import OffsetKey, offset_record
 from klamm.cluster.image import MetadataImage
 from klamm.cluster.process.system_clock import SystemClock
+from klamm.cluster.topic_names import OFFSETS_TOPIC
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import BrokerId
 from klamm.proto.records.batch import CONTROL_FLAG, DELETE_HORIZON_FLAG, TRANSACTIONAL_FLAG, set_offset_and_epoch

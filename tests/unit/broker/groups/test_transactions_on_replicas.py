@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 from harness.coordinator import commit_request, end_marker, fetch_request, transactional
 from harness.kafka_listener import OneBroker
-from klamm.broker.groups.offsets_topic import OFFSETS_TOPIC
 from klamm.broker.replication.transactions.verification import VerificationRequest
+from klamm.cluster.topic_names import OFFSETS_TOPIC
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import LeaderEpoch, TopicPartition
 

@@ -6,8 +6,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from harness.metadata_cluster import cluster_of
-from klamm.broker.groups.offsets_topic import OFFSETS_TOPIC
 from klamm.broker.kafka.stalled_producers import StalledProducers
+from klamm.cluster.topic_names import OFFSETS_TOPIC
 
 
 @dataclass

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from harness.share_leader import ShareLeader, with_share_leader
-from klamm.broker.groups.offsets_topic import OFFSETS_TOPIC
 from klamm.broker.shares.job_retention import JobRetention
 from klamm.broker.shares.snapshot_codec import encode_snapshot
 from klamm.broker.shares.stored_state import Snapshot
+from klamm.cluster.topic_names import OFFSETS_TOPIC
 from klamm.proto.errors import NetworkError
 from klamm.proto.share_state_pb2 import SharePartitionResponse, ShareStateResponse
 

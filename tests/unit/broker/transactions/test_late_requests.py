@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 from harness.transactional_id import NAME, TransactionalId
 from klamm.broker.coordination.client_connection import Attempt, ClientConnection
-from klamm.broker.groups.offsets_topic import OFFSETS_TOPIC
 from klamm.broker.transactions.requests import (
     AddPartitionsRequest,
     EndTransactionRequest,
@@ -13,6 +12,7 @@ from klamm.broker.transactions.requests import (
     ProducerResult,
     TransactionPartition,
 )
+from klamm.cluster.topic_names import OFFSETS_TOPIC
 from klamm.proto.errors import ErrorCode
 
 NONE, AGAIN = ErrorCode.NONE, ErrorCode.CONCURRENT_TRANSACTIONS

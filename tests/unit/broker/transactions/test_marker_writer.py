@@ -7,8 +7,9 @@ from typing import Any
 
 import pytest
 from harness.metadata_cluster import MetadataCluster, cluster_of
-from klamm.broker.transactions.marker_writer import OFFSETS_TOPIC, TRANSACTIONS_TOPIC, EndedTransaction, MarkerWriter
+from klamm.broker.transactions.marker_writer import TRANSACTIONS_TOPIC, EndedTransaction, MarkerWriter
 from klamm.broker.transactions.requests import TransactionPartition
+from klamm.cluster.topic_names import OFFSETS_TOPIC
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import LeaderEpoch, ProducerEpoch, ProducerId, TopicPartition
 from klamm.proto.records.transaction_marker import TransactionMarker
