@@ -126,12 +126,15 @@ def write(
         registry = connection.registry()
         has_fields = any(not name.startswith(prefix) for name in reader.schema.names)
         has_keys = bool(key) or (key is None and f"{prefix}key" in reader.schema.names)
-        if has_keys and partitioner is None and "partitioner" not in (connection.kafka or ()):
-            _refuse_misplaced_keys(topic, connection)
+        checks_keys = has_keys and partitioner is None and "partitioner" not in (connection.kafka or ())
         chooses_format = format is None and has_fields
-        if chooses_format and registry is not None:  # first, because `_Records` registers a schema
+        if checks_keys and registry is not None:  # these come first, because `_Records` registers a schema
+            _refuse_misplaced_keys(topic, connection)
+        if chooses_format and registry is not None:
             _refuse_schema_beside_json(topic, registry, arguments)
         records = _Records(topic, registry, reader.schema, key, format, message, prefix)
+        if checks_keys and registry is None:
+            _refuse_misplaced_keys(topic, connection)
         if chooses_format and registry is None:
             _refuse_json_beside_schemas(topic, arguments)
         try:

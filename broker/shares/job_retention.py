@@ -124,7 +124,7 @@ class JobRetention:
                 partition, leader, end = led[partition_of(asked)]
                 if partition.leader is leader and _is_led(partition):
                     starts = (start for response in responses for start in response.partitions[index].starts)
-                    finished[partition] = Offset(min([end, *(_first_unfinished(partition, each) for each in starts)]))
+                    finished[partition] = Offset(min([end, *(_first_unfinished(partition, start) for start in starts)]))
         return finished
 
     async def _ask_coordinators(self, request: ShareStateRequest) -> list[ShareStateResponse] | None:

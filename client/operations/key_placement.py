@@ -78,7 +78,9 @@ def _first_misplaced(
     records: Iterable[ConsumerRecord], partition_count: int, partitioner: PartitionerName
 ) -> ConsumerRecord | None:
     hashes = KeyHashes(partitioner)
-    return next((each for each in records if hashes.partition(each.key, partition_count) != each.partition), None)
+    return next(
+        (record for record in records if hashes.partition(record.key, partition_count) != record.partition), None
+    )
 
 
 def _sample(consumer: RangeConsumer, partitions: list[TopicPartition]) -> list[ConsumerRecord]:
@@ -98,7 +100,7 @@ def _first_records(consumer: RangeConsumer, starts: Offsets, ends: Offsets) -> l
     consumer.assign(starts)
     for name, offset in starts.items():
         consumer.seek(name, offset)
-    found: dict[TopicPartition, list[ConsumerRecord]] = {name: [] for name in starts}
+    sampled: dict[TopicPartition, list[ConsumerRecord]] = {name: [] for name in starts}
     reading = set(starts)
     deadline = time.monotonic() + _READ_SECONDS_MAX
     while reading:
@@ -106,13 +108,13 @@ def _first_records(consumer: RangeConsumer, starts: Offsets, ends: Offsets) -> l
             topic, number = min(reading)
             raise KafkaTimeoutError(f"partition {number} of {topic!r} could not be read to see how its keys are placed")
         for name, records in consumer.poll(timeout_ms=POLL_TO_END_MS, max_records=_RECORDS_MAX).items():
-            found[name] += records
-        done = {name for name in reading if len(found[name]) >= _RECORDS_MAX or consumer.position(name) >= ends[name]}
+            sampled[name] += records
+        done = {name for name in reading if len(sampled[name]) >= _RECORDS_MAX or consumer.position(name) >= ends[name]}
         if done:
             consumer.pause(*done)
             reading -= done
     consumer.unsubscribe()
-    return [record for records in found.values() for record in records]
+    return [record for records in sampled.values() for record in records]
 
 
 def reason_not_to_add_partitions(

@@ -1,4 +1,4 @@
-"""The size of topics on disk, the same for the command line and the console. Pure."""
+"""The size of topics on disk, the same for the command line and the console."""
 
 from __future__ import annotations
 

@@ -18,7 +18,7 @@ def test_only_a_new_deletion_is_an_event_so_that_a_restart_pages_nobody() -> Non
     clock = FakeClock()
     problems = Problems(clock, broker_id=1)
     groups = Mock()
-    groups.groups.return_value = [Mock(type=GroupType.SHARE, group_id="mailers")]
+    groups.share_groups.return_value = [Mock(type=GroupType.SHARE, group_id="mailers")]
     queues = QueueMetrics(groups, problems, clock)
 
     def events_after(deleted: int | None) -> int:
