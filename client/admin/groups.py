@@ -182,6 +182,7 @@ class AsyncGroupAdmin:
 
         :param group_ids: the names of the groups
         :param empty_for_ms: for how long a group must have had neither a member nor a commit
+        :raises KafkaError: a group could not be deleted; the message says how many were
         """
         waiting = iter(dict.fromkeys(group_ids))
         deleted: list[str] = []
@@ -194,6 +195,8 @@ class AsyncGroupAdmin:
 
         outcomes = await asyncio.gather(*(delete_some() for _ in range(_AT_ONCE_MAX)), return_exceptions=True)
         for error in filter(None, outcomes):
+            if isinstance(error, KafkaError):
+                error.args = (f"{str(error).removesuffix('.')}. Groups deleted so far: {len(deleted)}",)
             raise error
         return sorted(deleted)
 
