@@ -16,7 +16,7 @@ import typer
 
 from ..client.operations.archive.schema_log import is_bound_to_offset
 from ..client.operations.expiry import AgeLimit
-from ..client.operations.key_placement import cleanup_policy, is_compacted, reason_not_to_write_keys
+from ..client.operations.key_placement import compaction_of, reason_not_to_write_keys
 from ..client.operations.record_json import NewRecord, parse_json_line
 from ..client.operations.record_range import parse_time_ms
 from ..client.operations.units import parse_duration_ms
@@ -231,6 +231,8 @@ def produce(
         keeps_timestamp = record.timestamp_ms is not None and not when  # a delayed record gets a new one
         if keeps_timestamp and (problem := age_limit().refusal(record.timestamp_ms, int(time.time() * 1000))):
             raise ValueError(problem)
+        if check_tombstone is not None and record.key is not None and record.value is None:
+            check_tombstone()
         if topic == SCHEMAS_TOPIC and is_bound_to_offset(record.key):
             raise ValueError(
                 "a registry ignores a copy of its record at another offset; move schemas with `klamm schemas export` "
@@ -243,8 +245,8 @@ def produce(
 
     outcome = _Outcome()
     bootstrap_servers = reachable_servers(bootstrap_servers)
-    if has_keys and not (partitioner or keep_partitions or partition is not None):
-        _refuse_misplaced_keys(bootstrap_servers, topic)
+    checks_keys = has_keys and not (partitioner or keep_partitions or partition is not None)
+    check_tombstone = _check_keys(bootstrap_servers, topic) if checks_keys else None
     producer = Producer(
         bootstrap_servers=bootstrap_servers,
         client_id="klamm-produce",
@@ -282,17 +284,37 @@ def produce(
         raise typer.Exit(1)
 
 
-def _refuse_misplaced_keys(bootstrap_servers: str | None, topic: str) -> None:
-    """Raises a `KafkaError` if keys would miss their earlier records in a compacted topic."""
+def _check_keys(bootstrap_servers: str | None, topic: str) -> Callable[[], None] | None:
+    """Raises a `KafkaError` if keys would miss their earlier records in a compacted topic.
+
+    If a missing permission leaves that open, it returns a function to call before each tombstone. The records are read
+    now all the same, because the command's own records would later hide how the others were placed.
+    """
     with connected_admin(bootstrap_servers) as admin:
-        if not is_compacted(cleanup_policy(admin, topic)):
-            return
+        compacted = compaction_of(admin, topic)
+    if compacted is False:
+        return None
     from ..client.consumer import Consumer  # here, because it imports grpc
 
     consumer = Consumer(bootstrap_servers=bootstrap_servers, client_id="klamm-produce", auto_offset_reset="earliest")
     with explained_waits(), consumer:
-        if reason := reason_not_to_write_keys(consumer, topic, "--partitioner {}"):
-            raise KafkaError(f"{reason}. Nothing was written")
+        try:
+            reason = reason_not_to_write_keys(consumer, topic, "--partitioner {}")
+        except TopicAuthorizationFailedError:
+            warning = (
+                "klamm: could not check that tombstones go to the partitions of their keys. Ask for Read and "
+                f"DescribeConfigs on the topic {topic!r}, or name its producers' partitioner with --partitioner"
+            )
+            return cache(lambda: say(warning, sys.stderr))
+    if reason is None:
+        return None
+    if compacted:
+        raise KafkaError(f"{reason}. Nothing was written")
+
+    def refuse() -> None:
+        raise KafkaError(reason)
+
+    return refuse
 
 
 def _when(delay: str | None, at: str | None) -> dict[str, Any]:
@@ -345,10 +367,15 @@ def _line_parser(key: str | None, key_separator: str | None, json_lines: bool) -
 
 
 def _age_limit(bootstrap_servers: str | None, topic: str) -> AgeLimit:
-    """Writing needs no permission to see the topic's settings. Without it, there is no limit."""
+    """Writing needs no permission to see the topic's settings. Without it, this warns and sets no limit."""
     with suppress(TopicAuthorizationFailedError), connected_admin(bootstrap_servers) as admin:
         (entries,) = admin.describe_configs([ConfigResource(ConfigResourceType.TOPIC, topic)]).values()
         return AgeLimit(topic, {entry.name: entry.value for entry in entries})
+    say(
+        "klamm: could not check whether retention deletes records with these timestamps at once. That needs "
+        f"DescribeConfigs on the topic {topic!r}",
+        sys.stderr,
+    )
     return AgeLimit(topic, {})
 
 

@@ -128,18 +128,21 @@ def write(
         has_keys = bool(key) or (key is None and f"{prefix}key" in reader.schema.names)
         checks_keys = has_keys and partitioner is None and "partitioner" not in (connection.kafka or ())
         chooses_format = format is None and has_fields
+        no_tombstones: str | None = None
         if checks_keys and registry is not None:  # these come first, because `_Records` registers a schema
-            _refuse_misplaced_keys(topic, connection)
+            no_tombstones = _check_keys(topic, connection)
         if chooses_format and registry is not None:
             _refuse_schema_beside_json(topic, registry, arguments)
         records = _Records(topic, registry, reader.schema, key, format, message, prefix)
         if checks_keys and registry is None:
-            _refuse_misplaced_keys(topic, connection)
+            no_tombstones = _check_keys(topic, connection)
         if chooses_format and registry is None:
             _refuse_json_beside_schemas(topic, arguments)
         try:
             limits = cache(partial(_limits_of, topic, connection))
             slices = _unexpired(_encoded_slices(reader, records), topic, limits)
+            if no_tombstones is not None:
+                slices = _until_tombstone(slices, no_tombstones)
             if _is_in_memory(frame):
                 spool = stack.enter_context(SpooledTemporaryFile(_CHECKED_BYTES_MAX))
                 slices = _all_checked(slices, limits(), spool)
@@ -213,13 +216,21 @@ def _refuse_schema_beside_json(topic: str, registry: RegistryClient, arguments: 
         )
 
 
-def _refuse_misplaced_keys(topic: str, connection: Connection) -> None:
-    """Raises a `KafkaError` if keys would miss their earlier records in a compacted topic."""
+def _check_keys(topic: str, connection: Connection) -> str | None:
+    """Raises a `KafkaError` if keys would miss their earlier records in a compacted topic.
+
+    If the user may not see whether the topic is compacted, it returns the reason instead, to refuse only tombstones.
+    """
+    compacted: bool | None = None
+    reason: str | None = None
     with suppress(UnknownTopicOrPartitionError, TopicAuthorizationFailedError), connection.source() as source:
-        if is_compacted(source.topic_settings(topic)) and (
-            reason := reason_not_to_write_keys(source, topic, 'partitioner="{}"')
-        ):
-            raise KafkaError(f"{reason}. No row was written.")
+        with suppress(TopicAuthorizationFailedError):
+            compacted = is_compacted(source.topic_settings(topic))
+        if compacted is not False:
+            reason = reason_not_to_write_keys(source, topic, 'partitioner="{}"')
+    if compacted and reason:
+        raise KafkaError(f"{reason}. No row was written.")
+    return reason
 
 
 def _newest_records(topic: str, arguments: ConnectionArguments) -> pa.RecordBatch:
@@ -275,6 +286,14 @@ def _unexpired(slices: Iterable[_Encoded], topic: str, limits: Callable[[], Topi
             raise refusal
         yield rows
         first += len(rows.values)
+
+
+def _until_tombstone(slices: Iterable[_Encoded], reason: str) -> Iterator[_Encoded]:
+    """Raises a `KafkaError` with this reason at the first slice that has a key without a value."""
+    for rows in slices:
+        if any(key is not None and value is None for key, value in zip(rows.keys, rows.values, strict=True)):
+            raise KafkaError(reason)
+        yield rows
 
 
 def _all_checked(slices: Iterable[_Encoded], limits: TopicLimits, spool: IO[bytes]) -> Iterator[_Encoded]:

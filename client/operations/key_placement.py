@@ -33,27 +33,30 @@ def is_compacted(settings: Mapping[str, str | None]) -> bool:
     return "compact" in (settings.get(_POLICY) or "")
 
 
-def cleanup_policy(admin: Admin, topic: str) -> dict[str, str | None]:
-    """Returns that setting of a topic, or nothing if the topic is missing or the user may not see its settings."""
+def compaction_of(admin: Admin, topic: str) -> bool | None:
+    """Returns whether a topic is compacted, or None if the user may not see its settings. A missing topic is not."""
     try:
         (entries,) = admin.describe_configs([ConfigResource(ConfigResourceType.TOPIC, topic)]).values()
-    except (TopicAuthorizationFailedError, UnknownTopicOrPartitionError):
-        return {}
-    return {entry.name: entry.value for entry in entries if entry.name == _POLICY}
+    except TopicAuthorizationFailedError:
+        return None
+    except UnknownTopicOrPartitionError:
+        return False
+    return is_compacted({entry.name: entry.value for entry in entries})
 
 
 def reason_not_to_write_keys(consumer: RangeConsumer, topic: str, option: str) -> str | None:
-    """Reads a few records of a compacted topic. Returns a refusal if the default partitioner would put one elsewhere.
+    """Reads a few records of a topic. Returns a refusal if the default partitioner would put one elsewhere.
 
-    It takes over the consumer's assignment. A user who may not read the topic is not refused.
+    It takes over the consumer's assignment.
 
     :param option: how the user names a partitioner, with {} for the name
-    :raises KafkaError: the records cannot be read
+    :raises TopicAuthorizationFailedError: the user may not read the topic, which is no reason to refuse a write
+    :raises KafkaError: the records cannot be read for another reason
     """
     try:
         partitions = [TopicPartition(topic, number) for number in sorted(consumer.partitions_for_topic(topic) or ())]
         records = _sample(consumer, partitions) if len(partitions) > 1 else []
-    except (TopicAuthorizationFailedError, UnknownTopicOrPartitionError):
+    except UnknownTopicOrPartitionError:
         return None
     keyed = [record for record in records if record.key]  # librdkafka puts empty keys anywhere
     # Tombstones that have missed their keys say nothing about where the values are.
@@ -63,12 +66,12 @@ def reason_not_to_write_keys(consumer: RangeConsumer, topic: str, option: str) -
         return None
     if _first_misplaced(keyed, len(partitions), CRC32_PARTITIONER) is None:
         return (
-            f"the keys of the compacted topic {topic!r} were placed by CRC-32, as confluent-kafka does, so new values "
+            f"the keys of the topic {topic!r} were placed by CRC-32, as confluent-kafka does, so new values "
             f"and tombstones would miss them. To place keys in the same way, use {option.format(CRC32_PARTITIONER)}"
         )
     return (
         f"the key at offset {misplaced.offset} of partition {misplaced.partition} belongs in another partition of the "
-        f"compacted topic {topic!r}, so new values and tombstones would miss it. Partitions may have been added, or a "
+        f"topic {topic!r}, so new values and tombstones would miss it. Partitions may have been added, or a "
         "producer places keys in its own way. Write to the partition that has the key, or write anyway with "
         f"{option.format(DEFAULT_PARTITIONER)}"
     )
@@ -122,18 +125,28 @@ def reason_not_to_add_partitions(
 ) -> str | None:
     """Returns a refusal if growing to `count` partitions would move the keys of a compacted topic that has records.
 
+    A topic whose settings the user may not see is refused too, because it may be compacted.
+
     :param changes: the settings that are changed at the same time
     :raises KafkaError: the topic does not exist
     """
     (described,) = admin.describe_topics([topic])
-    new_settings = {name: value for name, value in (changes or {}).items() if value is not None}
-    if count <= len(described.partitions) or not is_compacted(cleanup_policy(admin, topic) | new_settings):
+    if count <= len(described.partitions):
+        return None
+    compacted = is_compacted(changes) if changes and changes.get(_POLICY) is not None else compaction_of(admin, topic)
+    if compacted is False:
         return None
     partitions = [name_of(partition) for partition in described.partitions]
     offsets = offsets_by_time(admin, partitions, (EARLIEST, LATEST), described.partitions)
     # A partition without a leader may have records.
     if all(name in offsets and offsets[name][EARLIEST] == offsets[name][LATEST] for name in partitions):
         return None
+    if compacted is None:
+        return (
+            f"the topic {topic!r} has records, and without DescribeConfigs on it, you cannot see whether it is "
+            "compacted. If it is, most keys would go to another partition, where new values and tombstones cannot "
+            "replace the old records. Ask for that permission"
+        )
     return (
         f"the compacted topic {topic!r} has records. With more partitions, most keys would go to another one, where "
         "new values and tombstones cannot replace the old records. Copy the records into a new topic instead"

@@ -18,9 +18,9 @@ from starlette.responses import Response, StreamingResponse
 from starlette.routing import Route
 
 from ...client import Admin, AsyncProducer, Consumer
-from ...client.operations.key_placement import cleanup_policy, is_compacted, reason_not_to_write_keys
+from ...client.operations.key_placement import compaction_of, reason_not_to_write_keys
 from ...client.structs import LATEST
-from ...proto.errors import KafkaError
+from ...proto.errors import KafkaError, TopicAuthorizationFailedError
 from ...schemas.registry_client import RegistryError
 from ...schemas.wire_format import Part
 from ..records.contents import ShownRecord
@@ -198,9 +198,9 @@ async def _bytes_of(request: Request, form: FormData, part: Part) -> tuple[bytes
 def _refuse_misplaced_keys(settings: Mapping[str, Any], topic: str) -> None:
     """Raises a `ValueError` if a key would miss its earlier records in a compacted topic. Blocks."""
     with Admin(**settings) as admin:
-        if not is_compacted(cleanup_policy(admin, topic)):
+        if not compaction_of(admin, topic):
             return
-    with Consumer(**settings, auto_offset_reset="earliest") as consumer:
+    with Consumer(**settings, auto_offset_reset="earliest") as consumer, suppress(TopicAuthorizationFailedError):
         if reason := reason_not_to_write_keys(consumer, topic, "the partitioner {}"):
             raise ValueError(reason)
 
