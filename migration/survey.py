@@ -8,7 +8,7 @@ from fnmatch import fnmatchcase
 from typing import Final, NamedTuple
 
 from ..client.structs import LATEST, SCHEMAS_TOPIC, ClusterInfo
-from ..cluster.topic_config import THROTTLE_KEYS, TIERING_KEYS, TOPIC_CONFIG_KEYS, TOPIC_MARKS, validate
+from ..cluster.topic_config import THROTTLE_KEYS, TIERING_KEYS, TOPIC_CONFIG_KEYS, TOPIC_MARKS, TopicConfig, validate
 from ..cluster.topic_names import collision_key
 from ..cluster.topic_tuning import WITHOUT_EFFECT
 from ..proto.copies import COPY_OF, FOR_DELAYS, RESTORE_PREFIX, TOPIC_IDS, source_of, topic_ids_of_copy
@@ -26,8 +26,11 @@ _NOT_COPIED: Final = frozenset(
 )
 """These belong to the source's brokers, and not to its records."""
 _COPIED: Final = TOPIC_CONFIG_KEYS.keys() - _NOT_COPIED
-FLUSH_MESSAGES: Final = "flush.messages"
+_FLUSH_MESSAGES: Final = "flush.messages"
 """It is copied only if the topic itself has it, because the default of Kafka's brokers would turn syncs off."""
+_MAX_COMPACTION_LAG: Final = "max.compaction.lag.ms"
+"""It is copied only if somebody has set it, because Kafka's default would leave erased keys in a quiet partition."""
+_MIN_COMPACTION_LAG: Final = "min.compaction.lag.ms"
 
 
 @dataclass(frozen=True, slots=True)
@@ -271,11 +274,16 @@ def pair_of(
             return pair._replace(problem=f"Klamm refuses a setting; change it at the source. {refusal}")
         if key.normalized(value) != key.normalized(our_settings.get(setting, key.default or "")):
             changes[setting] = value
-    if FLUSH_MESSAGES in source.own_names:
+    if _FLUSH_MESSAGES in source.own_names:
         if target is None:  # also if it equals Klamm's default, so that it outlasts a change of that
-            changes[FLUSH_MESSAGES] = source.settings[FLUSH_MESSAGES]
-    elif target is not None and FLUSH_MESSAGES in target.own_names and target.settings[FLUSH_MESSAGES] != "1":
-        changes[FLUSH_MESSAGES] = "1"  # the source's topic no longer turns syncs off
+            changes[_FLUSH_MESSAGES] = source.settings[_FLUSH_MESSAGES]
+    elif target is not None and _FLUSH_MESSAGES in target.own_names and target.settings[_FLUSH_MESSAGES] != "1":
+        changes[_FLUSH_MESSAGES] = "1"  # the source's topic no longer turns syncs off
+    if target is not None and _MAX_COMPACTION_LAG in target.own_names - source.set_names:
+        minimum = {_MIN_COMPACTION_LAG: source.settings.get(_MIN_COMPACTION_LAG, "0")}
+        default = str(TopicConfig.resolve(minimum).max_compaction_lag_ms)
+        if target.settings[_MAX_COMPACTION_LAG] != default:
+            changes[_MAX_COMPACTION_LAG] = default
     if cluster.bucket is not None:
         changes |= tiering_changes(source.settings, {**our_settings, **changes}, tier_bytes)
     return pair._replace(changes=dict(sorted(changes.items())))
@@ -283,7 +291,12 @@ def pair_of(
 
 def _copied_names(topic: SourceTopic) -> set[str]:
     """Returns the settings whose values the copy takes from this topic."""
-    return _COPIED - ({FLUSH_MESSAGES} - topic.own_names)
+    return _COPIED - unset_names(topic)
+
+
+def unset_names(topic: SourceTopic) -> set[str]:
+    """Returns the settings for which this topic only has a default that its copy must not inherit."""
+    return ({_FLUSH_MESSAGES} - topic.own_names) | ({_MAX_COMPACTION_LAG} - topic.set_names)
 
 
 def _conflict(target: TargetTopic, copy_of: str, partitions: int) -> str:

@@ -21,7 +21,7 @@ from .groups import behind, source_groups
 from .partition_copy import REFRESH_S
 from .permissions import acls_of, differing_quotas, is_frozen
 from .source import WITHOUT_MEMBERS, Bounds, SourceGroup
-from .survey import FLUSH_MESSAGES, Migration, Pair, schema_problem, survey
+from .survey import Migration, Pair, schema_problem, survey, unset_names
 from .target import now_ms
 
 _WAIT_S: Final = 3.5 * REFRESH_S
@@ -230,8 +230,7 @@ def _differences_of_topic(pair: Pair) -> Iterator[str]:
         if len(pair.partitions) < pair.source.partitions:
             yield f"the copy has {len(pair.partitions)} of {pair.source.partitions} partitions"
         for name, value in pair.changes.items():
-            is_unset = name == FLUSH_MESSAGES and name not in pair.source.own_names
-            theirs = "not set" if is_unset else value
+            theirs = "not set" if name in unset_names(pair.source) else value
             yield f"{name} is {pair.target.settings[name]} in the copy, and {theirs} at the source"
 
 

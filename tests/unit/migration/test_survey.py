@@ -14,6 +14,7 @@ from klamm.proto.copies import COPY_OF, TOPIC_IDS, topic_ids_of_copy
 
 SOURCE = SourceTopic(UUID(int=1), 1, {}, frozenset(), "")
 FLUSH = "flush.messages"
+MAX_LAG = "max.compaction.lag.ms"
 NEVER = str(2**63 - 1)
 DEFAULTS = {name: key.default or "" for name, key in TOPIC_CONFIG_KEYS.items()} | {FLUSH: "1"}
 
@@ -71,3 +72,19 @@ def test_a_copy_syncs_again_once_its_topic_no_longer_turns_that_off() -> None:
     assert pair.changes == {FLUSH: "1"}
     assert inherited_settings(pair) == {}
     assert paired(source, copy_with("1", is_own=True)).changes == {}
+
+
+def test_a_copy_takes_only_a_compaction_lag_that_somebody_has_set() -> None:
+    assert paired(SOURCE._replace(settings={MAX_LAG: NEVER})).changes.keys() == {COPY_OF}
+    for value in (NEVER, "1000"):
+        source = SOURCE._replace(settings={MAX_LAG: value}, set_names=frozenset({MAX_LAG}))
+        assert paired(source).changes[MAX_LAG] == value
+
+
+@pytest.mark.parametrize(("min_lag", "expected"), [("0", "604800000"), ("999999999", "999999999")])
+def test_a_copy_loses_a_compaction_lag_that_the_source_does_not_set(min_lag: str, expected: str) -> None:
+    source = SOURCE._replace(settings={MAX_LAG: NEVER, "min.compaction.lag.ms": min_lag})
+    copy = copy_with("1", is_own=False)._replace(own_names=frozenset({MAX_LAG}))
+    copy = copy._replace(settings={**copy.settings, **source.settings})
+    assert paired(source, copy).changes == {MAX_LAG: expected}
+    assert paired(source, copy._replace(settings={**copy.settings, MAX_LAG: expected})).changes == {}
