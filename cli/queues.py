@@ -169,6 +169,7 @@ def set_up(
             dead_letter_topic=dead_letter_topic,
             delays=delays,
             settings=settings,
+            upgrade=True,
         )
         values = queues.queue_settings(admin, queue)
         if delays:
@@ -182,7 +183,7 @@ def set_up(
 
 @contextmanager
 def _showing_warnings() -> Iterator[None]:
-    """Prints what `ensure_queue` has had to leave out. Commands otherwise hide the SDK's log."""
+    """Prints what `ensure_queue` has left out or removed. Commands otherwise hide the SDK's log."""
     logger = logging.getLogger("klamm.client.admin.queue_setup")
     handler = logging.StreamHandler()
     handler.setLevel(logging.WARNING)

@@ -91,7 +91,8 @@ class ShareConsumer(_ShareConsumerBase, Generic[V, K]):
 
     If the group has neither settings nor start offsets, the consumer first sets it up as `Admin.ensure_queue` does, but
     creates no topic of jobs. Without the permissions for that, it raises `GroupAuthorizationFailedError`, unless
-    the topics are empty or the group's `share.auto.offset.reset` is set.
+    the topics are empty or the group's `share.auto.offset.reset` is set. If the topics have a retention, only
+    `ensure_queue` makes it stop at unfinished jobs.
 
     Example:
 

@@ -29,6 +29,8 @@ from ..queue_settings import (
     BACKOFF_MAX,
     DEAD_LETTER_TOPIC,
     DEFAULTS,
+    FORMER_DEAD_LETTER_RETENTION,
+    JOB_RETENTION,
     LOCK,
     START,
     TAKES_DEAD_LETTERS,
@@ -42,11 +44,9 @@ logger = logging.getLogger(__name__)
 
 _RETENTION: Final = "retention.ms"
 _NO_LIMIT: Final = "-1"
-_JOB_TOPIC: Final = {_RETENTION: str(14 * 86_400_000)}
+_JOB_TOPIC: Final = {_RETENTION: JOB_RETENTION}
 _MARK: Final = {KEEPS_JOBS: "true"}
 _DEAD_LETTERS: Final = {_RETENTION: _NO_LIMIT, "cleanup.policy": "delete", TAKES_DEAD_LETTERS: "true"}
-_FORMER_DEAD_LETTER_RETENTION: Final = str(30 * 86_400_000)
-"""The setup has given this to dead-letter topics before it marked the topics of jobs."""
 _LIMITED: Final = frozenset({ATTEMPTS, LOCK})
 """The settings whose defaults a cluster's limits can forbid."""
 _BATCH_BYTES: Final = "max.message.bytes"
@@ -97,11 +97,13 @@ class AsyncQueueAdmin(AsyncDelayAdmin):
         dead_letter_topic: str | None = None,
         delays: bool = True,
         settings: Mapping[str, str] | None = None,
+        upgrade: bool = False,
     ) -> None:
         """Creates whatever a job queue lacks: its topics, a dead-letter topic, and the share group `name`.
 
-        It marks the topics, so that `retention.ms` deletes no unfinished job, and lets dead letters stay. Otherwise
-        existing topics keep their settings, and so does the group, except for those that an argument names.
+        It marks the topics, so that `retention.ms` deletes no unfinished job, unless they have
+        `klamm.keeps.jobs=false`. With a new mark, it also lets dead letters stay. Otherwise existing topics keep their
+        settings, and so does the group, except for those that an argument names.
 
         Many processes may call it at once. A user who may not see the group's settings only checks that the topics
         exist.
@@ -126,6 +128,8 @@ class AsyncQueueAdmin(AsyncDelayAdmin):
         :param dead_letter_topic: "" for none. Default: "dlq." and `name`
         :param delays: whether to set the topics up for delayed jobs (`ensure_delays`)
         :param settings: any other settings of the group
+        :param upgrade: whether to remove a dead-letter topic's retention of 30 days, or an inherited one, even if no
+            topic gets a new mark. `klamm queues setup` does so.
         :raises InvalidConfigurationError: a value is not allowed
         :raises GroupIdNotFoundError: the group is of another type
         :raises GroupAuthorizationFailedError: the user may not set up the group
@@ -136,7 +140,8 @@ class AsyncQueueAdmin(AsyncDelayAdmin):
         merged = {**named, DEAD_LETTER_TOPIC: dead_letter_topic}.items()
         given = {key: str(value) for key, value in (*(settings or {}).items(), *merged) if value is not None}
         names = [topics] if isinstance(topics, str) else list(topics)
-        ensure = partial(_ensure, self, name, names, -1 if partitions is None else partitions, given, delays)
+        count = -1 if partitions is None else partitions
+        ensure = partial(_ensure, self, name, names, count, given, delays, upgrade=upgrade)
         try:
             await self._until_topics_are_known(ensure)
         except (GroupAuthorizationFailedError, TopicAuthorizationFailedError) as error:
@@ -146,9 +151,11 @@ class AsyncQueueAdmin(AsyncDelayAdmin):
     async def _set_up_for_worker(self, name: str, topics: Sequence[str]) -> None:
         """Sets up a group without start offsets for its first worker, unless somebody has given it a setting.
 
-        Unlike `ensure_queue`, it creates no topic of jobs and keeps the cluster's own defaults. If the brokers refuse
-        a step, it logs a warning, provided that the worker can still run. It also finishes the setup of a worker that
-        was interrupted, or whose topics did not exist yet.
+        Unlike `ensure_queue`, it creates no topic of jobs and keeps the cluster's own defaults. It marks no topic
+        either, because a group that somebody tries once would then stall a retention that somebody else has set.
+
+        If the brokers refuse a step, it logs a warning, provided that the worker can still run. It also finishes the
+        setup of a worker that was interrupted, or whose topics did not exist yet.
 
         :raises GroupAuthorizationFailedError: the user may not set up the group, which would skip the waiting jobs
         :raises KafkaError: an error that a retry may fix
@@ -253,8 +260,10 @@ async def _ensure(
     given: dict[str, str],
     delays: bool,
     defaults: Mapping[str, str] = DEFAULTS,
+    *,
+    upgrade: bool = False,
 ) -> None:
-    """Does the work of `ensure_queue`. If `partitions` is None, missing topics of jobs are not created."""
+    """Does the work of `ensure_queue`. If `partitions` is None, topics of jobs are neither created nor marked."""
     group = ConfigResource(ConfigResourceType.GROUP, name)
     try:
         entries = (await admin.describe_configs([group]))[group]
@@ -301,7 +310,8 @@ async def _ensure(
     # Any reader can add to `begun` by subscribing, so only the topics that the caller names are listed.
     if TOPICS not in given:
         await _list_topics(admin, name, own.get(TOPICS, ""), named_topics, begun)
-    await _keep_jobs(admin, name, topics, dead_letters)
+    if partitions is not None:
+        await _keep_jobs(admin, name, topics, dead_letters, upgrade)
     for topic in topics if delays else ():
         try:
             await admin.ensure_delays(topic)
@@ -320,18 +330,22 @@ async def _create_job_topic(admin: AsyncQueueAdmin, name: str, partitions: int) 
         await create_topic(admin, NewTopic(name, partitions, topic_configs=_JOB_TOPIC))
 
 
-async def _keep_jobs(admin: AsyncQueueAdmin, name: str, topics: list[str], dead_letters: str) -> None:
+async def _keep_jobs(admin: AsyncQueueAdmin, name: str, topics: list[str], dead_letters: str, upgrade: bool) -> None:
     """Marks the topics that lack the mark, and logs a warning if it cannot. The queue works without the mark.
 
-    The dead-letter topic changes only along with a mark, so a retention that somebody gives it later stays.
+    Programs call this at every start, so without `upgrade` the dead-letter topic changes only along with a mark.
+    A retention that somebody gives it later then stays.
     """
     unmarked = []
     for topic in topics:
         with suppress(TopicAuthorizationFailedError):  # workers need not see the settings
             mark = await _setting_of(admin, topic, KEEPS_JOBS)
-            if mark is None or mark.value != "true":
+            if mark is None or mark.source != "TOPIC":
                 unmarked.append(topic)
-    if unmarked and dead_letters:
+            elif upgrade and mark.value != "true":
+                command = shlex.join(["klamm", "topics", "alter", topic, "--config", f"{KEEPS_JOBS}=true"])
+                logger.warning("jobs_not_kept topic=%r: its mark is turned off. To keep them, run `%s`", topic, command)
+    if dead_letters and (unmarked or upgrade):
         await _keep_dead_letters(admin, dead_letters)
     for topic in unmarked:
         try:
@@ -356,13 +370,15 @@ async def _keep_dead_letters(admin: AsyncQueueAdmin, topic: str) -> None:
         return
     if retention is None or retention.value == _NO_LIMIT:
         return
-    if retention.source == "TOPIC" and retention.value != _FORMER_DEAD_LETTER_RETENTION:
+    if retention.source == "TOPIC" and retention.value != FORMER_DEAD_LETTER_RETENTION:
         return
     try:
         await admin.alter_configs([ConfigResource(ConfigResourceType.TOPIC, topic, {_RETENTION: _NO_LIMIT})])
     except TopicAuthorizationFailedError:
         command = shlex.join(["klamm", "topics", "alter", topic, "--config", f"{_RETENTION}={_NO_LIMIT}"])
         logger.warning("dead_letters_expire topic=%r: a user with AlterConfigs on it should run `%s`", topic, command)
+    else:
+        logger.warning("dead_letters_kept topic=%r: retention.ms was %s, and is now -1", topic, retention.value)
 
 
 async def _setting_of(admin: AsyncQueueAdmin, topic: str, name: str) -> ConfigEntry | None:

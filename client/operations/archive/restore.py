@@ -18,11 +18,12 @@ from ...queue_settings import DEAD_LETTER_TOPIC
 from ...structs import SCHEMAS_TOPIC, ConfigResource, ConfigResourceType, TopicInfo
 from .archive import Archive, ArchivedTopic, Manifest
 from .backup import READING
+from .former_queues import expiring_dead_letter_topics, unmarked_job_topics
 from .permissions import note_missing_permissions, restore_permissions, restore_quotas
 from .restore_target import examine_target
 from .restored import Restored
 from .saved_topic import SavedTopic
-from .settings import restore_cluster_settings, restore_settings, settings_of_readers
+from .settings import mark_job_topic, restore_cluster_settings, restore_settings, settings_of_readers
 from .share_groups import restore_share_groups
 from .topic_restore import TopicRestore
 
@@ -104,9 +105,9 @@ async def restore(
         else:  # before the topics, or a shorter retention could delete their old records at once
             await restore_cluster_settings(admin, manifest, restored)
         # A copy has no retention. A topic of jobs stays one until its queues are back to hold their jobs.
-        with_jobs = [
-            topic.name for topic in chosen if topic.name in missing and topic.settings.get(KEEPS_JOBS) == "true"
-        ]
+        unmarked, dead_letters = unmarked_job_topics(manifest), expiring_dead_letter_topics(manifest)
+        marked = {topic.name for topic in chosen if topic.settings.get(KEEPS_JOBS) == "true"}
+        with_jobs = sorted(missing & (marked | unmarked))
         for topic in await _with_lifetime(admin, chosen, on_progress):
             count = 0
             factor = min(topic.replication_factor, brokers)
@@ -115,7 +116,12 @@ async def restore(
                 on_progress(f"{topic.name}: the replication factor is {factor}, not {topic.replication_factor}: {why}")
             if topic.name in missing:
                 own = {**topic.settings, **(_NO_RETENTION if keep_records else {})}
+                if topic.name in dead_letters:
+                    own["retention.ms"] = "-1"
+                    on_progress(f"{topic.name}: its dead letters no longer expire after 30 days")
                 count = await parts[topic.name].run(own, factor)
+                if topic.name in unmarked:
+                    await mark_job_topic(admin, topic.name, restored)
                 if topic.name not in with_jobs:
                     await parts[topic.name].finish()
             if topic.name in missing or parts[topic.name].was_finished:

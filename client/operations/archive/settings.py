@@ -6,6 +6,7 @@ from collections.abc import Collection, Mapping
 from typing import Final
 
 from ....proto.errors import KafkaError, KafkaTimeoutError
+from ....proto.queues import KEEPS_JOBS
 from ...admin import AsyncAdmin
 from ...queue_settings import author_keys, safe_to_copy, unknown_author_warning
 from ...structs import ConfigResource, ConfigResourceType
@@ -13,7 +14,11 @@ from .archive import Manifest
 from .restored import Restored
 
 _RESOURCES_A_REQUEST: Final = 500
-_WORDS: Final = {ConfigResourceType.GROUP: "group", ConfigResourceType.BROKER: "cluster"}
+_WORDS: Final = {
+    ConfigResourceType.GROUP: "group",
+    ConfigResourceType.BROKER: "cluster",
+    ConfigResourceType.TOPIC: "topic",
+}
 _OF_A_LISTENER: Final = "listener.name."
 
 
@@ -68,6 +73,11 @@ async def restore_settings(admin: AsyncAdmin, saved: Mapping[str, Mapping[str, s
         await _try_to_set(admin, ConfigResource(ConfigResourceType.GROUP, name, safe_to_copy(saved[name])), restored)
         if warning := unknown_author_warning(name, saved[name]):
             restored.unknown_authors.append(warning)
+
+
+async def mark_job_topic(admin: AsyncAdmin, topic: str, restored: Restored) -> None:
+    """Gives a topic the mark of a queue's setup. A cluster whose upgrade is not finalized refuses it."""
+    await _try_to_set(admin, ConfigResource(ConfigResourceType.TOPIC, topic, {KEEPS_JOBS: "true"}), restored)
 
 
 async def _try_to_set(admin: AsyncAdmin, resource: ConfigResource, restored: Restored) -> None:

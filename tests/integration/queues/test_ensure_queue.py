@@ -79,7 +79,7 @@ def own_settings(admin: Admin, group: str) -> dict[str, str]:
 
 
 def test_the_first_workers_set_up_their_queue_and_lose_no_job(klamm: Kit) -> None:
-    klamm.topic("mails").seed(["early"])
+    klamm.topic("mails", settings={"klamm.keeps.jobs": True}).seed(["early"])
     with ThreadPoolExecutor(3) as pool:
         for worker in pool.map(lambda _: ShareConsumer("mails", group_id="mailers"), range(3)):
             worker.close()

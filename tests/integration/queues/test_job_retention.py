@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -12,6 +13,7 @@ from harness.klamm_command import run_klamm
 from harness.waiting import WAIT_MS
 from klamm.client import Admin, ConfigResource, NewPartitions, Producer, ShareConsumer, TopicPartition
 from klamm.client.operations.archive import restore as restoring
+from klamm.client.operations.archive.archive import Archive
 from klamm.client.operations.archive.backup import back_up
 from klamm.client.operations.archive.settings import read_topic_settings
 from klamm.proto.queues import KEEPS_JOBS
@@ -113,6 +115,34 @@ def test_the_setup_upgrades_a_queue_and_keeps_a_chosen_retention(
         assert settings_of(admin, "dlq.mails")["retention.ms"] == str(30 * DAY_MS)
 
 
+def test_the_command_keeps_the_dead_letters_of_each_queue_of_a_topic(klamm: Kit) -> None:
+    klamm.topic("mails", settings={"retention.ms": 14 * DAY_MS})
+    for queue, settings in {"mailers": {}, "auditors": {"retention.ms": 30 * DAY_MS}, "indexers": {}}.items():
+        klamm.topic(f"dlq.{queue}", settings=settings)
+        done = run_klamm("queues", "setup", queue, "--topic", "mails", "--no-delays", is_known=True)
+        assert done.stderr.count(f"dead_letters_kept topic='dlq.{queue}'") == 1
+        with Admin() as admin:
+            assert settings_of(admin, f"dlq.{queue}")["retention.ms"] == "-1"
+
+
+def test_a_mark_that_was_turned_off_stays_off(klamm: Kit) -> None:
+    klamm.topic("mails", settings={KEEPS_JOBS: False})
+    with Admin() as admin:
+        admin.ensure_queue("mails", delays=False)
+        done = run_klamm("queues", "setup", "mails", "--no-delays", is_known=True)
+        assert settings_of(admin, "mails")[KEEPS_JOBS] == "false"
+    assert f"klamm topics alter mails --config {KEEPS_JOBS}=true" in done.stderr
+
+
+def test_a_worker_does_not_hold_back_the_retention_of_a_topic(klamm: Kit) -> None:
+    klamm.topic("clicks", settings={"retention.ms": DAY_MS}).seed(["read"])
+    with ShareConsumer("clicks", group_id="trial", consumer_timeout_ms=WAIT_MS) as worker:
+        next(worker).accept().get()
+    klamm.topic("clicks").seed(["unread"])
+    klamm.time.advance(days=2)
+    assert not texts(klamm, "clicks")
+
+
 def test_a_cluster_that_refuses_the_mark_gets_a_queue_and_a_warning(
     klamm: Kit, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -144,3 +174,31 @@ def test_a_restored_topic_has_no_retention_until_its_queues_are_back(
     klamm.topic("mails").seed(["new"])
     wait_for_retention(klamm)
     assert texts(klamm, "mails") == ["job", "new"]
+
+
+@pytest.mark.parametrize("is_marked", [False, True], ids=["of the former setup", "with a chosen retention"])
+def test_a_restore_keeps_the_jobs_and_dead_letters_of_a_queue_without_the_mark(
+    klamm: Kit, tmp_path: Path, is_marked: bool
+) -> None:
+    servers = klamm.grpc_bootstrap_servers
+    klamm.queue("mails")
+    klamm.topic("clicks", settings={"retention.ms": 14 * DAY_MS})
+    klamm.topic("mails").seed(["job"], timestamp=month_ago_ms())
+    klamm.topic("dlq.mails", settings={"retention.ms": 30 * DAY_MS})
+    asyncio.run(back_up(tmp_path, bootstrap_servers=servers))
+    if not is_marked:
+        manifest = Archive(tmp_path).read()
+        topics = [
+            replace(topic, settings={name: value for name, value in topic.settings.items() if name != KEEPS_JOBS})
+            for topic in manifest.topics
+        ]
+        Archive(tmp_path).write(replace(manifest, topics=topics))
+    klamm.reset()
+    klamm.topic("witness", partitions=3, settings={KEEPS_JOBS: True, "retention.ms": DAY_MS})
+
+    asyncio.run(restoring.restore(tmp_path, bootstrap_servers=servers))
+    wait_for_retention(klamm)
+    with Admin() as admin:
+        assert [settings_of(admin, topic)[KEEPS_JOBS] for topic in ("mails", "clicks")] == ["true", "false"]
+        assert settings_of(admin, "dlq.mails")["retention.ms"] == str(30 * DAY_MS if is_marked else -1)
+    assert texts(klamm, "mails") == ["job"]
