@@ -198,7 +198,7 @@ def test_jobs_that_are_deleted_before_they_are_done_are_counted_and_reported(kla
         texts = commands(klamm, "klamm status\nklamm queues describe") + asyncio.run(
             console_pages(klamm, "/queues/mails")
         )
-        assert all("2 so far" in text and "reached half" in text for text in texts)
+        assert [text for text in texts if "2 so far" not in text or "reached half" not in text] == []
 
         with ShareConsumer("mails", group_id="mails", consumer_timeout_ms=WAIT_MS) as consumer:
             next(consumer).accept().get()

@@ -45,7 +45,7 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
 def kit(folder: Path) -> Iterator[Kit]:
     with Kit.attach(folder / ".klamm") as kit:
         kit.reset()
-        kit.topic("orders")
+        kit.topic("orders", settings={"retention.ms": 7 * 86_400_000})
         yield kit
 
 
