@@ -29,6 +29,8 @@ FOR_ANY_RECORD: Final[Mapping[str, Any]] = dict.fromkeys(
     ("max_request_size", "buffer_memory"), RECORD_BATCH_BYTES_MAX + 1024 * 1024
 )
 """Producer arguments under which only the topic limits the size of a record."""
+WITH_RETRIES: Final[Mapping[str, Any]] = {"_with_retries": True}
+"""Makes a consumer return the retries of queues too. It is only for Klamm's tools that must see all of a log."""
 _INT32_MAX: Final = 2**31 - 1
 _NAME_LENGTH_MAX: Final = 249
 

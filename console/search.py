@@ -10,6 +10,7 @@ from heapq import heappop, heappush
 from typing import Any, Final
 
 from ..client import AsyncConsumer, ConsumerRecord
+from ..client.arguments import WITH_RETRIES
 from ..proto.identifiers import TopicPartition
 from .records.contents import Contents, ShownRecord
 from .records.field_filter import Condition
@@ -20,7 +21,7 @@ NEWEST_MAX: Final = 100_000
 """How many of each partition's newest records are searched for a text or a field."""
 _NEWEST_WITH_HEADER_MAX: Final = 1_000
 """How many are searched for a header. Pages do this unprompted, so it must be quick."""
-_READING: Final = {"isolation_level": "read_committed", "auto_offset_reset": "earliest"}
+_READING: Final = {"isolation_level": "read_committed", "auto_offset_reset": "earliest", **WITH_RETRIES}
 """If retention deletes the records being read, a search continues with the rest."""
 _POLL_MS: Final = 500
 _RECORDS_A_POLL: Final = 500

@@ -22,10 +22,9 @@ from ...proto.identifiers import (
     LeaderEpoch,
     TopicPartition,
 )
-from ...proto.records.batch import HEADER_SIZE, TRANSACTIONAL_FLAG, Buffer, parse_header
+from ...proto.records.batch import HEADER_SIZE, RETRY_FLAG, TRANSACTIONAL_FLAG, Buffer, parse_header
 from ...transport.background import start_awaited
 from ..bucket.downloading import Requester
-from ..delays.ladder import RETRY_FLAG
 from ..replication.batches.prepared_batch import IN_LINE_RECORDS_MAX
 from ..replication.partition_request import (
     ACKS_ALL,

@@ -16,7 +16,7 @@ from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
 from ...proto.delays import DELIVER_AFTER, LEVELS, find_deliver_after
-from ...proto.records.batch import COMPRESSION_MASK, MAGIC_V2, Buffer, RecordBatchHeader, signed_batch
+from ...proto.records.batch import COMPRESSION_MASK, MAGIC_V2, RETRY_FLAG, Buffer, RecordBatchHeader, signed_batch
 from ...proto.records.key_hash import partition_for_key
 from ...proto.records.scan import write_varint
 
@@ -30,8 +30,6 @@ _RATIO_MAX: Final = 16
 """However well records are compressed, a step holds at most this many times `STEP_BYTES` of them."""
 _RECORD_BYTES_MIN: Final = 32
 """Each record counts as at least this many bytes, which limits the number of records in a step."""
-RETRY_FLAG: Final = 0x4000
-"""Marks a batch whose records are all retry copies of jobs (`retry_copy.py`). Kafka does not use this attribute bit."""
 _HASHED_BYTES_MAX: Final = 64 * 1024
 """Only this much of a key is hashed, because hashing more would block the event loop."""
 _PLAIN_COPIES: Final = 3

@@ -28,7 +28,7 @@ from ...proto.forwarding_pb2 import ForwardedMove, ForwardedPartition, Forwarded
 from ...proto.identifiers import TopicIdPartition
 from ...proto.problems_pb2 import ProblemKind
 from ...proto.records.aborted_batches import AbortedBatches
-from ...proto.records.batch import COMPRESSION_MASK, COMPRESSION_NAMES, Buffer, RecordBatchHeader, batches
+from ...proto.records.batch import COMPRESSION_MASK, COMPRESSION_NAMES, RETRY_FLAG, Buffer, RecordBatchHeader, batches
 from ...proto.records.compression import DECOMPRESSED_BYTES_MAX
 from ...proto.records.scan import scan_records
 from ...transport.budget import Budget
@@ -40,7 +40,7 @@ from ..replication.batches.batch_preparation import codec_lock, in_thread
 from ..replication.partition_request import Fetch, FetchOutcome, PartitionFetch
 from ..replication.purgatory import WaitingFetch
 from ..replication.replica_manager import ReplicaManager
-from .ladder import RETRY_FLAG, STEP_BYTES, Source, Step, batch_of, level_for, memory_to_move, wait_left_ms
+from .ladder import STEP_BYTES, Source, Step, batch_of, level_for, memory_to_move, wait_left_ms
 
 logger = logging.getLogger(__name__)
 

@@ -16,8 +16,9 @@ from ...cluster.confirmed_clock import majority_wall_ms
 from ...cluster.delay_topics import retry_ladder
 from ...proto.errors import ErrorCode, KafkaError
 from ...proto.identifiers import TopicIdPartition
+from ...proto.records.batch import RETRY_FLAG
 from ...proto.records_pb2 import Record
-from ..delays.ladder import RETRY_FLAG, STEP_BYTES, batch_of, level_for
+from ..delays.ladder import STEP_BYTES, batch_of, level_for
 from ..delays.retry_copy import BYTES_MAX, retry_body
 from .authors import requester_for
 from .share_reader import read_copies

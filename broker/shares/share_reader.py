@@ -17,10 +17,9 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from ...proto.errors import ErrorCode, InvalidRecordError, KafkaError, OffsetNotAvailableError
 from ...proto.identifiers import Offset
 from ...proto.records.aborted_batches import AbortedBatches
-from ...proto.records.batch import Buffer, RecordBatchHeader, batches
+from ...proto.records.batch import RETRY_FLAG, Buffer, RecordBatchHeader, batches
 from ...proto.records_pb2 import ReadRequest, Record
 from ..bucket.downloading import Requester
-from ..delays.ladder import RETRY_FLAG
 from ..delays.retry_copy import attempts_in
 from ..log.deferred_reads import DeferredReads, ReadDeferred
 from ..log.errors import LargeBatchError

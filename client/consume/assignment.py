@@ -25,7 +25,8 @@ _FORMER_POSITIONS_MAX: Final = 10_000
 class Assignment:
     """The lock guards all fields. `positions` is always the same dictionary."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, with_retries: bool = False) -> None:
+        self._with_retries = with_retries
         self.lock = interrupt_safe(threading.Lock())
         self.positions: dict[TopicPartition, PartitionPosition] = {}
         # All positions that have data, and some that no longer do. The next one to read is first. Polls look only at
@@ -48,7 +49,7 @@ class Assignment:
         with self.lock:
             for topic_partition in partitions:
                 if topic_partition not in self.positions:
-                    position = PartitionPosition(topic_partition, reset=None)
+                    position = PartitionPosition(topic_partition, reset=None, with_retries=self._with_retries)
                     start(position)
                     self.positions[topic_partition] = position
                     self.offer(position)

@@ -8,6 +8,7 @@ from typing import Any, ClassVar, Final
 
 from ...proto.errors import KafkaConfigurationError
 from ..arguments import (
+    WITH_RETRIES,
     ConsumerArguments,
     invalid,
 )
@@ -61,6 +62,7 @@ class ConsumerConfig(CommonConfig):
     max_poll_interval_ms: int
     partition_assignment_strategy: tuple[Assignor, ...]
     exclude_internal_topics: bool
+    with_retries: bool
 
 
 def consumer_config(arguments: Mapping[str, Any]) -> ConsumerConfig:
@@ -68,7 +70,9 @@ def consumer_config(arguments: Mapping[str, Any]) -> ConsumerConfig:
 
     :raises KafkaConfigurationError: names the argument that is not valid
     """
-    values = common_values("Consumer", ConsumerArguments, arguments)
+    public = {name: value for name, value in arguments.items() if name not in WITH_RETRIES}
+    values = common_values("Consumer", ConsumerArguments, public)
+    values["with_retries"] = WITH_RETRIES.items() <= arguments.items()
     _check_group(values)
     for name in ("fetch_max_bytes", "max_partition_fetch_bytes"):
         values[name] = min(values[name], _FETCH_SIZE_MAX)

@@ -55,7 +55,7 @@ class ConsumerCore:
     def __init__(self, config: ConsumerConfig, on_data: Callable[[], None]) -> None:
         self.config = config
         self.cluster = ClusterClient(config)
-        self.assignment = Assignment()
+        self.assignment = Assignment(with_retries=config.with_retries)
         self.lock = self.assignment.lock
         self.positions = self.assignment.positions
         self.closed = False

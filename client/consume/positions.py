@@ -4,8 +4,8 @@ There are two offsets: `position` is the next record to return to the user, `fet
 records between them are buffered. Each change of position other than reading (seek, reset, truncation) starts a new
 `generation`, so that the response to an older request is recognized and dropped. No record is lost or duplicated.
 
-Two kinds of batches are skipped: control batches, which have no records for users, and with isolation level
-read_committed those of aborted transactions.
+Three kinds of batches are skipped: control batches, which have no records for users, the retries of queues, which are
+not new events, and with isolation level read_committed those of aborted transactions.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from uuid import UUID
 from ...proto.errors import CorruptRecordError, KafkaError, OffsetOutOfRangeError
 from ...proto.identifiers import TopicPartition
 from ...proto.records.aborted_batches import AbortedBatches
-from ...proto.records.batch import RecordBatchHeader, batches
+from ...proto.records.batch import CONTROL_FLAG, RETRY_FLAG, RecordBatchHeader, batches
 from ..structs import ConsumerRecord
 from .origin import Origin
 
@@ -76,8 +76,9 @@ class PartitionPosition:
     lock.
     """
 
-    def __init__(self, topic_partition: TopicPartition, *, reset: int | None) -> None:
+    def __init__(self, topic_partition: TopicPartition, *, reset: int | None, with_retries: bool = False) -> None:
         self.topic_partition = topic_partition
+        self._skipped_flags = CONTROL_FLAG if with_retries else CONTROL_FLAG | RETRY_FLAG
         self.position: int | None = None
         self.position_epoch: int | None = None  # the leader epoch of the record before `position`, if known
         # Where reading continues after an aborted transaction: at the last committed offset, or where it began after an
@@ -382,7 +383,7 @@ class PartitionPosition:
                 is_aborted = chunk.aborted is not None and chunk.aborted.include(chunk.data, position, header)
                 if not is_new:
                     continue
-                if header.is_control or is_aborted:
+                if header.attributes & self._skipped_flags or is_aborted:
                     self.position = header.next_offset
                     self.position_epoch = _known_epoch(header)
                     continue

@@ -275,9 +275,10 @@ class DeadLetters:
         return set(self._admin.list_share_group_offsets(self._queue))
 
     def _consumer(self) -> Consumer:
+        from ..arguments import WITH_RETRIES
         from ..consumer import Consumer
 
-        return Consumer(**{**self._settings, **_CONSUMER})
+        return Consumer(**{**self._settings, **_CONSUMER, **WITH_RETRIES})  # an original can be a retry
 
 
 def origin_of(headers: Collection[tuple[str, bytes | str | None]]) -> Origin | None:

@@ -53,6 +53,8 @@ TRANSACTIONAL_FLAG: Final = 0x10
 CONTROL_FLAG: Final = 0x20
 DELETE_HORIZON_FLAG: Final = 0x40
 """Set if the base timestamp is the time after which compaction may drop the batch's tombstones."""
+RETRY_FLAG: Final = 0x4000
+"""Marks a batch whose records are all retry copies of a queue's jobs. Kafka does not use this attribute bit."""
 COMPRESSION_NAMES: Final = ("none", "gzip", "snappy", "lz4", "zstd")
 
 

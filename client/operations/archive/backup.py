@@ -28,6 +28,7 @@ from ....proto.errors import (
 from ....proto.identifiers import TopicPartition
 from ...admin import AsyncAdmin
 from ...admin.records import removal_marks
+from ...arguments import WITH_RETRIES
 from ...async_consumer import AsyncConsumer
 from ...consume.consumer_base import is_receiving
 from ...queue_settings import TAKES_DEAD_LETTERS
@@ -43,7 +44,7 @@ Row = TypeVar("Row", bound=tuple[Any, ...])
 
 _POLL_MS: Final = 1_000
 _RECORDS_A_POLL: Final = 5_000
-READING: Final[dict[str, Any]] = {"isolation_level": "read_committed", "auto_offset_reset": "none"}
+READING: Final[dict[str, Any]] = {"isolation_level": "read_committed", "auto_offset_reset": "none", **WITH_RETRIES}
 """No automatic offset reset: a consumer that jumped to another offset would silently leave records out."""
 _THROTTLED: Final = ".replication.throttled."
 _PERMISSIONS: Final = (

@@ -11,7 +11,7 @@ import pytest
 from harness.ladder import Ladder, ladder_of
 from harness.share_leader import ADMIN, GROUP, ShareLeader, with_share_leader
 from klamm.broker.delays import backlog, retry_copy
-from klamm.broker.delays.ladder import RETRY_FLAG, batch_of, body_of
+from klamm.broker.delays.ladder import batch_of, body_of
 from klamm.broker.replication.partition_request import PartitionProduce
 from klamm.broker.shares import postponer, share_partition
 from klamm.broker.shares.delivery import Acknowledgement, AcknowledgeType, FetchLimits, Progress
@@ -20,6 +20,7 @@ from klamm.broker.shares.stored_state import Snapshot
 from klamm.cluster.group_settings import Author
 from klamm.cluster.security.acls import Operation, Permission
 from klamm.proto.errors import ErrorCode
+from klamm.proto.records.batch import RETRY_FLAG
 from klamm.proto.records_pb2 import Record
 
 HOUR_MS = 3_600_000

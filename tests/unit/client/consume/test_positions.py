@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import pytest
 from harness.partition_positions import at, taken
+from klamm.broker.delays.ladder import batch_of, body_of
+from klamm.client.consume.positions import PartitionPosition
 from klamm.client.structs import EARLIEST, LATEST
 from klamm.proto.errors import CorruptRecordError, OffsetOutOfRangeError
-from klamm.proto.records.batch import set_offset_and_epoch
+from klamm.proto.identifiers import TopicPartition
+from klamm.proto.records.batch import RETRY_FLAG, set_offset_and_epoch
 from klamm.proto.records.codec import build_batch, new_builder
 
 
@@ -16,6 +19,12 @@ def batch(base: int, count: int, epoch: int = 0) -> bytes:
         builder.append(number, 1, None, b"%d" % (base + number), [])
     data = build_batch(builder, 0)
     set_offset_and_epoch(data, base, epoch)
+    return bytes(data)
+
+
+def retries(base: int, count: int) -> bytes:
+    data = bytearray(batch_of([body_of(0, None, b"job", [])] * count, 1, RETRY_FLAG))
+    set_offset_and_epoch(data, base, 0)
     return bytes(data)
 
 
@@ -133,3 +142,11 @@ def test_a_reset_that_comes_while_there_is_something_to_read_takes_effect_after_
     assert position.position == 2
     assert taken(position) == [2]
     assert (position.position, position.position_epoch) == (90, None)
+
+
+@pytest.mark.parametrize(("with_retries", "expected"), [(False, [0, 3]), (True, [0, 1, 2, 3, 4])])
+def test_the_retries_of_a_queue_are_skipped_unless_a_tool_asks_for_them(with_retries, expected) -> None:
+    position = PartitionPosition(TopicPartition("jobs", 0), reset=None, with_retries=with_retries)
+    position.seek(0)
+    position.add(batch(0, 1) + retries(1, 2) + batch(3, 1) + retries(4, 1))
+    assert (taken(position), position.position) == (expected, 5)
