@@ -1,7 +1,7 @@
 """Positions and ranges in a partition as users write them: "5:7", "-10", ":end", "@-1h". Pure.
 
-The forms are those of `rpk topic consume --offset`. A range includes its start, and not its end. A time stands for the
-first record whose timestamp is at least that time.
+The forms are those of `rpk topic consume --offset`. A range includes its start, and not its end. A range of time has
+every record whose timestamp lies in it, although timestamps need not be in the order of the offsets.
 """
 
 from __future__ import annotations
@@ -40,6 +40,15 @@ class RecordRange(NamedTuple):
 
     start: Position = END
     end: Position | None = None
+
+    @property
+    def times(self) -> range | None:
+        """The timestamps of its records, or None if it is a range of offsets."""
+        first = self.start.timestamp if self.start.is_time else None
+        end = self.end.timestamp if self.end is not None and self.end.is_time else None
+        if first is None and end is None:
+            return None
+        return range(-(2**63) if first is None else first, 2**63 if end is None else end)
 
 
 def parse_offset_range(text: str, now_ms: int) -> RecordRange:
