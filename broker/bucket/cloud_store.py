@@ -8,8 +8,8 @@ from __future__ import annotations
 import asyncio
 import os
 import re
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, contextmanager
 from datetime import timedelta
 from pathlib import Path
 from typing import Any, Final
@@ -33,8 +33,11 @@ _ENDPOINT_OPTIONS: Final = {"s3": ("endpoint", "aws_endpoint_url_s3"), "gs": ("b
 _RETRIES: Final = {"max_retries": 2, "retry_timeout": timedelta(seconds=5)}  # the callers try again, too
 _LOOPBACK: Final = ("localhost", "127.0.0.1", "::1")
 _ROLE_SERVERS: Final = ("169.254.169.254", "metadata.google.internal")
-_KEY_LINE: Final = re.compile(r"^((?:aws|azure|google)_\w+) *= *(.*\S)", re.IGNORECASE | re.MULTILINE)
+_KEY_LINE: Final = re.compile(r"^(?:export +)?((?:aws|azure|google)_\w+) *= *(.*\S)", re.IGNORECASE | re.MULTILINE)
+_QUOTED: Final = re.compile(r"""(["'])(.*)\1""")
 _SECRET_NAME: Final = re.compile(r"(aws|azure|google)_\w*(key|secret|token)", re.IGNORECASE)
+_WRONG_REGION: Final = re.compile(r"redirect without LOCATION|<Region>(?P<expected>[a-z0-9-]{1,40})</Region>")
+"""Amazon's S3 redirects a request to the endpoint of another region. Other endpoints refuse its signature."""
 _HINTS: Final = {
     "400": "; check remote.log.storage.region and the keys",
     "401": "; check the keys",
@@ -84,7 +87,8 @@ class CloudStore:
         async with self._call() as client:
             pages = client.list(prefix, chunk_size=1_000)
         while True:
-            async with self._call():
+            # A store may send many short or empty pages for one of these. The client limits each of its requests.
+            with self._errors():
                 page = await anext(pages, None)
             if page is None:
                 return
@@ -101,7 +105,7 @@ class CloudStore:
 
     @asynccontextmanager
     async def _call(self) -> AsyncIterator[_Client]:
-        try:
+        with self._errors():
             async with asyncio.timeout(self._config.request_timeout_ms / 1000):
                 async with self._preparing:
                     if self._client is None or self._has_failed:
@@ -109,6 +113,11 @@ class CloudStore:
                         await asyncio.to_thread(self._prepare)
                 assert self._client is not None
                 yield self._client
+
+    @contextmanager
+    def _errors(self) -> Iterator[None]:
+        try:
+            yield
         except TimeoutError:
             raise BucketError(f"no answer within {self._config.request_timeout_ms} ms") from None
         except BucketError:
@@ -165,6 +174,12 @@ class CloudStore:
         server = request["server"] or "the server"
         if server.startswith(_ROLE_SERVERS):
             return "no keys are set, and this machine has no role; see remote.log.storage.credentials.location"
+        if self._url.scheme == "s3" and (wrong_region := _WRONG_REGION.search(text)):
+            assert self._client is not None
+            default_region = os.getenv("AWS_REGION") or os.getenv("AWS_DEFAULT_REGION") or "us-east-1"
+            region = self._client.config.get("region", default_region)
+            advice = f" to {wrong_region['expected']}" if wrong_region["expected"] else ""
+            return f"{server} says that the bucket is not in the region {region}; set remote.log.storage.region{advice}"
         if status := _status(text):
             match = re.search(r"<Code>([A-Za-z]{1,40})<", text)
             code = match[1] if match else ""
@@ -173,6 +188,8 @@ class CloudStore:
             return f"{server} has answered {status} {code}".rstrip() + hint
         if flaw := re.search(r"InvalidCertificate\(\s*(\w+)", text):
             return f"{server} has no valid certificate: {flaw[1]}; see remote.log.storage.ssl.truststore.location"
+        if "TimedOut" in text:
+            return f"{server} cannot be reached: no answer in time"
         cause = re.findall(r'(?:message: "|error: "|kind: )([A-Za-z :]+)', text)
         return f"{server} cannot be reached: {cause[-1] if cause else 'no answer'}"
 
@@ -180,9 +197,13 @@ class CloudStore:
 def _read_keys(path: str) -> dict[str, str]:
     """Reads a file of credentials, and returns them as options of obstore."""
     lines = _KEY_LINE.findall(Path(path).read_text(encoding="utf-8", errors="replace"))
-    keys = {name.lower(): value for name, value in lines}
+    keys = {}
+    for name, value in lines:
+        quoted = _QUOTED.fullmatch(value)
+        keys[name.lower()] = quoted[2] if quoted else value
     if not keys or len(keys) != len(lines):
         raise ValueError(f"{path} must have one set of keys, in lines like AWS_ACCESS_KEY_ID=...")
+    keys.pop("aws_credential_expiration", None)  # `aws configure export-credentials` writes it, and obstore refuses it
     return keys
 
 

@@ -42,7 +42,7 @@ class Listed(NamedTuple):
 
 
 class Store(Protocol):
-    """Keys are relative to the bucket's URL. Each call ends within a limited time, or raises `BucketError`."""
+    """Keys are relative to the bucket's URL. Each request ends within a limited time, or raises `BucketError`."""
 
     async def put(self, key: str, data: Buffer) -> None:
         """Returns once the object is durable. Nobody ever sees a part of it."""

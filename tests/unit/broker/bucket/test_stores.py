@@ -6,8 +6,9 @@ import asyncio
 import errno
 import os
 import traceback
-from collections.abc import Callable, Coroutine
-from functools import wraps
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
+from contextlib import asynccontextmanager, closing
+from functools import partial, wraps
 from pathlib import Path
 from random import Random
 from typing import Any
@@ -16,7 +17,7 @@ import pytest
 from harness.fake_file_system import FakeFileSystem
 from harness.s3_servers import store_with
 from klamm.broker.bucket.folder_store import FolderStore
-from klamm.broker.bucket.store import BucketError, MissingObjectError
+from klamm.broker.bucket.store import BucketError, MissingObjectError, Store
 from klamm.broker.config import BrokerConfig
 from klamm.proto.bucket_url import BucketUrl
 from klamm.proto.errors import KafkaConfigurationError
@@ -174,3 +175,87 @@ async def test_what_is_wrong_before_any_request(
     (tmp_path / "keys").write_text(keys)
     with pytest.raises(BucketError, match=expected):
         await store_with(named({"url": "s3://b", "credentials.location": str(tmp_path / "keys"), **settings})).get("a")
+
+
+@asynccontextmanager
+async def s3_that_answers(
+    tmp_path: Path, respond: Callable[[bytes], Awaitable[tuple[int, bytes]]], keys: str = "", **settings: str
+) -> AsyncIterator[Store]:
+    """Yields a store whose server calls `respond` with the head of each request, for a status and a body."""
+
+    async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with closing(writer):
+            status, body = await respond(await reader.readuntil(b"\r\n\r\n"))
+            headers = b"Connection: close\r\nContent-Length: %d" % len(body)
+            writer.write(b"HTTP/1.1 %d Status\r\n%b\r\n\r\n%b" % (status, headers, body))
+
+    (tmp_path / "keys").write_text(keys or f"AWS_ACCESS_KEY_ID={KEY_ID}\nAWS_SECRET_ACCESS_KEY={SECRET}\n")
+    server = await asyncio.start_server(answer, "127.0.0.1")
+    settings |= {"url": "s3://b", "endpoint": f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"}
+    with closing(server):
+        yield store_with(named(settings | {"credentials.location": str(tmp_path / "keys")}))
+
+
+@pytest.mark.job("slow")
+@in_a_loop
+async def test_the_time_limit_of_a_listing_is_for_each_request(tmp_path: Path) -> None:
+    empty_page = b"<ListBucketResult><NextContinuationToken>more</NextContinuationToken></ListBucketResult>"
+    entry = b"<Contents><Key>a/b</Key><Size>3</Size><LastModified>2025-01-01T00:00:00Z</LastModified></Contents>"
+    pages = [empty_page] * 12 + [b"<ListBucketResult>%b</ListBucketResult>" % entry]
+
+    async def respond(_: bytes) -> tuple[int, bytes]:
+        if not pages:
+            await asyncio.Event().wait()
+        await asyncio.sleep(0.1)
+        return 200, pages.pop(0)
+
+    async with s3_that_answers(tmp_path, respond, **{"request.timeout.ms": "1000"}) as store:
+        assert [listed async for listed in store.list("a/")] == [("a/b", 3)]
+        with pytest.raises(BucketError, match="no answer"):
+            await anext(store.list("a/"))
+
+
+@pytest.mark.parametrize(
+    ("status", "body", "advice"),
+    [
+        (301, b"<Error><Code>PermanentRedirect</Code></Error>", ""),
+        (400, b"<Error><Code>AuthorizationHeaderMalformed</Code><Region>eu-west-1</Region></Error>", " to eu-west-1"),
+    ],
+)
+@pytest.mark.parametrize("source", ["setting", "file", "environment"])
+@in_a_loop
+async def test_a_wrong_region_is_named(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, source: str, status: int, body: bytes, advice: str
+) -> None:
+    async def respond(request: bytes) -> tuple[int, bytes]:
+        return (status, body) if b"/us-west-2/s3/" in request else (403, b"")
+
+    keys = f"AWS_ACCESS_KEY_ID={KEY_ID}\nAWS_SECRET_ACCESS_KEY={SECRET}\n"
+    if source == "file":
+        keys += "AWS_REGION=us-west-2\n"
+    elif source == "environment":
+        monkeypatch.setenv("AWS_REGION", "us-west-2")
+    settings = {"region": "us-west-2"} if source == "setting" else {}
+    async with s3_that_answers(tmp_path, respond, keys, **settings) as store:
+        for call in (partial(store.get, "a"), partial(anext, store.list("a/"))):
+            with pytest.raises(BucketError, match=rf"region us-west-2; set remote\.log\.storage\.region{advice}$"):
+                await call()
+
+
+@pytest.mark.parametrize("line", ["{}={}\n", '{}="{}"\r\n', "{} = '{}'\n", "export {}={}\n"])
+@in_a_loop
+async def test_a_file_of_keys_may_be_written_as_for_a_shell(tmp_path: Path, line: str) -> None:
+    requests = []
+
+    async def respond(request: bytes) -> tuple[int, bytes]:
+        requests.append(request.decode())
+        return 204, b""
+
+    values = {"ACCESS_KEY_ID": KEY_ID, "SECRET_ACCESS_KEY": SECRET, "SESSION_TOKEN": "a/b="}
+    values["CREDENTIAL_EXPIRATION"] = "2040-01-01T00:00:00+00:00"
+    keys = "".join(line.format(f"AWS_{name}", value) for name, value in values.items())
+    async with s3_that_answers(tmp_path, respond, keys) as store:
+        await store.delete("a")
+    [request] = requests
+    assert f"Credential={KEY_ID}/" in request
+    assert "x-amz-security-token: a/b=\r\n" in request
