@@ -50,7 +50,8 @@ def test_restore_from_the_bucket(tmp_path: Path) -> None:
             (node.data_folder / "lost+found").mkdir(parents=True)  # as on a new disk
 
         first, *others = dict.fromkeys(node.config_path for node in cluster.layout.nodes)
-        output = run_shell(sample("disaster-bucket", {"s3://my-bucket/klamm": url, "node.properties": first}), tmp_path)
+        names = {"s3://my-bucket/klamm": f"{url} --take-over", "node.properties": first}
+        output = run_shell(sample("bucket-restore-first", names), tmp_path)
         [join] = re.findall(r"klamm restore .* --join=\S+", output)
         for config in others:
             assert "--take-over" not in run_shell(join.replace("--config FILE", f"--config {config}"), tmp_path)
