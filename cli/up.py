@@ -21,7 +21,7 @@ from ..deploy.machine.layout import BUCKET_FOLDER, ClusterLayout, check_broker_c
 from ..deploy.machine.node_process import ProcessState
 from ..deploy.machine.ports import PortReservation
 from ..deploy.machine.registry_extra import check_registry_extra
-from ..deploy.machine.removal import check_no_nodes, removable_folders, remove
+from ..deploy.machine.removal import check_no_nodes, other_users_of_bucket, removable_folders, remove
 from ..deploy.machine.security_files import ADMIN, APP
 from ..deploy.machine.settings import SortedSettings, sort_settings, with_bucket
 from ..deploy.machine.standing_cluster import REGISTRY_PORT, ClusterPlan, StandingCluster, exists, lock, option_for
@@ -223,8 +223,15 @@ def clean(
     if not yes and not typer.confirm(f"Delete the cluster in {folder.absolute()} with all topics and records?"):
         raise typer.Exit(1)
     with lock(folder):
+        cluster_ids = other_users_of_bucket(folder)
         left = remove(folder)
     say(f"Deleted the cluster in {folder}.")
+    if cluster_ids:
+        left.remove(BUCKET_FOLDER)
+        say(
+            f"The bucket {folder / BUCKET_FOLDER} was kept with all its records, because other clusters use it: "
+            f"{', '.join(cluster_ids)}. Delete that folder when they are gone."
+        )
     if left:
         say(f"Other files in the folder were kept: {', '.join(left)}")
 

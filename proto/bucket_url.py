@@ -1,4 +1,4 @@
-"""The URL of a bucket, as brokers and commands accept it. Pure."""
+"""What brokers and commands both know of a bucket, above all its URL. Pure."""
 
 from __future__ import annotations
 
@@ -6,6 +6,8 @@ import re
 from typing import Final, NamedTuple, Self
 from urllib.parse import unquote
 
+REPLACED: Final = "replaced"
+"""Each cluster keeps its objects below its id. It has one with this name once another cluster has taken over."""
 _FORMS: Final = "s3://bucket/prefix, gs://bucket/prefix, az://container/prefix or file:///absolute/path"
 
 

@@ -50,6 +50,8 @@ _FAULTS: Final = {
     ProblemKind.BUCKET_DAMAGED: Urgency(CRITICAL, "reference/problems.md#objects-are-missing-or-damaged"),
     ProblemKind.UPLOADS_BEHIND: Urgency(WARNING, "reference/problems.md#problems-with-the-bucket"),
     ProblemKind.BACKUP_BEHIND: Urgency(WARNING, "reference/problems.md#the-backup-is-held-back"),
+    ProblemKind.BUCKET_AHEAD: Urgency(CRITICAL, "reference/problems.md#the-bucket-is-ahead-of-the-cluster"),
+    ProblemKind.SWEEP_FAILS: Urgency(WARNING, "reference/problems.md#old-objects-are-not-deleted"),
     ProblemKind.LINK_BROKEN: Urgency(WARNING, "reference/problems.md#a-link-is-broken"),
     ProblemKind.SECURITY_WEAKENED: Urgency(CRITICAL, "reference/problems.md#a-broker-has-become-less-secure"),
     ProblemKind.CERTIFICATE_EXPIRED: Urgency(CRITICAL, "reference/problems.md#a-certificate-expires"),

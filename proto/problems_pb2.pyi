@@ -76,6 +76,10 @@ class _ProblemKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ProblemKi
     """a replica's log ends below what it knows to be committed, and waits for a leader"""
     RECORDS_LOST: _ProblemKind.ValueType  # 25
     """the same, and the leader does not have those records either"""
+    BUCKET_AHEAD: _ProblemKind.ValueType  # 26
+    """the bucket has a restore point that the metadata do not know, so the nodes have older folders"""
+    SWEEP_FAILS: _ProblemKind.ValueType  # 27
+    """objects that are no longer needed cannot be deleted from the bucket"""
     SETTINGS_REJECTED: _ProblemKind.ValueType  # 29
     """a broker cannot use settings that were changed while the cluster ran"""
     TASK_FAILED: _ProblemKind.ValueType  # 30
@@ -211,6 +215,10 @@ RECORDS_MISSING: ProblemKind.ValueType  # 24
 """a replica's log ends below what it knows to be committed, and waits for a leader"""
 RECORDS_LOST: ProblemKind.ValueType  # 25
 """the same, and the leader does not have those records either"""
+BUCKET_AHEAD: ProblemKind.ValueType  # 26
+"""the bucket has a restore point that the metadata do not know, so the nodes have older folders"""
+SWEEP_FAILS: ProblemKind.ValueType  # 27
+"""objects that are no longer needed cannot be deleted from the bucket"""
 SETTINGS_REJECTED: ProblemKind.ValueType  # 29
 """a broker cannot use settings that were changed while the cluster ran"""
 TASK_FAILED: ProblemKind.ValueType  # 30

@@ -10,13 +10,12 @@ from typing import Final
 
 from ...cluster.invariant import invariant
 from ...cluster.process.file_system import FileSystem
-from ...proto.bucket_url import BucketUrl
+from ...proto.bucket_url import REPLACED, BucketUrl
 from ...proto.records.batch import Buffer
 from .config import BucketConfig
 from .folder_store import FolderStore
 from .objects import cluster_of
 from .rehearsal_store import RehearsalStore
-from .round_objects import REPLACED
 from .store import BucketError, Listed, MissingObjectError, Store
 
 WAS_REPLACED: Final = "this cluster was replaced by one that was restored from its bucket with --take-over"

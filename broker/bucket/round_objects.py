@@ -35,7 +35,6 @@ RESTORED_FROM: Final = f"{RESTORE_POINTS}restored-from-"
 OWNS: Final = f"{RESTORE_POINTS}owns-"
 PINNED_BY: Final = f"{RESTORE_POINTS}pinned-by-"
 MARKERS: Final = "markers/"
-REPLACED: Final = "replaced"
 _RESTORE_POINT: Final = re.compile(
     rf"(?P<cluster_id>[^/]+)/{RESTORE_POINTS}round-(?P<number>\d+)-(?P<time_ms>\d+)-(?P<kind>full|next)"
 )

@@ -98,6 +98,7 @@ class BrokerChecks:
             pause_s = self._config.bucket.task_interval_ms / 1000
             checks += [
                 Check("upload-check", tiering.check_uploads, pause_s),
+                Check("sweep-check", tiering.check_sweeps, pause_s),
                 Check("pin-check", tiering.check_pins, pause_s),
                 Check("backup-check", tiering.restore_points.check, pause_s),
             ]

@@ -6,6 +6,11 @@ cluster's if it has that object, so each broker reads it every few seconds. A re
 the old one: it must see that, and then commits one below its own prefix.
 
 A take-over replaces the old cluster's marker with a notice. A broker that finds it refuses its producers' records.
+
+Nodes that start from older copies of their folders find their marker, but would take the newer objects for garbage. So
+a broker first lists the restore points. The number of each was claimed in the metadata before its upload, and if the
+metadata lack such a claim, they went back. The broker then leaves the bucket alone and refuses its producers' records,
+until `klamm recover` has begun a new history. No broker claims a number in that time, so a restart finds the same.
 """
 
 from __future__ import annotations
@@ -13,15 +18,16 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from typing import Final, TypeVar
 
-from ...proto.command_pb2 import Command, SetBucketMarkerCommand
+from ...cluster.problems import Finding
+from ...proto.command_pb2 import Command, CreateTopicsCommand, SetBucketMarkerCommand
 from ...proto.identifiers import BrokerEpoch
 from ...proto.problems_pb2 import ProblemKind
 from ..bucket.bucket import WAS_REPLACED, Bucket
-from ..bucket.round_objects import MARKERS
+from ..bucket.round_objects import MARKERS, RESTORE_POINTS, restore_point_names, restore_point_of_tail
 from ..bucket.store import BucketError, MissingObjectError
 from ..membership.metadata_follower import MetadataFollower
 from ..replication.partitions import Partitions
@@ -41,6 +47,13 @@ _CONTENT: Final = b"Klamm's brokers recognize their bucket by this object. Do no
 _REPLACED_MESSAGE: Final = (
     f"The broker refuses writes, because {WAS_REPLACED}. Point all clients at the new cluster. Read what you still "
     "need from this one, and then stop it."
+)
+_WENT_BACK: Final = "the bucket has a newer state of this cluster than its nodes have; see `klamm status`"
+_WENT_BACK_MESSAGE: Final = (
+    "The bucket has a newer state of this cluster, so the nodes have started from older copies of their folders. The "
+    "broker refuses writes, and leaves the bucket alone. To keep the newer records, stop all nodes and run "
+    "`klamm restore` with the bucket's URL and empty folders. To give those records up and go on from the older "
+    "state, stop all nodes and run `klamm recover`."
 )
 
 
@@ -69,6 +82,7 @@ class BucketCheck:
         self._probed_errors = -1  # how many calls had failed before the last probe that has passed
         self._checks = 0  # since then; -1 while a probe has not passed
         self._reported = ""
+        self._went_back_in: int | None = None  # the offset of the last recovery when the bucket was found to be ahead
         bucket.refusal = "the bucket is not checked yet"
         bucket.was_checked.clear()
 
@@ -92,13 +106,16 @@ class BucketCheck:
     async def _check(self) -> None:
         bucket = self._bucket
         marker = self._metadata.image.bucket_marker
-        if not marker.startswith(bucket.prefix):
-            bucket.marker = marker
-            if marker:
-                await self._step("read", bucket.read_marker())
-            await self._commit_marker(await self._put_probe(), replaces=marker)
-        bucket.marker = self._metadata.image.bucket_marker
+        bucket.marker = marker
         await self._step("read", bucket.read_marker())
+        if self._went_back:
+            raise BucketError(_WENT_BACK)
+        if bucket.refusal:
+            await self.require_current(await self._list(bucket.prefix + RESTORE_POINTS))
+        if not marker.startswith(bucket.prefix):
+            await self._commit_marker(await self._put_probe(), replaces=marker)
+            bucket.marker = self._metadata.image.bucket_marker
+            await self._step("read", bucket.read_marker())
         bucket.refusal = ""
         bucket.was_checked.set()
 
@@ -116,6 +133,45 @@ class BucketCheck:
         if key := bucket.failed_key:  # the permissions or the storage class of objects may differ from the marker's
             await self._step("read", self._read_again(key))
 
+    @property
+    def _went_back(self) -> bool:
+        return self._went_back_in == self._metadata.image.recovery.offset
+
+    async def require_current(self, keys: Sequence[str]) -> None:
+        """Checks that the metadata know all restore points and tails in a listing that has ended.
+
+        :raises BucketError: they do not, or that is not known yet.
+        """
+        numbers = [name.number for name in restore_point_names(keys)]
+        numbers += [restore_point_of_tail(key) or 0 for key in keys]
+        newest = max(numbers, default=0)
+        if self._knows(newest):
+            return
+
+        # This broker may only be behind. The command does nothing, but is answered in the order of the metadata log.
+        response = await self._submit(Command(create_topics=CreateTopicsCommand(validate_only=True)))
+        if response.error_code or not await self._metadata.wait_for(response.metadata_end_offset, _ANSWER_S_MAX * 1000):
+            raise BucketError("the controllers have not confirmed the last restore point yet")
+        if not self._knows(newest):
+            self._went_back_in = self._metadata.image.recovery.offset
+            self._bucket.refusal = _WENT_BACK
+            self._report(_WENT_BACK)
+            raise BucketError(_WENT_BACK)
+
+    def _knows(self, number: int) -> bool:
+        """Returns True if this restore point was claimed, or is from before the last recovery.
+
+        The end offset would not tell, because each start moves it on, and soon past that number.
+        """
+        image = self._metadata.image
+        return number <= max(image.restore_point_number, image.recovery.offset)
+
+    async def _list(self, prefix: str) -> list[str]:
+        async def keys() -> list[str]:
+            return [listed.key async for listed in self._bucket.store.list(prefix)]
+
+        return await self._step("list", keys())
+
     async def _read_again(self, key: str) -> None:
         with suppress(MissingObjectError):
             await self._bucket.store.get(key, 0, 1)
@@ -131,11 +187,7 @@ class BucketCheck:
 
     async def _tidy(self, probe: str | None) -> None:
         """Deletes this broker's probes. None of them can still become the marker."""
-
-        async def keys() -> list[str]:
-            return [listed.key async for listed in self._bucket.store.list(self._folder)]
-
-        listed_keys = await self._step("list", keys())
+        listed_keys = await self._list(self._folder)
         if probe is not None and probe not in listed_keys:
             raise BucketError("the bucket does not list an object that it was given")
         for key in listed_keys:
@@ -164,18 +216,22 @@ class BucketCheck:
             timer.cancel()
 
     def _report(self, reason: str) -> None:
-        is_replaced = self._bucket.is_replaced
-        self._partitions.refuse_writes(WAS_REPLACED if is_replaced else "")
-        reason = self._partitions.write_refusal or reason
+        write_refusal = ""
+        message = f"The broker cannot use its bucket ({reason}). Its disks keep what it cannot upload."
+        finding = Finding(ProblemKind.BUCKET_UNAVAILABLE, message)
+        if self._bucket.is_replaced:
+            write_refusal = WAS_REPLACED
+            finding = Finding(ProblemKind.BUCKET_UNAVAILABLE, _REPLACED_MESSAGE)
+        elif self._went_back:
+            write_refusal = _WENT_BACK
+            finding = Finding(ProblemKind.BUCKET_AHEAD, _WENT_BACK_MESSAGE)
+        self._partitions.refuse_writes(write_refusal)
+        reason = write_refusal or reason
         if reason == self._reported:
             return
         self._reported = reason
+        self._problems.update(self, [finding] if reason else [])
         if reason:
             logger.error("bucket_unavailable reason=%s", reason)
-            message = f"The broker cannot use its bucket ({reason}). Its disks keep what it cannot upload."
-            if is_replaced:
-                message = _REPLACED_MESSAGE
-            self._problems.report(ProblemKind.BUCKET_UNAVAILABLE, message)
         else:
             logger.info("bucket_available")
-            self._problems.clear(ProblemKind.BUCKET_UNAVAILABLE)

@@ -107,6 +107,11 @@ class LastRestorePoint(NamedTuple):
     full_ms: int  # its wall time if it is full, otherwise that of the last full one
     offsets_sum: int
 
+    @property
+    def keys(self) -> set[str]:
+        """Its own key, and those of its tails."""
+        return {self.name.key, *(tail.key for tail in self.state.tails)}
+
 
 class _Ties(NamedTuple):
     """The dependencies between partitions, which decide what else is held back with a partition that fails."""
@@ -260,13 +265,17 @@ class RestorePoints:
 
         :raises BucketError: try again.
         """
+        if not self.is_in_charge or self.last is None:
+            return
+        # A listing can take long, so restore points go on. The newer ones may still need a tail that is missing.
+        missing = self.last.keys
+        async for listed in self._bucket.list(self._bucket.prefix + RESTORE_POINTS):
+            missing.discard(listed.key)
         async with self._lock:
-            if self.is_in_charge and (last := self.last) is not None:
-                keys = {listed.key async for listed in self._bucket.list(self._bucket.prefix + RESTORE_POINTS)}
-                missing = {last.name.key, *(tail.key for tail in last.state.tails)} - keys
-                # If another broker has claimed a number since, it may have swept them.
-                if missing and self._metadata.image.restore_point_number == self._claimed:
-                    self._give_up_last(f"{min(missing)} is missing")
+            missing &= set() if self.last is None else self.last.keys
+            # If another broker has claimed a number since, it may have swept them.
+            if missing and self._metadata.image.restore_point_number == self._claimed:
+                self._give_up_last(f"{min(missing)} is missing")
 
     def _give_up_last(self, reason: str) -> None:
         logger.error("restore_point_unreadable error=%s", reason)

@@ -13,14 +13,18 @@ objects of partitions are left alone until the horizon is from after the last re
 
 A cluster that was taken over is left alone for remote.log.backup.retention.ms, so that the restore can be repeated with
 another `--at`. Objects that other restored clusters read stay for as long as those need them (`pins.py`).
+
+A store may refuse to delete single objects, for example while a lock holds them. The sweep then goes on with the
+others, and fails at its end. A restore point that could not be deleted keeps all that it needs.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
+import math
 from collections import Counter
-from collections.abc import AsyncIterator, Callable, Iterable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from itertools import pairwise
 from typing import Final
@@ -28,6 +32,7 @@ from typing import Final
 from ...cluster.clock import Clock
 from ...cluster.confirmed_clock import confirmed_wall_ms
 from ...cluster.image import MetadataImage
+from ...proto.bucket_url import REPLACED
 from ...proto.identifiers import TopicIdPartition
 from ...proto.rounds_pb2 import Round
 from ..bucket.bucket import Bucket
@@ -36,7 +41,6 @@ from ..bucket.objects import LOGS, Name, folder_of
 from ..bucket.round_objects import (
     OWNS,
     PINNED_BY,
-    REPLACED,
     RESTORE_POINTS,
     RestorePointName,
     decode,
@@ -59,11 +63,18 @@ class Sweeper:
     """Sweeps a bucket. It lists the objects only if there is a new restore point, or some time has passed."""
 
     def __init__(
-        self, bucket: Bucket, retention_ms: Callable[[], int], current_image: Callable[[], MetadataImage], clock: Clock
+        self,
+        bucket: Bucket,
+        retention_ms: Callable[[], int],
+        current_image: Callable[[], MetadataImage],
+        require_current: Callable[[Sequence[str]], Awaitable[None]],
+        clock: Clock,
     ) -> None:
+        """Creates the sweeper. For `require_current`, see `BucketCheck`."""
         self._bucket = bucket
         self._retention_ms = retention_ms
         self._current_image = current_image
+        self._require_current = require_current
         self._clock = clock
         self._last: RestorePointName | None = None  # what the last sweep went by
         self._horizon: RestorePointName | None = None
@@ -82,29 +93,36 @@ class Sweeper:
             return 0
 
         keys = [listed.key async for listed in bucket.list(bucket.prefix + RESTORE_POINTS)]
+        await self._require_current(keys)  # a snapshot of a machine's memory goes back without a start
         older = [name for name in restore_point_names(keys) if name.number < last.name.number]
         kept = kept_restore_points(older, last.name, self._retention_ms(), confirmed_wall_ms(self._clock))
         whole = [name for name in older if name.time_ms == last.state.whole_time_ms]
         kept = sorted({*kept, *whole})
-        whole_tails = await self._tails_of(whole)
-        other_keys = [key for key in keys if key not in whole_tails]
+        deleter = _Deleter(bucket)
         expired = [name.key for name in older if name not in kept]
-        count = await _delete_all(bucket, _as_async(expired))
-        count += await _delete_all(bucket, _as_async(_unneeded_tails(other_keys, kept, last)))
+        undeleted = restore_point_names(await deleter.delete(_as_async(expired)))
+        needed_tails = await self._tails_of([*whole, *undeleted])
+        other_keys = [key for key in keys if key not in needed_tails]
+        await deleter.delete(_as_async(_unneeded_tails(other_keys, kept, last)))
 
+        kept = sorted({*kept, *undeleted})
+        count = 0
         horizon = kept[0] if kept else last.name
         if is_due or horizon != self._horizon:
-            count += await self._sweep_old_clusters(named_clusters(keys, last.name.cluster_id, OWNS))
+            of_old_clusters = _Deleter(bucket)
+            await self._sweep_old_clusters(named_clusters(keys, last.name.cluster_id, OWNS), of_old_clusters)
             image = await oldest_image(bucket, kept) or last.image
             pins = await Pins.read(bucket)
             self.pinned_by = pins.cluster_ids
             count += await sweep(bucket, image, pins, self._current_image)
+            count += of_old_clusters.result()
             self._horizon = horizon
             self._swept_ms = now_ms
+        count += deleter.result()
         self._last = last.name
         return count
 
-    async def _sweep_old_clusters(self, cluster_ids: list[str]) -> int:
+    async def _sweep_old_clusters(self, cluster_ids: list[str], deleter: _Deleter) -> None:
         """Deletes the restore points of the clusters that were taken over, once the last take-over is old enough.
 
         They expire together, because the restore points of one may need the objects of another.
@@ -115,24 +133,33 @@ class Sweeper:
             content = bytes(await bucket.get(f"{bucket.prefix}{OWNS}{cluster_id}"))
             if not content.isdigit():
                 logger.warning("take_over_time_damaged cluster=%s: its objects stay in the bucket", cluster_id)
-                return 0
+                return
             taken_over_ms = int(content)
             retention_ms = self._retention_ms()
             if retention_ms and (now_ms is None or now_ms < taken_over_ms + retention_ms):
-                return 0
-        count = 0
-        for cluster_id in cluster_ids:
-            bucket.owned.add(f"{cluster_id}/")
-            count += await _delete_all(bucket, _leftovers(bucket, f"{cluster_id}/"))
-        return count
+                return
+        prefixes = [f"{cluster_id}/" for cluster_id in cluster_ids]
+        leftovers = [key for prefix in prefixes async for key in _leftovers(bucket, prefix)]
+        restore_points = {name.key for name in restore_point_names(leftovers)}
+        bucket.owned.update(prefixes)
+        if await deleter.delete(_as_async(sorted(restore_points))):
+            bucket.owned.difference_update(prefixes)  # which keeps the objects of their partitions too
+        else:
+            await deleter.delete(_as_async(key for key in leftovers if key not in restore_points))
 
     async def _tails_of(self, names: list[RestorePointName]) -> set[str]:
         """Returns the keys of the tails that these restore points need, including their predecessors' tails."""
         keys: set[str] = set()
-        for name in names:
+        covered_from = math.inf
+        for name in sorted(names, reverse=True):
+            # A restore point has all tails of those that it continues, so a locked bucket costs few reads.
+            if name.number >= covered_from:
+                continue
             with suppress(UnreadableObjectError):  # nobody can restore that one
                 state = decode(Round, name.key, await self._bucket.get(name.key))
                 keys.update(tail.key for tail in state.tails)
+                numbers = (restore_point_of_tail(tail.key) or name.number for tail in state.tails)
+                covered_from = min(numbers, default=name.number)
         return keys
 
 
@@ -184,8 +211,10 @@ async def sweep(bucket: Bucket, horizon: MetadataImage, pins: Pins, current_imag
         is_final = horizon.recovery.offset == image.recovery.offset or _stays_deleted(key, horizon, image)
         return is_final and not pins.keep(key)
 
-    count = await _delete_all(bucket, (key async for key in _unneeded(bucket, horizon) if may_delete(key)))
-    return count + await _delete_all(bucket, _as_async(pins.ended_keys))
+    deleter = _Deleter(bucket)
+    await deleter.delete(key async for key in _unneeded(bucket, horizon) if may_delete(key))
+    await deleter.delete(_as_async(pins.ended_keys))
+    return deleter.result()
 
 
 def _stays_deleted(key: str, horizon: MetadataImage, recovered: MetadataImage) -> bool:
@@ -205,31 +234,53 @@ async def _as_async(keys: Iterable[str]) -> AsyncIterator[str]:
         yield key
 
 
-async def _delete_all(bucket: Bucket, keys: AsyncIterator[str]) -> int:
-    count = 0
-    doomed = []
-    async for key in keys:
-        doomed.append(key)
-        if len(doomed) >= _DELETES_MAX:
-            count += await _delete(bucket, doomed)
-            doomed = []
-    return count + await _delete(bucket, doomed)
+class _Deleter:
+    """Deletes objects, several at a time, and goes on if the store refuses some."""
 
+    def __init__(self, bucket: Bucket) -> None:
+        self._bucket = bucket
+        self._count = 0
+        self._error: BucketError | None = None  # of the first delete that has failed
 
-async def _delete(bucket: Bucket, keys: list[str]) -> int:
-    """Deletes the objects at the same time. If one fails, its error is raised once all calls have ended."""
-    errors: list[BucketError] = []
+    async def delete(self, keys: AsyncIterator[str]) -> list[str]:
+        """Returns the keys of the objects that may still be there.
 
-    async def delete(key: str) -> None:
-        try:
-            await bucket.delete(key)
-        except BucketError as error:
-            errors.append(error)
+        :raises BucketError: the bucket is unavailable.
+        """
+        undeleted = []
+        batch = []
+        async for key in keys:
+            batch.append(key)
+            if len(batch) >= _DELETES_MAX:
+                undeleted += await self._delete_batch(batch)
+                batch = []
+        return undeleted + await self._delete_batch(batch)
 
-    await asyncio.gather(*map(delete, keys))
-    if errors:
-        raise errors[0]
-    return len(keys)
+    def result(self) -> int:
+        """Returns how many objects were deleted.
+
+        :raises BucketError: some were not.
+        """
+        if self._error is not None:
+            raise BucketError(f"cannot delete objects: {self._error}")
+        return self._count
+
+    async def _delete_batch(self, keys: list[str]) -> list[str]:
+        undeleted = []
+
+        async def delete(key: str) -> None:
+            try:
+                await self._bucket.delete(key)
+                self._count += 1
+            except BucketError as error:
+                self._error = self._error or error
+                undeleted.append(key)
+
+        await asyncio.gather(*map(delete, keys))
+        if len(undeleted) == _DELETES_MAX:  # in an outage, each further batch would wait for the time limit
+            await self._bucket.require_own()
+            await self._bucket.read_marker()
+        return undeleted
 
 
 async def _unneeded(bucket: Bucket, horizon: MetadataImage) -> AsyncIterator[str]:

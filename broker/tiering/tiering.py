@@ -69,6 +69,7 @@ _FIRST_CHECK_S_MAX: Final = 2
 _SCRUB_MS: Final = 60_000
 _METADATA_WAIT_MS: Final = 10_000
 _COMMIT_ATTEMPTS: Final = 3
+_SWEEP_FAILURES_MAX: Final = 3
 
 
 class Tiering:
@@ -109,7 +110,12 @@ class Tiering:
         self._tasks: dict[Hashable, asyncio.Task[None]] = {}
         self._review_ms = 0
         self._scrub_ms = clock.monotonic_ms() + _SCRUB_MS
-        self._sweeper = Sweeper(bucket, lambda: self.backup_retention_ms, lambda: self._partitions.image, clock)
+        self._check = BucketCheck(bucket, self._partitions, broker_epoch, metadata, submit)
+        self._sweeper = Sweeper(
+            bucket, lambda: self.backup_retention_ms, lambda: self._partitions.image, self._check.require_current, clock
+        )
+        self._sweep_failures = 0  # in a row
+        self._sweep_error = ""
         self._inventory = Inventory(bucket, self._partitions, self.uploaders, config.backup_interval_ms)
         self._was_damaged = False  # whether there was damage at the last `_announce_damage`
         self.restore_points: Final = RestorePoints(
@@ -126,7 +132,6 @@ class Tiering:
             submit=submit,
         )
         forwarding.handlers["round"] = self.restore_points.handle
-        self._check = BucketCheck(bucket, self._partitions, broker_epoch, metadata, submit)
         self._partitions.attach_bucket(self)
 
     @property
@@ -161,8 +166,8 @@ class Tiering:
     async def start(self) -> None:
         """Starts the background work.
 
-        It waits briefly for the first check of the bucket, so that a cluster which a restored one has replaced accepts
-        no writes.
+        It waits briefly for the first check of the bucket, so that a cluster accepts no writes if a restored one has
+        replaced it, or if it has started from older folders.
         """
         self._start("check", self._check.run)
         self._start("tick", self._keep_ticking)
@@ -316,13 +321,23 @@ class Tiering:
             await self.restore_points.back_up(int(_LAST_RESTORE_POINT_MS * self._partitions.timeout_factor))
 
     async def _sweep(self) -> None:
-        if self.restore_points.is_in_charge:
-            try:
-                last = await self.restore_points.confirmed_last()
-                if last is not None and (count := await self._sweeper.sweep(last)):
-                    logger.info("objects_deleted count=%d", count)
-            except KafkaError as error:
-                logger.info("sweep_failed error=%s", error)
+        if not self.restore_points.is_in_charge:
+            self._sweep_failures = 0
+            return
+        try:
+            last = await self.restore_points.confirmed_last()
+            if last is not None and (count := await self._sweeper.sweep(last)):
+                logger.info("objects_deleted count=%d", count)
+            self._sweep_failures = 0
+        except KafkaError as error:
+            logger.info("sweep_failed error=%s", error)
+            self._sweep_error = str(error)
+            # The check of the bucket may have reported the cause, and an outage that is over must leave no alarm.
+            is_explained = self.bucket.refusal or self._partitions.problems.has(ProblemKind.BUCKET_UNAVAILABLE)
+            if is_explained:
+                self._sweep_failures = 0
+            elif isinstance(error, BucketError):
+                self._sweep_failures += 1
 
     async def scrub(self) -> None:
         """Reads samples of the partitions' objects and of the last restore point."""
@@ -363,6 +378,15 @@ class Tiering:
             f"from a copy of the bucket, or give up everything before offset {end_offset} with klamm topics trim."
         )
         problems.report(ProblemKind.BUCKET_DAMAGED, message, *name, first_offset=first_offset, end_offset=end_offset)
+
+    def check_sweeps(self) -> Iterator[Finding]:
+        """Finds whether the sweep keeps failing."""
+        if self._sweep_failures >= _SWEEP_FAILURES_MAX:
+            message = (
+                f"Old objects are not deleted from the bucket ({self._sweep_error[:250]}), so it grows and keeps "
+                "deleted records. Check that the keys may list and delete all objects, and that no lock holds them."
+            )
+            yield Finding(ProblemKind.SWEEP_FAILS, message)
 
     def check_pins(self) -> Iterator[Finding]:
         """Finds the restored clusters for which the bucket keeps old records."""

@@ -31,7 +31,7 @@ from ...cluster.remote_log import following
 from ...proto.bucket_pb2 import ObjectFooter, RemoteLogRecord, RemoteObject
 from ...proto.errors import ErrorCode, KafkaError, KafkaStorageError
 from ...proto.identifiers import Offset
-from ...proto.records.batch import Buffer
+from ...proto.records.batch import Buffer, batches
 from ..bucket.bucket import Bucket
 from ..bucket.downloading import Downloading
 from ..bucket.history import History
@@ -491,12 +491,12 @@ class Uploader:
                 "history back, or remote.log.delete.on.disable=true to give it up"
             )
         objects = list(footer.earlier)
-        if self._matches_log(footer.entry):
+        if await self._matches_log(footer.entry, history_end):
             objects.append(footer.entry)
         elif _has_history_below(history_end, footer, old):
             generation = max(generation, self._host.recovery.offset)
             objects.append(await self._copy_front(footer, history_end, generation))
-        elif not (footer.is_tiered and objects and self._matches_log(objects[-1])):
+        elif not (footer.is_tiered and objects and await self._matches_log(objects[-1], history_end)):
             return self._record(old, [], self._log.log_start_offset)  # everything is uploaded again from the disk
         new = self._record(old, objects, max(old.start_offset, footer.start_offset))
         new.generation = generation
@@ -504,8 +504,30 @@ class Uploader:
         logger.warning("objects_adopted partition=%s from=%d to=%d", partition, old.end_offset, new.end_offset)
         return new
 
-    def _matches_log(self, entry: RemoteObject) -> bool:
-        return self.partition.bucket.log_continues(end_of(entry), entry.blocks[-1].leader_epoch)
+    async def _matches_log(self, entry: RemoteObject, history_end: int) -> bool:
+        """Returns True unless the log is known to lack the last batch of an object.
+
+        Nodes that start from older folders use the same leader epochs again, and may take records before they have seen
+        the bucket. So equal epochs are not enough, and the batches are compared.
+        """
+        log = self._log
+        *_, block = blocks_of(entry)
+        if not self.partition.bucket.log_continues(block.end_offset, block.leader_epoch):
+            return False
+        if block.end_offset <= history_end:
+            return True
+        try:
+            data = await self._host.bucket.get(block.key, block.position, block.position + block.size_bytes)
+            block.check(data)
+        except UnreadableObjectError:  # it is then listed, and repaired like any damaged object
+            return True
+        self._check()
+        last_offset = Offset(block.end_offset - 1)
+        if last_offset < log.log_start_offset or log.damage.at(last_offset):
+            return True
+        *_, (_, uploaded) = batches(data[: block.records_bytes])
+        on_disk = log.view(last_offset, max_bytes=1, end_offset=log.log_end_offset)
+        return any(header.crc == uploaded.crc for _, header in batches(on_disk))
 
     async def _find_unlisted(self, old: RemoteLogRecord, history_end: int) -> tuple[int, ObjectFooter] | None:
         """Returns the generation and the footer of the object to adopt, or None if there is none.
@@ -530,7 +552,7 @@ class Uploader:
                 footer = await read_unlisted_footer(bucket, listed)
             except UnreadableObjectError:
                 continue
-            if self._matches_log(footer.entry):
+            if await self._matches_log(footer.entry, history_end):
                 return name.generation, footer
             replaces_backup = not old.is_tiered and name.base_offset < old.end_offset
             if replaces_backup or _has_history_below(history_end, footer, old):

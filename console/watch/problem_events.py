@@ -250,6 +250,20 @@ _STORIES: Final = {
         "waiting",
         "the bucket has a recent state of the cluster again",
     ),
+    "bucket_ahead": _Story(
+        "bad",
+        "{who} has found a newer state of the cluster in the bucket",
+        "The nodes have started from older folders. Writes are refused, and the bucket is left as it is.",
+        "waiting",
+        "{who} uses the bucket again",
+    ),
+    "sweep_fails": _Story(
+        "bad",
+        "old objects are not deleted from the bucket",
+        "The bucket grows, and keeps records that were deleted.",
+        "waiting",
+        "old objects are deleted from the bucket again",
+    ),
     "copy_behind": _Story(
         "bad",
         "the copy {who} does not keep up with its source",

@@ -18,6 +18,7 @@ A bucket for which no URL was given is `<folder>/bucket/`. A rehearsed restore k
 from __future__ import annotations
 
 import os
+import re
 import tempfile
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -378,6 +379,16 @@ def check_new_folder(folder: Path) -> None:
                 f"{ancestor} is the data folder of a broker of Apache Kafka or Klamm; choose a folder elsewhere "
                 "for the cluster"
             )
+
+
+def stored_cluster_ids(layout: ClusterLayout) -> set[str]:
+    """Returns the cluster id in the brokers' data folders. There is none if they have not run yet, or are lost."""
+    cluster_ids = set()
+    for spec in layout.brokers:
+        with suppress(FileNotFoundError):
+            text = (spec.data_folder / "meta.properties").read_text(encoding="utf-8", errors="replace")
+            cluster_ids.update(re.findall(r"^cluster\.id=(.+)", text, re.MULTILINE))
+    return cluster_ids
 
 
 def is_node_folder(folder: Path) -> bool:

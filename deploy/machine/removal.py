@@ -14,10 +14,22 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final
 
+from ...proto.bucket_url import REPLACED
 from . import control_process
 from .errors import ClusterStateError
 from .git_ignore import remove_git_ignore
-from .layout import BROKER, BUCKET_FOLDER, COMBINED, CONFIG_FILE, CONTROLLER, REGISTRY, is_node_folder, local_network
+from .layout import (
+    BROKER,
+    BUCKET_FOLDER,
+    COMBINED,
+    CONFIG_FILE,
+    CONTROLLER,
+    REGISTRY,
+    ClusterLayout,
+    is_node_folder,
+    local_network,
+    stored_cluster_ids,
+)
 from .node_process import ProcessState
 from .node_sockets import remove_sockets
 from .quorum_formation import QUORUM_FILES
@@ -32,11 +44,13 @@ def remove(folder: Path, *, keeps_bucket: bool = False) -> list[str]:
 
     :raises ClusterStateError: there is no cluster of Klamm, or it is running
     """
-    return _remove(folder, removable_folders(folder) - ({folder / BUCKET_FOLDER} if keeps_bucket else set()))
+    folders = removable_folders(folder) - ({folder / BUCKET_FOLDER} if keeps_bucket else set())
+    # The bucket goes first, because only the nodes' folders say whose it is.
+    return _remove(folder, sorted(folders, key=lambda path: path.name != BUCKET_FOLDER))
 
 
 def removable_folders(folder: Path) -> set[Path]:
-    """Returns the folders of the cluster's nodes, and of its own bucket.
+    """Returns the folders of the cluster's nodes, and of its own bucket unless other clusters use that.
 
     :raises ClusterStateError: as `remove`
     """
@@ -59,8 +73,27 @@ def removable_folders(folder: Path) -> set[Path]:
         running = [name for name, state in cluster.states().items() if state is not ProcessState.DOWN]
         if running:
             raise ClusterStateError(f"still running: {', '.join(running)}; stop the cluster first with `klamm down`")
-        bucket = {folder / BUCKET_FOLDER} if cluster.layout.has_own_bucket or cluster.layout.is_rehearsal else set()
-        return {spec.folder for spec in cluster.layout.members} | bucket
+        layout = cluster.layout
+        folders = {spec.folder for spec in layout.members}
+        if layout.is_rehearsal or (layout.has_own_bucket and not _other_clusters(layout)):
+            folders.add(folder / BUCKET_FOLDER)
+        return folders
+
+
+def other_users_of_bucket(folder: Path) -> list[str]:
+    """Returns the ids of the other clusters that use this cluster's own bucket, so that `remove` keeps it."""
+    try:
+        layout = StandingCluster.load(folder).layout
+    except ClusterStateError:  # `remove` then takes only the nodes' folders
+        return []
+    return _other_clusters(layout) if layout.has_own_bucket else []
+
+
+def _other_clusters(layout: ClusterLayout) -> list[str]:
+    """Each cluster has a folder in the bucket. One that was replaced by a take-over no longer uses it."""
+    entries = (layout.folder / BUCKET_FOLDER).glob("[!.]*")
+    cluster_ids = {path.name for path in entries if path.is_dir() and not (path / REPLACED).exists()}
+    return sorted(cluster_ids - stored_cluster_ids(layout))
 
 
 def check_no_nodes(folder: Path) -> None:

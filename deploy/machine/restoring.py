@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-import re
 import shutil
 import subprocess
 import sys
 from collections.abc import Sequence
-from contextlib import suppress
 
 from .cluster_processes import ClusterProcesses
 from .errors import ClusterStateError
-from .layout import ClusterLayout
+from .layout import ClusterLayout, stored_cluster_ids
 from .quorum_formation import mark_formed
 
 
@@ -36,9 +34,7 @@ def replace_all_disks(layout: ClusterLayout, processes: ClusterProcesses, url: s
     command.append("--no-secure")  # the nodes keep their files, so they are as protected as before
     if layout.is_testing:
         command.append("--testing")
-    with suppress(FileNotFoundError):  # the bucket may have other clusters
-        text = (layout.brokers[0].data_folder / "meta.properties").read_text(encoding="utf-8")
-        command += [f"--cluster={cluster_id}" for cluster_id in re.findall(r"^cluster\.id=(.+)", text, re.MULTILINE)]
+    command += [f"--cluster={cluster_id}" for cluster_id in stored_cluster_ids(layout)]  # the bucket may have others
     for spec in layout.nodes:
         shutil.rmtree(spec.data_folder, ignore_errors=True)
     done = subprocess.run(command, capture_output=True, text=True, check=False)

@@ -13,7 +13,6 @@ from ...broker.bucket.round_objects import (
     MARKERS,
     OWNS,
     PINNED_BY,
-    REPLACED,
     RESTORE_POINTS,
     RESTORED_FROM,
     RestorePointName,
@@ -28,6 +27,7 @@ from ...broker.tiering.cuts import put_checked
 from ...cluster.image import MetadataImage
 from ...cluster.process.system_clock import SystemClock
 from ...controller.recovery.plan import RecoveryError
+from ...proto.bucket_url import REPLACED
 from ...proto.rounds_pb2 import RestorePlan
 
 

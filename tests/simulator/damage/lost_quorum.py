@@ -12,9 +12,9 @@ from klamm.controller.recovery.folders import survey_controller, write_recovered
 from klamm.controller.recovery.plan import plan_recovery
 from klamm.deploy.node.survey import controller_folder, survey_brokers
 from klamm.proto.recovery_pb2 import Survey
-from simulator.damage.injector import CONTROLLER_FOLDER
+from simulator.damage.injector import CONTROLLER_FOLDER, Files, folder_of
 from simulator.oracles.sight import acts_on
-from simulator.worlds.cluster import WALL_BEGIN_MS, BrokerNode, ClusterWorld
+from simulator.worlds.cluster import WALL_BEGIN_MS, BrokerNode, ClusterWorld, ControllerNode
 
 _COPY_PATH: Final = f"/simulated/broker/{COPY_FILE}"
 _UNCOMMITTED_MAX: Final = 10
@@ -75,6 +75,22 @@ def recover_from_brokers(world: ClusterWorld, random: Random) -> None:
 def metadata_copies(world: ClusterWorld) -> dict[BrokerNode, bytes]:
     """Returns the copy of the metadata that each broker has on its disk now."""
     return {broker: broker.disk.contents()[_COPY_PATH] for broker in world.brokers.values()}
+
+
+def folder_copies(world: ClusterWorld) -> dict[BrokerNode | ControllerNode, Files]:
+    """Returns a snapshot of the folders of all nodes."""
+    return {node: node.disk.contents() for node in (*world.controllers.values(), *world.brokers.values())}
+
+
+def start_from_copies(copies: Mapping[BrokerNode | ControllerNode, Files]) -> None:
+    """Kills all nodes, puts the snapshot of their folders back, and starts them."""
+    for node in copies:
+        node.kill()
+    for node, files in copies.items():
+        node.disk.lose_folder(folder_of(node))
+        for path, content in files.items():
+            node.disk.overwrite(path, content)
+        node.start()
 
 
 def recover_from_copies(world: ClusterWorld, copies: Mapping[BrokerNode, bytes]) -> None:

@@ -9,6 +9,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections import Counter
 from collections.abc import Callable, Iterator
+from copy import deepcopy
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -41,6 +42,9 @@ class Batch:
     header: RecordBatchHeader
     data: bytes
     is_aborted: bool | None = None  # None: it is in no transaction, or in an open one
+
+    def __deepcopy__(self, _: object) -> Batch:
+        return Batch(self.header, self.data, self.is_aborted)
 
     def records(self) -> list[Any]:
         return [] if self.header.is_control else list(read_batch(self.data))
@@ -101,6 +105,20 @@ class BucketOracle(Findings):
                 break
             keys.append(before)
         return keys[::-1]
+
+    def remember(self) -> Callable[[], None]:
+        """Call it with a snapshot of all folders, and call the result when the nodes go back to that snapshot.
+
+        The objects that were put since are then checked against the new history, if it ever lists them.
+        """
+        image = self.image
+        state = deepcopy((self._lineages, self._ends, self.starts, self._untiered_starts, self._checked))
+
+        def go_back() -> None:
+            self.image = image
+            self._lineages, self._ends, self.starts, self._untiered_starts, self._checked = state
+
+        return go_back
 
     # --- logs ------------------------------------------------------------------------------------------------
 

@@ -3,19 +3,22 @@
 Producers write to a tiered topic, a plain one and a compacted one. Readers walk through the history on all replicas,
 while nodes and the bucket fail and an operator changes what can be changed. The nodes are repaired first, often while
 the bucket is down. In the end everything must be uploaded and readable, with no orphan and no false alarm.
-Then all disks are lost, and a cluster that is restored from the bucket must have the same records.
+In half of the histories, the nodes then start from older copies of their folders, and must leave the bucket alone until
+they are recovered. At last all disks are lost, and a cluster that is restored from the bucket must have the same
+records.
 """
 
 from __future__ import annotations
 
 import asyncio
 import itertools
-from collections.abc import Awaitable, Callable, Coroutine, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
+from contextlib import ExitStack, asynccontextmanager, contextmanager, suppress
 from random import Random
 from typing import Any, Final, TypeVar
 from unittest.mock import Mock, patch
 
+from klamm.broker.bucket.round_objects import restore_point_names
 from klamm.broker.replication.offset_lookup import epoch_end_offset
 from klamm.broker.replication.partition import Partition
 from klamm.broker.replication.partition_request import Fetch, PartitionFetch, end_of
@@ -24,7 +27,13 @@ from klamm.cluster.image import PartitionImage
 from klamm.proto.errors import KafkaError
 from klamm.proto.identifiers import Offset, TopicPartition
 from klamm.proto.problems_pb2 import ProblemKind
-from simulator.damage.lost_quorum import metadata_copies, recover_from_brokers, recover_from_copies
+from simulator.damage.lost_quorum import (
+    folder_copies,
+    metadata_copies,
+    recover_from_brokers,
+    recover_from_copies,
+    start_from_copies,
+)
 from simulator.oracles.breach import Breach, Rule
 from simulator.oracles.bucket_oracle import BucketOracle
 from simulator.oracles.hooks import Hooks
@@ -63,7 +72,12 @@ _LIMITS: Final = {
     "tiering.tiering.BEHIND_MS_MAX": 1_000,
     "tiering.tiering._SCRUB_MS": 400,
 }
-_OF_THE_BUCKET: Final = {ProblemKind.BUCKET_DAMAGED, ProblemKind.UPLOADS_BEHIND}
+_OF_THE_BUCKET: Final = {
+    ProblemKind.BUCKET_DAMAGED,
+    ProblemKind.UPLOADS_BEHIND,
+    ProblemKind.BUCKET_AHEAD,
+    ProblemKind.SWEEP_FAILS,
+}
 _OFF: Final = {"remote.storage.enable": "false", "remote.log.delete.on.disable": "true"}
 _WHOLE: Final = {"local.retention.bytes": "-2", "local.retention.ms": "-2"}
 
@@ -98,6 +112,7 @@ class BucketWorld:
             self.replicas = len(world.brokers)  # so that each partition survives
         self.fault_count = 0
         self.is_ending = False
+        self.has_gone_back = False
         self.acked: list[bytes] = []
         self.tasks: list[asyncio.Task[None]] = []
         self._numbers = itertools.count(1)
@@ -152,6 +167,9 @@ class BucketWorld:
             self.tasks.append(self._operator.run(world.loop.create_task, self._inject(fault)))
         await self.heal()
         await self.finish()
+        if Random(f"{world.seed} older folders").random() < 0.5:
+            await self.start_from_older_folders()
+            await self.finish()
         await self.lose_all_disks()
 
     async def _inject(self, fault: Callable[[BucketWorld], Awaitable[None]]) -> None:
@@ -193,6 +211,8 @@ class BucketWorld:
 
     def check(self) -> None:
         self.oracle.raise_first()
+        if not self.has_gone_back and (problem := self.problems().get(ProblemKind.BUCKET_AHEAD)):
+            raise Breach("B11", f"a false alarm: {problem}")
         for name, error in self.world.failures:
             raise Breach(0, f"{name} has failed: {error!r}") from error
         for task in self.tasks:
@@ -514,6 +534,64 @@ class BucketWorld:
         if not self.is_lossy and (lost := [each for each in self.acked if each not in logs]):
             raise Breach(3, f"acknowledged records are lost: {lost}")
         self.check()
+
+    @asynccontextmanager
+    async def producing(self) -> AsyncIterator[None]:
+        self.is_ending = False
+        producer = self.as_client(self.produce())
+        self.tasks.append(producer)
+        yield
+        self.is_ending = True
+        await self.until(lambda: not producer.done(), "B9", "the producer does not end", 150)
+
+    async def start_from_older_folders(self) -> None:
+        """All machines go back to a snapshot. Only the records that were acknowledged in between may be lost."""
+        world = self.world
+        bucket = self.bucket
+        self.oracle.damaged.clear()  # they were put back
+        async with self.producing():
+            await self.a_while()
+            world.transcript.note("copy all folders")
+            copies = folder_copies(world)
+            go_back = self.oracle.remember()
+            acked_count = len(self.acked)
+            copied_at_offset = self.oracle.image.end_offset
+            if self.random.random() < 0.5:  # both histories then have the same leader epochs
+                await self.kill(self.leader("tiered"))
+            await self.a_while()
+
+            def lacks_restore_point() -> bool:
+                return all(name.number <= copied_at_offset for name in restore_point_names(bucket.objects))
+
+            await self.until(lacks_restore_point, "B14", "no restore point is made")
+
+        world.transcript.note("start from the older folders")
+        self.has_gone_back = True
+        go_back()
+        del self.acked[acked_count:]
+        start_from_copies(copies)
+        calls = bucket.calls["put"], bucket.calls["delete"]
+        bucket.is_down = self.random.random() < 0.5  # the brokers then take records, because they cannot know
+        await world.until(lambda: all(broker.serving for broker in world.brokers.values()), "the brokers serve")
+        async with self.producing():
+            await asyncio.sleep(self.random.choice((1, 6)))
+            bucket.is_down = False
+            for _ in range(2):
+                await self.until(lambda: ProblemKind.BUCKET_AHEAD not in self.problems(), "B11", "the status is silent")
+                await self.kill()
+        if (bucket.calls["put"], bucket.calls["delete"]) != calls:
+            raise Breach("B6", "the bucket was changed by nodes with older folders")
+        if problem := self.problems().get(ProblemKind.BUCKET_DAMAGED):
+            raise Breach("B11", f"a false alarm: {problem}")
+
+        self.recovers = True
+        recover_from_brokers(world, self.random)
+        self.tasks.append(self._operator.run(asyncio.create_task, self.reset_topics()))
+        await self.until(lambda: not self.tasks[-1].done(), "B9", "the replicas are not in sync")
+        acked_count = len(self.acked)
+        async with self.producing():
+            await self.until(lambda: len(self.acked) < acked_count + 3, "B9", "nothing is written after the recovery")
+        await self.until(self._not_uploaded, "B11", "these are not uploaded after the recovery")
 
     async def lose_all_disks(self) -> None:
         """`restore.py` does this under load. Here it follows the operator's changes, forks and recoveries."""

@@ -260,6 +260,29 @@ def test_clean_removes_a_folder_without_other_files(klamm: Klamm) -> None:
     assert list(Path().iterdir()) == []
 
 
+@pytest.mark.parametrize(("other_key", "is_kept"), [("copy/rounds/restored-from-own", True), ("old/replaced", False)])
+def test_clean_keeps_a_bucket_that_another_cluster_uses(
+    klamm: Klamm, monkeypatch: pytest.MonkeyPatch, other_key: str, is_kept: bool
+) -> None:
+    [broker] = StandingCluster.create(Path(".klamm"), ClusterPlan(1, 1)).layout.brokers
+    monkeypatch.setattr(StandingCluster, "start", lambda *_, **__: None)
+    monkeypatch.setattr(StandingCluster, "status", lambda _: _status())
+    assert klamm("up", "--bucket").code == 0
+    broker.data_folder.mkdir(parents=True)
+    broker.config_path.touch()
+    (broker.data_folder / "meta.properties").write_text("cluster.id=own\n", encoding="utf-8")
+    objects = [Path(".klamm/bucket", key) for key in ("own/logs/history", ".incoming/draft", other_key)]
+    for path in objects:
+        path.parent.mkdir(parents=True)
+        path.touch()
+
+    done = klamm("clean", "--yes")
+    assert (done.code, done.errors) == (0, "")
+    assert ("other clusters use it: copy." in done.output) is is_kept
+    assert [path.exists() for path in objects] == [is_kept] * 3
+    assert not broker.folder.exists()
+
+
 def test_up_adds_a_bucket_and_remembers_it_and_clean_deletes_it(klamm: Klamm, monkeypatch: pytest.MonkeyPatch) -> None:
     StandingCluster.create(Path(".klamm"), ClusterPlan(1, 1))
     monkeypatch.setattr(StandingCluster, "start", lambda *_, **__: None)

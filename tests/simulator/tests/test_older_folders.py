@@ -1,0 +1,120 @@
+"""Nodes that start from older copies of their folders leave the bucket alone until `klamm recover`."""
+
+from __future__ import annotations
+
+import asyncio
+from random import Random
+
+import pytest
+from klamm.proto.errors import PolicyViolationError
+from klamm.proto.problems_pb2 import ProblemKind
+from simulator.damage.lost_quorum import folder_copies, recover_from_brokers, start_from_copies
+from simulator.worlds.bucket_backup import Cluster, numbered, run
+from simulator.worlds.restore import restore_points_of
+
+QUIET = {"remote.storage.enable": "true", "local.retention.ms": "1", "retention.ms": "-1"}
+
+
+async def wait_for_broker(cluster: Cluster) -> None:
+    await cluster.world.until(lambda: cluster.world.brokers[1].serving, "the broker serves")
+
+
+async def restart(cluster: Cluster) -> None:
+    for node in cluster.world.nodes:
+        node.kill()
+    cluster.world.start()
+    await wait_for_broker(cluster)
+
+
+async def write_slowly(cluster: Cluster, numbers: range) -> None:
+    """Leaves time to upload each record, and to merge it with the earlier ones."""
+    for number in numbers:
+        await cluster.write(range(number, number + 1))
+        await asyncio.sleep(3)
+    await cluster.back_up()
+    await asyncio.sleep(3)
+
+
+async def recover(cluster: Cluster) -> None:
+    recover_from_brokers(cluster.world, Random(0))
+    await asyncio.sleep(30)
+    assert not cluster.problems(ProblemKind.BUCKET_AHEAD)
+
+
+@pytest.mark.rules("B6")
+@pytest.mark.job("recovery")
+@pytest.mark.parametrize("lost_count", [0, 6])
+def test_the_bucket_is_left_alone_until_the_recovery(lost_count: int) -> None:
+    """With no lost record, the first start already moves the end of the metadata past the last restore point."""
+
+    async def scenario(cluster: Cluster) -> None:
+        await cluster.create(QUIET)
+        await write_slowly(cluster, range(2))
+        copies = folder_copies(cluster.world)
+        await cluster.create(name="newer")
+        await write_slowly(cluster, range(100, 100 + lost_count))
+        objects = dict(cluster.bucket.objects)
+
+        start_from_copies(copies)
+        await wait_for_broker(cluster)
+        for _ in range(3):
+            with pytest.raises(PolicyViolationError, match="newer state"):
+                await cluster.write(range(1))
+            await asyncio.sleep(10)
+            [problem] = cluster.problems(ProblemKind.BUCKET_AHEAD)
+            assert problem.traits.is_fault
+            assert "klamm recover" in problem.message
+            assert not cluster.problems(ProblemKind.BUCKET_DAMAGED)
+            await restart(cluster)
+        assert cluster.bucket.objects == objects
+
+        await recover(cluster)
+        await write_slowly(cluster, range(2, 4))
+        assert await cluster.values() == numbered(range(4))
+
+    run(scenario, retention_ms=1_000)
+
+
+@pytest.mark.rules("B2")
+@pytest.mark.job("recovery")
+def test_records_taken_while_the_bucket_was_down_are_not_replaced_by_those_of_the_lost_history() -> None:
+    """Both histories have the same offsets in the same leader epoch."""
+
+    async def scenario(cluster: Cluster) -> None:
+        await cluster.create(QUIET)
+        await write_slowly(cluster, range(2))
+        copies = folder_copies(cluster.world)
+        start_from_copies(copies)
+        await wait_for_broker(cluster)
+        await write_slowly(cluster, range(100, 104))
+
+        cluster.bucket.is_down = True
+        start_from_copies(copies)
+        await wait_for_broker(cluster)
+        await cluster.write(range(2, 8))
+        cluster.bucket.is_down = False
+        await cluster.world.until(lambda: bool(cluster.problems(ProblemKind.BUCKET_AHEAD)), "the status shows it")
+
+        await recover(cluster)
+        assert await cluster.values() == numbered(range(8))
+
+    run(scenario, retention_ms=1_000)
+
+
+@pytest.mark.rules("B6")
+@pytest.mark.job("recovery")
+def test_a_running_broker_deletes_nothing_once_it_lists_an_unknown_restore_point() -> None:
+    """That is what a machine finds if it resumes from a snapshot of its memory."""
+
+    async def scenario(cluster: Cluster) -> None:
+        await cluster.create(QUIET)
+        await write_slowly(cluster, range(1))
+        last = restore_points_of(cluster.world).last
+        assert last is not None
+        cluster.bucket.objects[last.name._replace(number=last.name.number + 100).key] = b""
+        delete_count = cluster.bucket.calls["delete"]
+        await asyncio.sleep(15)
+        assert cluster.problems(ProblemKind.BUCKET_AHEAD)
+        assert cluster.bucket.calls["delete"] == delete_count
+
+    run(scenario, retention_ms=1_000)
