@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 import time
 from collections.abc import Awaitable, Callable
 from datetime import datetime, timedelta
@@ -21,6 +22,7 @@ from .produce.inbox import find_inbox, knows_inbox, to_inbox
 from .produce.lifetime import close_core, flush_core, open_core
 from .produce.producer_core import ProducerCore
 from .produce.unawaited import must_be_awaited
+from .results.unseen import Unseen
 from .serialization.conversion import refuse_async
 from .structs import Headers, RecordMetadata
 from .transactions import AsyncTransactionMethods, TransactionMethods, Transactions
@@ -39,8 +41,8 @@ class Producer(TransactionMethods, Generic[V, K]):
     failures until `delivery_timeout_ms` is over. With acks="all" and idempotence, which are the defaults, an
     acknowledged record is written exactly once and in order, and is not lost if a broker fails.
 
-    A record that fails is logged as a warning. If the program has not looked at its future, the end of the `with` block
-    also raises its error. `flush` and `close` do not.
+    A record that fails is logged as a warning. `flush` and `close` raise its error if the program has dropped its
+    future without looking at it. The end of the `with` block also does so if the program still has that future.
 
     A signal handler or a finalizer (`__del__`) can interrupt `send` while it holds a lock that the background thread
     needs. If such code calls the client, it gets an IllegalStateError instead of waiting forever. Let it set a flag or
@@ -180,11 +182,10 @@ class Producer(TransactionMethods, Generic[V, K]):
     def flush(self, timeout: float | None = None) -> None:
         """Sends all records now, and waits until each is acknowledged or has failed and its callbacks have run.
 
-        It does not raise the error of a record that has failed. The record's future has that error.
-
         :param timeout: the longest time to wait, in seconds. By default there is no limit.
         :raises KafkaTimeoutError: the time is over; the remaining records are still being sent
         :raises IllegalStateError: the call would wait forever, as in a callback of the producer
+        :raises KafkaError: a record has failed, and the program has dropped its future without looking at it
         """
         self._started()
         self._thread.check()
@@ -205,6 +206,7 @@ class Producer(TransactionMethods, Generic[V, K]):
         self._thread.loop.call_soon_threadsafe(reported.wake)
         if not reported.wait(None if deadline is None else max(_TURN_S, deadline - time.monotonic())):
             raise KafkaTimeoutError(f"flush: some callbacks were still running after {timeout} s")
+        _report(self._core, self._core.dropped_failures())
 
     def partitions_for(self, topic: str, timeout_ms: float | None = None) -> set[int]:
         """Returns the numbers of a topic's partitions.
@@ -233,12 +235,19 @@ class Producer(TransactionMethods, Generic[V, K]):
 
         :param timeout: the longest time to wait, in seconds. Records that are not acknowledged by then fail. By
             default, it waits for the outcome of every record.
+        :raises KafkaError: a record has failed for another reason, and the program has dropped its future without
+            looking at it. The producer is closed.
         """
+        _report(self._core, self._close(timeout))
+
+    def _close(self, timeout: float | None) -> Unseen | None:
+        dropped = None
         if not self._core.closed:
             self._thread.check()
             self._core.refuse()
-            self._thread.run(close_core(self._core, timeout))
+            dropped = self._thread.run(close_core(self._core, timeout))
         self._closed = True
+        return dropped
 
     def __enter__(self) -> Self:
         return self
@@ -246,7 +255,7 @@ class Producer(TransactionMethods, Generic[V, K]):
     def __exit__(
         self, exc_type: type[BaseException] | None, exc: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        self.close()
+        self._close(None)
         if exc is None:
             self._core.failures.raise_unseen()
 
@@ -409,14 +418,15 @@ class AsyncProducer(AsyncTransactionMethods, Generic[V, K]):
     async def flush(self, timeout: float | None = None) -> None:
         """Sends all records now, and waits until each is acknowledged or has failed.
 
-        It does not raise the error of a record that has failed. The record's future has that error.
-
         :param timeout: the longest time to wait, in seconds. By default there is no limit.
         :raises KafkaTimeoutError: the time is over; the remaining records are still being sent
         :raises IllegalStateError: the producer is not running
+        :raises KafkaError: a record has failed, and the program has dropped its future without looking at it
         """
-        await flush_core(self._started(), timeout)
+        core = self._started()
+        await flush_core(core, timeout)
         await asyncio.sleep(0)  # the callbacks of the last futures may be scheduled behind this task
+        _report(core, core.dropped_failures())
 
     async def partitions_for(self, topic: str) -> set[int]:
         """Returns the numbers of a topic's partitions.
@@ -435,9 +445,11 @@ class AsyncProducer(AsyncTransactionMethods, Generic[V, K]):
 
         :param timeout: the longest time to wait, in seconds. Records that are not acknowledged by then fail. By
             default, it waits for the outcome of every record.
+        :raises KafkaError: a record has failed for another reason, and the program has dropped its future without
+            looking at it. The producer is closed.
         """
         if self._core is not None and not self._core.closed:
-            await close_core(self._core, timeout)
+            _report(self._core, await close_core(self._core, timeout))
 
     stop = close
 
@@ -448,9 +460,13 @@ class AsyncProducer(AsyncTransactionMethods, Generic[V, K]):
     async def __aexit__(
         self, exc_type: type[BaseException] | None, exc: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        await self.close()
-        if exc is None and self._core is not None:
-            self._core.failures.raise_unseen()
+        core = self._core
+        if core is None:
+            return
+        if not core.closed:
+            await close_core(core, None)
+        if exc is None:
+            core.failures.raise_unseen()
 
     def _started(self) -> ProducerCore:
         if self._core is None:
@@ -465,3 +481,16 @@ class AsyncProducer(AsyncTransactionMethods, Generic[V, K]):
         self._started()
         assert self._transactions is not None
         return self._transactions
+
+
+def mark_internal(producer: Producer[Any, Any] | AsyncProducer[Any, Any]) -> None:
+    """Notes that a part of Klamm uses this running producer, and tells the program of every failure itself.
+
+    Its `flush` and `close` then raise no record's error, and the automatic commits of the program ignore it.
+    """
+    producer._started().is_internal = True
+
+
+def _report(core: ProducerCore, dropped: Unseen | None) -> None:
+    if sys.exception() is None:  # this error must not replace the one that is on its way
+        core.failures.raise_error_of(dropped)

@@ -102,7 +102,7 @@ class Transactions:
         """
         if reads is not None:
             await self._take_over(reads)
-        await self.manager.begin()
+        await self.manager.begin(has_consumer=reads is not None)
         if reads is not None:
             reads.begin()
         self._reads = reads
@@ -178,6 +178,7 @@ class Transactions:
 
         :raises InvalidTxnStateError: it had been committed, by a call of `commit` that timed out
         """
+        self.manager.discard_results("the program has called abort_transaction()")
         if not await self._abort():
             raise InvalidTxnStateError("the transaction had been committed, and was not aborted; begin the next one")
 

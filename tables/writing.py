@@ -17,7 +17,7 @@ import pyarrow.compute as pc
 from ..client.arguments import FOR_ANY_RECORD
 from ..client.consume.collector import without_collector
 from ..client.operations.key_placement import is_compacted, reason_not_to_write_keys
-from ..client.producer import Producer
+from ..client.producer import Producer, mark_internal
 from ..client.strategies.partitioner import PartitionerName
 from ..cluster.topic_names import topic_name_error
 from ..proto.errors import InvalidTopicError, KafkaError, TopicAuthorizationFailedError, UnknownTopicOrPartitionError
@@ -336,7 +336,10 @@ def _producer(
     connection: Connection, transactional_id: str | None, partitioner: PartitionerName | None = None
 ) -> AbstractContextManager[RecordProducer]:
     if connection.kafka is None:
-        return Producer(**_PRODUCER | connection.arguments, transactional_id=transactional_id, partitioner=partitioner)
+        arguments = _PRODUCER | connection.arguments
+        producer = Producer(**arguments, transactional_id=transactional_id, partitioner=partitioner)
+        mark_internal(producer)
+        return producer
     from .kafka_producer import KafkaProducer
 
     kafka = connection.kafka if partitioner is None else {**connection.kafka, "partitioner": partitioner}

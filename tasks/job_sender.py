@@ -17,6 +17,7 @@ from typing import Any, Final
 from ..client import AsyncAdmin, AsyncProducer
 from ..client.network.cluster_client import ClusterClient
 from ..client.network.loop_thread import loop_thread
+from ..client.producer import mark_internal
 from ..proto.errors import IllegalStateError, KafkaError, KafkaTimeoutError, NodeNotReadyError
 from ..transport.background import start_task
 from ..transport.cancellation import end_tasks
@@ -69,6 +70,7 @@ class JobSender:
         if self._probe.is_outage:
             raise NodeNotReadyError(f"the job was not sent, because the brokers are down: {self._probe.reason}")
         await self._producer.start()
+        mark_internal(self._producer)
         slow_s = _SLOW_SHARE * self._timeout_ms / 1000
         probe_timer = self._thread.loop.call_later(slow_s, self._probe.start, self._producer._started().cluster)
         try:

@@ -16,6 +16,7 @@ from ..client.admin import Admin
 from ..client.config import admin_config
 from ..client.network.cluster_client import ClusterClient
 from ..client.network.loop_thread import loop_thread
+from ..client.producer import mark_internal
 from ..deploy.machine.polling import monotonic
 from ..deploy.machine.readiness import await_metadata
 from ..deploy.machine.security_files import ADMIN
@@ -170,6 +171,7 @@ class KitClient:
             request_timeout_ms=min(timeout_ms, _CALL_TIMEOUT_MS),
             **FOR_ANY_RECORD,
         )
+        mark_internal(producer)
         try:
             if name is not None:
                 producer.init_transactions()

@@ -263,10 +263,12 @@ class ConsumerCore:
             self.callers.timer.expire()
 
     def raise_pending(self) -> None:
-        """Raises what a poll must report in place of records: a wakeup, or that the brokers refuse this client."""
+        """Raises what a poll must report in place of records: a wakeup, a lost result, or the brokers' refusal."""
         if self.woken:
             self.woken = False
             raise WakeupError("wakeup() was called")
+        if self.group is not None:
+            self.group.offsets.check_results()
         error = self._refused
         if error is not None:
             self._refused = None

@@ -36,13 +36,14 @@ class BaseDeliveryFuture:
 
     # Create one with `delivery_future`. The class has no `__init__`, because that would double the time to create it:
     # `ProducerCore.try_send` creates one per record and sets the fields itself.
-    __slots__ = ("_added", "_batch", "_header_size", "_key_size", "_value_size")
+    __slots__ = ("_added", "_batch", "_header_size", "_key_size", "_token", "_value_size")
 
     _batch: ProducerBatch
     _added: Any  # an AddedRecord or the codec's own object; not read before somebody asks for the result
     _key_size: int  # -1: the record has no key
     _value_size: int
     _header_size: int
+    _token: object  # see `Futures`
 
     @property
     def is_done(self) -> bool:
@@ -157,6 +158,7 @@ class BaseDeliveryFuture:
         error = batch.error
         if error is not None and batch.mark_seen is not None:
             batch.mark_seen(index)
+            self._token = None
         return error
 
     def _listen(self, listener: Callable[[], None]) -> None:
@@ -338,6 +340,7 @@ def delivery_future(batch: ProducerBatch, index: int) -> DeliveryFuture:
     future = DeliveryFuture()
     future._batch = batch
     future._added = AddedRecord(index, -1)
+    future._token = None
     future._key_size = future._value_size = future._header_size = -1
     return future
 
@@ -350,6 +353,7 @@ def held_future(partition: TopicPartition, loop: asyncio.AbstractEventLoop) -> A
     future = AsyncDeliveryFuture()
     future._batch = batch
     future._added = AddedRecord(0, -1)
+    future._token = None
     future._key_size = future._value_size = future._header_size = -1
     return future
 

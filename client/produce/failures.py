@@ -1,17 +1,20 @@
 """Makes sure that no record fails without a trace, although many programs never look at the future that `send` returns.
 
-Every failure is logged. The end of a producer's `with` block also raises one that the program has not looked at.
+Every failure is logged. `flush` and `close` raise one whose future the program has dropped unseen, and the end of a
+producer's `with` block raises any unseen one. `results/watch.py` keeps automatic commits from passing it.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
+from collections.abc import Callable, Iterable
 from typing import Final
-from weakref import WeakSet
 
 from ...proto.errors import KafkaError
 from ...proto.identifiers import TopicPartition
+from ..results.futures import Futures
+from ..results.unseen import Failure, Unseen, UnseenFailures
 
 logger = logging.getLogger(__name__)
 
@@ -22,32 +25,46 @@ _LINES_PER_INTERVAL_MAX: Final = 10
 class Failures:
     """The failed records of one producer. They are added on its event loop, and any thread can ask for them."""
 
-    def __init__(self) -> None:
+    def __init__(self, observers: Callable[[], Iterable[UnseenFailures]] = tuple) -> None:
+        """`observers` returns who else must learn of a failure that happens now."""
         self.count = 0
         """How many records have failed, looked at or not. Compare two readings to learn of a failure between them."""
         self.last_error: KafkaError | None = None
-        self._unseen = _UnseenFailures()
+        self.unseen = UnseenFailures()
+        self._observers = observers
         self._logged: set[tuple[str, type[KafkaError]]] = set()  # the topics and errors of this interval
         self._unlogged_count = 0
         self._interval: asyncio.TimerHandle | None = None
 
-    def add(self, partition: TopicPartition, record_count: int, error: KafkaError) -> Failure:
-        """Counts and logs the failure of a batch. The batch must hold the result, if its futures show the error."""
+    def add(self, partition: TopicPartition, record_count: int, error: KafkaError, futures: Futures) -> Failure:
+        """Counts and logs the failure of a batch."""
         self.last_error = error
         self.count += record_count
         self._log(partition, record_count, error)
-        return Failure(self._unseen, partition, record_count, error)
+        failure = Failure(partition, record_count, error, futures)
+        for observer in (self.unseen, *self._observers()):
+            observer.add(failure)
+        return failure
 
     def dismiss(self) -> None:
-        """Treats all failures so far as looked at, because the program has learned of them in another way."""
-        self._unseen = _UnseenFailures()
+        """Keeps the producer from raising the failures so far, because the program has learned of them."""
+        self.unseen = UnseenFailures()
+
+    def raise_error_of(self, unseen: Unseen | None) -> None:
+        """Raises the error of these records, if there are any, and dismisses all failures."""
+        if unseen is None:
+            return
+        self.dismiss()
+        unseen.error.add_note(
+            f"This is the error of a record for topic {unseen.partition.topic!r}, "
+            f"partition {unseen.partition.partition}. "
+            f"Failed records whose futures the program has not looked at: {unseen.record_count}."
+        )
+        raise unseen.error.with_traceback(None)
 
     def raise_unseen(self) -> None:
-        """Raises the error of a record that nobody has looked at, if there is one, and dismisses all others."""
-        error = self._unseen.error()
-        self.dismiss()
-        if error is not None:
-            raise error.with_traceback(None)
+        """Raises the error of a record that nobody has looked at, if there is one."""
+        self.raise_error_of(self.unseen.all())
 
     def end_log_interval(self) -> None:
         """Logs how many failures had no line of their own. The producer also calls this when it closes."""
@@ -68,56 +85,3 @@ class Failures:
             return
         self._logged.add(kind)
         logger.warning("records_failed topic=%s partition=%d records=%d error=%r", *partition, record_count, error)
-
-
-class Failure:
-    """The failure of one batch. It lives as long as the program holds a future of that batch, and can still look."""
-
-    def __init__(
-        self, unseen: _UnseenFailures, partition: TopicPartition, record_count: int, error: KafkaError
-    ) -> None:
-        self.partition = partition
-        self.error = error
-        self._record_count = record_count
-        self._seen_indexes: set[int] = set()
-        self._unseen = unseen
-        unseen.held.add(self)
-
-    @property
-    def unseen_count(self) -> int:
-        return self._record_count - len(self._seen_indexes)
-
-    def mark_seen(self, index: int) -> None:
-        """Notes that the program has looked at the result of the record with this index in the batch."""
-        self._seen_indexes.add(index)
-
-    def __del__(self) -> None:
-        self._unseen.add(self)
-
-
-class _UnseenFailures:
-    """Keeps only a count and one example of the failures whose futures are gone, so its size has a limit."""
-
-    def __init__(self) -> None:
-        self.held: WeakSet[Failure] = WeakSet()
-        self._count = 0
-        self._example: tuple[TopicPartition, KafkaError] | None = None
-
-    def add(self, failure: Failure) -> None:
-        if failure.unseen_count:
-            self._count += failure.unseen_count
-            self._example = self._example or (failure.partition, failure.error)
-
-    def error(self) -> KafkaError | None:
-        """Returns the example, with a note on the others. Call it only once."""
-        held = list(self.held)  # keeps them from being freed, which would count them again
-        for failure in held:
-            self.add(failure)
-        if self._example is None:
-            return None
-        partition, error = self._example
-        error.add_note(
-            f"This is the error of a record for topic {partition.topic!r}, partition {partition.partition}. "
-            f"Failed records whose futures the program has not looked at: {self._count}."
-        )
-        return error

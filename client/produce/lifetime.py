@@ -15,13 +15,15 @@ from typing import Final, NamedTuple
 from ...proto.errors import IllegalStateError, KafkaError, KafkaTimeoutError
 from ...transport.background import start_task
 from ..network.loop_thread import LoopThread
+from ..results.unseen import Unseen
+from ..results.watch import abandon, sources
 from .config import ProducerConfig
 from .producer_core import ProducerCore
 
 logger = logging.getLogger(__name__)
 
-_EXIT_FLUSH_S: Final = 2.0
-"""How long a producer that was never closed may take at exit to send its remaining records."""
+_QUIET_EXIT_S: Final = 2.0
+"""How long a producer that was never closed sends its remaining records at exit before it says that it waits."""
 _ABORT_S_MAX: Final = 5.0
 """How long close() tries to abort an open transaction. After that, the brokers do it when the transaction times out."""
 _CLOSED_EARLY: Final = "the producer was closed before the record was acknowledged; it may or may not have been written"
@@ -46,14 +48,18 @@ def open_core(producer: object, config: ProducerConfig, thread: LoopThread | Non
     finalizer = weakref.finalize(producer, _close_soon, core)
     finalizer.atexit = False
     _open[core] = _OpenCore(thread, finalizer)
+    sources[core] = None
     if thread is not None:
         thread.waits_for(core.lock)
     _flush_at_end_of_child(os.getpid())
     return core
 
 
-async def close_core(core: ProducerCore, timeout_s: float | None) -> None:
-    """Flushes for up to `timeout_s`, or aborts the open transaction, and closes the connections."""
+async def close_core(core: ProducerCore, timeout_s: float | None) -> Unseen | None:
+    """Flushes for up to `timeout_s`, or aborts the open transaction, and closes the connections.
+
+    Returns the failed records whose futures were dropped unseen, without those that the timeout has cut off.
+    """
     core.refuse()
     try:
         if core.transactions is not None:
@@ -64,8 +70,10 @@ async def close_core(core: ProducerCore, timeout_s: float | None) -> None:
     except KafkaTimeoutError:
         logger.warning("producer_closed_with_records_under_way timeout_s=%s", timeout_s)
     finally:
+        dropped = core.dropped_failures()
         await core.close(IllegalStateError(_CLOSED_EARLY))
         _forget(core)
+    return dropped
 
 
 async def flush_core(core: ProducerCore, timeout_s: float | None) -> None:
@@ -84,8 +92,11 @@ async def flush_core(core: ProducerCore, timeout_s: float | None) -> None:
 def _close_soon(core: ProducerCore) -> None:
     """Starts to close the core of a producer that was freed. That can happen in any thread, so this must not wait."""
 
+    async def close() -> None:
+        await close_core(core, None)
+
     def begin() -> None:
-        _closing[core] = start_task(close_core(core, None), name="close-producer")
+        _closing[core] = start_task(close(), name="close-producer")
 
     core.cluster.channels.user.is_closing = True
     with suppress(RuntimeError):  # the loop is closed, so the core is left to `_give_up`
@@ -94,6 +105,7 @@ def _close_soon(core: ProducerCore) -> None:
 
 def _give_up(core: ProducerCore) -> None:
     """Reports the records of a core whose event loop will not run again."""
+    abandon(core)
     _forget(core)
     core.failures.end_log_interval()
     count = core.unfinished_record_count()
@@ -103,6 +115,7 @@ def _give_up(core: ProducerCore) -> None:
 
 def _forget(core: ProducerCore) -> None:
     _closing.pop(core, None)
+    sources.pop(core, None)
     entry = _open.pop(core, None)
     if entry is not None:
         entry.finalizer.detach()
@@ -112,7 +125,7 @@ def _forget(core: ProducerCore) -> None:
 
 def _finish_all(*, closes: bool = True) -> None:
     """Sends the remaining records of all producers, because the process ends."""
-    finish = close_core if closes else flush_core
+    is_interrupted = False
     for core, (thread, _) in _open.copy().items():
         if thread is None:
             _give_up(core)
@@ -120,9 +133,38 @@ def _finish_all(*, closes: bool = True) -> None:
         if closes:
             thread.ends()
         try:
-            thread.run(finish(core, _EXIT_FLUSH_S), 2 * _EXIT_FLUSH_S)
+            try:
+                if not is_interrupted and not (closes and core.transactions is not None):
+                    _wait_for_records(core, thread)
+            except KeyboardInterrupt:
+                is_interrupted = True
+            if closes:
+                abort_s = 0 if core.transactions is None else _QUIET_EXIT_S
+                thread.run(close_core(core, abort_s), 2 * _QUIET_EXIT_S)
         except KafkaError as error:
             logger.warning("producer_failed_at_exit error=%s", error)
+
+
+def _wait_for_records(core: ProducerCore, thread: LoopThread) -> None:
+    """Waits until each record is acknowledged or has reached its delivery timeout."""
+    # The limits of `run` only apply if a callback blocks the event loop.
+    if thread.run(_is_flushed_within(core, _QUIET_EXIT_S), 2 * _QUIET_EXIT_S):
+        return
+    timeout_s = core.config.delivery_timeout_ms / 1000
+    logger.warning(
+        "producer_not_closed records=%d: waiting up to %g seconds for them to be stored; Ctrl-C ends the wait",
+        core.unfinished_record_count(),
+        timeout_s,
+    )
+    thread.run(_is_flushed_within(core, timeout_s), timeout_s + _QUIET_EXIT_S)
+
+
+async def _is_flushed_within(core: ProducerCore, timeout_s: float) -> bool:
+    try:
+        await flush_core(core, timeout_s)
+    except KafkaTimeoutError:
+        return False
+    return True
 
 
 @cache  # once in each process

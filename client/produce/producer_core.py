@@ -9,6 +9,7 @@ import asyncio
 import logging
 import threading
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from functools import partial
 from itertools import chain
 from operator import index as as_integer
@@ -35,6 +36,8 @@ from ..network.fork import inherited_client_error
 from ..network.locks import interrupt_safe
 from ..network.loop_thread import INTERRUPTED, is_mine
 from ..network.waiter import Waiter
+from ..results.unseen import Unseen, UnseenFailures
+from ..results.watch import Pending, failure_observers
 from ..strategies.partitioner import DEFAULT_PARTITIONER, KeyHashes, StickyPartition
 from .accumulator import BUSY, Accumulator, QueueForgottenError
 from .config import ProducerConfig
@@ -107,14 +110,21 @@ class ProducerCore:
             lock=interrupt_safe(threading.RLock()),
             loop=self.loop,
         )
-        self.failures = Failures()
+        self.failures = Failures(self._failure_observers)
         self.runs_service = False
+        self.is_internal = False  # True if a part of Klamm uses it, and tells the program of every failure
         self.knows_cluster = False  # True after `find_cluster`
         self.transactions = (
             None
             if config.transactional_id is None
             else TransactionManager(
-                config, self.cluster, self.failures, accept=self._accept, flush=self.flushed, drop=self._drop
+                config,
+                self.cluster,
+                self.failures,
+                accept=self._accept,
+                flush=self.flushed,
+                drop=self._drop,
+                is_supervised=lambda: self.is_supervised,
             )
         )
         self._sender = Sender(
@@ -213,9 +223,10 @@ class ProducerCore:
                     # Wake it before releasing the lock. After that, a signal handler could add to this batch and wait
                     # for it, while the sender has not been woken yet.
                     self._sender.wake()
+                future: BaseDeliveryFuture = AsyncDeliveryFuture() if self._is_async else DeliveryFuture()
+                future._token = batch.futures.token  # before the batch can fail
                 accumulator.limit_bytes = accumulator.memory_bytes_max
                 lock.release()
-                future: BaseDeliveryFuture = AsyncDeliveryFuture() if self._is_async else DeliveryFuture()
                 future._batch = batch
                 future._added = added
                 future._key_size = key_size
@@ -292,6 +303,37 @@ class ProducerCore:
         """Returns how many records have no result yet."""
         with self._accumulator.lock, self._accumulator.busy:
             return sum(batch.record_count for batch in self._accumulator.unfinished())
+
+    @property
+    def is_supervised(self) -> bool:
+        """True if other code of Klamm handles its failures, so that they concern neither `flush` nor a consumer."""
+        return self.runs_service or self.is_internal
+
+    def dropped_failures(self) -> Unseen | None:
+        """Returns the failed records that `flush` and `close` must report. In a transaction, the commit does that."""
+        if self.is_supervised or self.closed or (self.transactions is not None and not self.ends):
+            return None
+        return self.failures.unseen.dropped()
+
+    def pending_results(self, *, is_urgent: bool) -> Pending | None:
+        """Implements `ResultSource`."""
+        if self.is_supervised:
+            return None
+        if self.transactions is not None:
+            return self.transactions.pending_results()
+        flush = Flush()
+        with self._accumulator.lock, self._accumulator.busy:
+            batches = [*self._accumulator.unfinished(), *self._sender.failing]
+            if is_urgent:
+                self._accumulator.flushes.add(flush)
+        if batches and is_urgent:
+            with suppress(RuntimeError):  # the loop is closed, so these records never get an outcome
+                self._sender.wake()
+        return partial(_has_unfinished, batches, flush)
+
+    def _failure_observers(self) -> list[UnseenFailures]:
+        # For a transaction, only its end counts.
+        return [] if self.is_supervised or self.transactions is not None else failure_observers()
 
     def knows(self, topic: str) -> bool:
         """Returns True if a record for the topic can be appended without asking a broker."""
@@ -581,6 +623,15 @@ def _until_done(batch: ProducerBatch) -> Iterator[DeliveryFuture]:
         yield delivery_future(batch, index)
         part, place = batch.part_of(index)
         index += part.record_count - place
+
+
+def _has_unfinished(batches: list[ProducerBatch], _flush: Flush) -> bool:
+    """Returns True if one of the batches has no outcome yet. It removes finished ones from the list."""
+    while batches and batches[-1].done:
+        parts = batches.pop().parts
+        if parts is not None:
+            batches.extend([part for _, part in parts])
+    return bool(batches)
 
 
 def _header_size(headers: list[tuple[str, bytes | None]]) -> int:

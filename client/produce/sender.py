@@ -127,6 +127,7 @@ class Sender:
         self._has_unsent = False  # whether the last run of `_pump` has left batches waiting
         self._looked_at_s = 0.0
         self._completed: list[Callable[[], None]] = []
+        self.failing: set[ProducerBatch] = set()  # failed batches that have left their queues, but are not done yet
         self._loop = asyncio.get_running_loop()
         self.closed = False
         cluster.on_change.append(self.wake_here)
@@ -171,6 +172,7 @@ class Sender:
             await stream.close()
         with self._accumulator.lock, self._accumulator.busy:
             unfinished = list(self._accumulator.unfinished())
+            self.failing.update(unfinished)
             self._accumulator.active.clear()
             self._accumulator.used_bytes = 0
         for batch in unfinished:
@@ -501,18 +503,20 @@ class Sender:
     def _fail(self, queue: PartitionQueue, batch: ProducerBatch, error: KafkaError) -> None:
         queue.failed(batch)
         self._accumulator.release(queue, batch)
+        self.failing.add(batch)
         self._completed.append(partial(self._report_failure, batch, error))
         if self._transactions is not None:
             self._transactions.failed(error)
 
     def _report_failure(self, batch: ProducerBatch, error: KafkaError) -> None:
-        failure = self._failures.add(batch.topic_partition, batch.record_count, error)
+        failure = self._failures.add(batch.topic_partition, batch.record_count, error, batch.futures)
         batch.mark_seen = failure.mark_seen
+        self.failing.discard(batch)
         batch.fail(error)
 
     def _report_loss(self, batch: ProducerBatch, error: KafkaError) -> None:
         """Reports a failure with acks=0. The futures cannot show it, because they succeeded when the batch was sent."""
-        self._failures.add(batch.topic_partition, batch.record_count, error)
+        self._failures.add(batch.topic_partition, batch.record_count, error, batch.futures)
 
     def _deliver(self) -> None:
         """Completes the finished batches. The lock is not held, because a user's callback may send the next record."""

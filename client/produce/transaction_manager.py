@@ -44,6 +44,7 @@ from ...proto.identifiers import NONE_ID, TopicPartition
 from ..network.cluster_client import ClusterClient
 from ..network.coordinator import CoordinatorClient
 from ..network.deleted_topics import DeletedTopics
+from ..results.watch import Pending, WatchedTransaction, note_loss
 from .config import ProducerConfig
 from .failures import Failures
 from .producer_session import ProducerSession
@@ -88,11 +89,12 @@ class TransactionManager:
         accept: Callable[[bool], None],
         flush: Callable[[], Awaitable[None]],
         drop: Callable[[KafkaError], None],
+        is_supervised: Callable[[], bool],
     ) -> None:
         """Creates a manager that has no producer id yet.
 
         `accept` says whether the producer accepts records, `flush` waits until all of them are written or have failed,
-        and `drop` makes the unfinished ones fail.
+        and `drop` makes the unfinished ones fail. For `is_supervised`, see `ProducerCore`.
         """
         assert config.transactional_id is not None
         self.transactional_id = config.transactional_id
@@ -105,6 +107,8 @@ class TransactionManager:
         self._accept = accept
         self._flush = flush
         self._drop = drop
+        self._is_supervised = is_supervised
+        self._watched: WatchedTransaction | None = None  # the open transaction, if automatic commits wait for it
         self._coordinator = CoordinatorClient(cluster, config.transactional_id, is_transactional=True)
         self._session = ProducerSession(self._coordinator, self._heartbeat, cluster.random)
         self._groups: dict[str, CoordinatorClient] = {}
@@ -151,6 +155,21 @@ class TransactionManager:
         """The reason why the open transaction can only be aborted, if there is one."""
         return self._error
 
+    def pending_results(self) -> Pending | None:
+        """Returns the test for the end of the open transaction. It can be called from any thread."""
+        watched = self._watched
+        return None if watched is None else lambda: self._watched is watched
+
+    def discard_results(self, reason: str) -> None:
+        """Stops automatic commits, because the open transaction is about to be aborted without an exception."""
+        if self._watched is not None:
+            note_loss(reason)
+
+    def _end_watch_after_failure(self) -> None:
+        if self._watched is not None:
+            self._watched.failed()
+        self._watched = None
+
     def sends(self) -> tuple[int, int]:
         """Notes that a batch is about to be sent. Returns its producer id and epoch."""
         self._reached_brokers = True
@@ -178,6 +197,7 @@ class TransactionManager:
         """
         if self.has_open:
             self.state = State.ABORTING
+            self._end_watch_after_failure()
             self._accept(False)
             self._drop(TransactionAbortedError("the transaction was aborted"))
             if not self._closed:
@@ -198,8 +218,11 @@ class TransactionManager:
             if self.state is State.NEW:
                 await self._initialize()
 
-    async def begin(self) -> None:
-        """Begins a transaction. If the last one has no known end, it is aborted first, unless it was committed."""
+    async def begin(self, *, has_consumer: bool = False) -> None:
+        """Begins a transaction. If the last one has no known end, it is aborted first, unless it was committed.
+
+        `has_consumer`: it commits the offsets of its input itself, so other consumers need not watch it.
+        """
         async with self._operation("begin_transaction"):
             if self.state is State.OPEN:
                 raise IllegalStateError(
@@ -211,6 +234,7 @@ class TransactionManager:
             elif self.state is not State.READY:
                 await self._abort()
             self.state = State.OPEN
+            self._watched = None if has_consumer or self._is_supervised() else WatchedTransaction()
             self._accept(True)
 
     async def commit(self) -> None:
@@ -273,6 +297,9 @@ class TransactionManager:
         it some seconds later.
         """
         self._closed = True
+        if self.state is State.OPEN and self._error is None:
+            self.discard_results("a producer was closed with an open transaction")
+        self._end_watch_after_failure()
         now_s = asyncio.get_running_loop().time()
         for scope in self._waiting:
             if not scope.expired():
@@ -402,6 +429,7 @@ class TransactionManager:
             response = await self._coordinator.retrying(what, attempt, self._remaining_ms())
         except _FENCED:
             self.state = State.FENCED
+            self._end_watch_after_failure()
             self._accept(False)
             raise self._fenced_error() from None
         self.producer_id, self.producer_epoch = response.producer_id, response.producer_epoch
@@ -437,6 +465,7 @@ class TransactionManager:
 
     def _ready(self) -> None:
         self.state = State.READY
+        self._watched = None
         self.maybe_committed = self._reached_brokers = False
         self._error = None
 

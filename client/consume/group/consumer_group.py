@@ -172,7 +172,8 @@ class ConsumerGroup:
     def commit_finished(self, partitions: Collection[TopicPartition]) -> None:
         """Starts an automatic commit for partitions that the program gives up."""
         if offsets := self.offsets.finished(partitions):
-            self._loop.call_soon_threadsafe(self.offsets.begin, offsets)
+            self.offsets.has_dropped_partitions = True
+            self._loop.call_soon_threadsafe(self.offsets.begin_automatic, offsets)
 
     def due_auto_commit(self) -> dict[TopicPartition, OffsetAndMetadata]:
         """Returns the offsets to commit now, if `auto_commit_interval_ms` is over. They cover what earlier polls

@@ -2,7 +2,8 @@
 
 The commits of a consumer are sent one after the other, and a retry comes before later commits, so that an older offset
 never overwrites a newer one. Each commit belongs to the generation in which it was requested. If the group has
-rebalanced since then, the commit fails (rule 21), no matter how often it was tried.
+rebalanced since then, the commit fails (rule 21), no matter how often it was tried. An automatic commit first waits for
+the results of its records, and leaves out the partitions that a later commit has in the meantime.
 """
 
 from __future__ import annotations
@@ -10,7 +11,8 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import deque
-from collections.abc import Callable, Collection
+from collections.abc import Awaitable, Callable, Collection
+from contextlib import suppress
 from functools import partial
 from typing import Any, Final, NamedTuple
 
@@ -31,6 +33,7 @@ from ...network.backoff import client_backoff
 from ...network.cluster_client import ClusterClient
 from ...network.coordinator import CoordinatorClient
 from ...network.deleted_topics import DeletedTopics
+from ...results.watch import ResultWatch
 from ...structs import ConsumerGroupMetadata, OffsetAndMetadata
 from ..assignment import Assignment
 from ..callers import Callers
@@ -42,6 +45,9 @@ from .offset_messages import ConsumedOffset, Offsets, commit_request, fetched_of
 logger = logging.getLogger(__name__)
 
 CommitCallback = Callable[[dict[TopicPartition, OffsetAndMetadata], KafkaError | None], Any]
+
+_Offsets = dict[TopicPartition, OffsetAndMetadata]
+_Wait = Callable[[], Awaitable[None]]
 
 _NOT_OF_THE_GENERATION: Final = frozenset({ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.ILLEGAL_GENERATION})
 
@@ -87,6 +93,7 @@ class GroupOffsets:
         self._group_metadata = group_metadata
         self._on_refused = on_refused
         self._on_found = on_found
+        self._loop = asyncio.get_running_loop()
         self._turn = asyncio.Lock()
         self._tasks: set[asyncio.Task[None]] = set()
         self._looking: asyncio.Task[None] | None = None
@@ -95,9 +102,14 @@ class GroupOffsets:
         self._resumable: tuple[pb.OffsetCommitRequest | None, asyncio.Task[None]] | None = None
         self.completed: deque[CompletedCommit] = deque()
         self.auto_commits = config.enable_auto_commit  # False once transactions commit the offsets
+        self.has_dropped_partitions = False  # True once the program has given up partitions that it had read
+        self._unsent: list[_Offsets] = []  # of the automatic commits that wait for the results of their records
+        self._periodic: _Offsets = {}  # those of the last periodic one
+        self._results = ResultWatch(self._has_uncommitted, self._progress, self._wake_reader)
 
     async def close(self) -> None:
         """Cancels all running operations."""
+        self._results.close()
         tasks = [*self._tasks, *([self._looking] if self._looking is not None else [])]
         await end_tasks(*tasks)
 
@@ -129,6 +141,38 @@ class GroupOffsets:
                 offsets[position.topic_partition] = ConsumedOffset.at(position, offset, None)
         return offsets
 
+    def check_results(self) -> None:
+        """Checks that automatic commits can go on.
+
+        :raises IllegalStateError: a result of a record that is not committed yet may be lost
+        """
+        if self.auto_commits:
+            self._results.check()
+
+    def _has_uncommitted(self) -> bool:
+        if not self.auto_commits:
+            return False
+        has_moved = any(position.is_uncommitted for position in list(self._positions.values()))
+        return has_moved or self.has_dropped_partitions or bool(self._unsent)
+
+    def _progress(self) -> dict[TopicPartition, int]:
+        """Returns the end of the finished records in the partitions that have any. It takes no lock."""
+        if not self.auto_commits:
+            return {}
+        in_progress = self._callers.in_progress()
+        ends = {}
+        for position in list(self._positions.values()):
+            end = in_progress.get(position, position.position)
+            checkpoint = position.checkpoint
+            if end is not None and checkpoint is not None and end > checkpoint.offset:
+                ends[position.topic_partition] = end
+        return ends
+
+    def _wake_reader(self) -> None:
+        self._callers.timer.expire()
+        with suppress(RuntimeError):  # the loop is closed, so nobody reads
+            self._loop.call_soon_threadsafe(self._on_found)
+
     def committed(self, offsets: Offsets) -> None:
         """Notes that these positions of the consumer were committed, so an aborted transaction goes back to them."""
         with self._lock:
@@ -156,13 +200,27 @@ class GroupOffsets:
             committed
         :raises KafkaError: the coordinator refused the commit
         """
+        return self._begin_commit(dict(offsets), timeout_ms, callback, None)
+
+    def begin_automatic(self, offsets: Offsets, timeout_ms: float | None = None) -> asyncio.Task[None]:
+        """Like `begin`, but the commit is sent once the results of its records are stored (`results/watch.py`)."""
+        asked = dict(offsets)
+        return self._begin_commit(asked, timeout_ms, None, partial(self._wait_for_results, asked, is_urgent=True))
+
+    def _begin_commit(
+        self, asked: _Offsets, timeout_ms: float | None, callback: CommitCallback | None, wait: _Wait | None
+    ) -> asyncio.Task[None]:
         # Must happen here and not in the task, because the order of the tasks is the order of the commits.
         timeout_ms = self._config.default_api_timeout_ms if timeout_ms is None else timeout_ms
         deadline_ms = self._cluster.clock.monotonic_ms() + timeout_ms
         group_metadata = self._group_metadata_now()
         self._resumable = None
-        asked = dict(offsets)
-        task = asyncio.get_running_loop().create_task(self._commit(asked, group_metadata, deadline_ms))
+        for unsent in self._unsent:  # this commit may overtake them
+            for topic_partition in asked:
+                unsent.pop(topic_partition, None)
+        if wait is not None:
+            self._unsent.append(asked)
+        task = self._loop.create_task(self._commit(asked, group_metadata, deadline_ms, wait))
         self._tasks.add(task)
         task.add_done_callback(partial(self._commit_done, asked, callback))
         return task
@@ -180,6 +238,7 @@ class GroupOffsets:
         task: asyncio.Task[None],
     ) -> None:
         self._tasks.discard(task)
+        self._forget_unsent(offsets)
         error: KafkaError | None = None
         if task.cancelled():
             error = KafkaError("commit: it was cancelled; the offsets may or may not have been committed")
@@ -194,7 +253,7 @@ class GroupOffsets:
             self._on_found()
 
     async def commit_or_warn(self, offsets: Offsets, timeout_ms: float) -> None:
-        """Commits and only logs a failure.
+        """Makes an automatic commit, and only logs a failure.
 
         If the caller is cancelled, the commit continues. Asking for the same commit again, without another one in
         between, waits for the running one. Otherwise, a program that often cancels its polls would never finish a
@@ -203,12 +262,13 @@ class GroupOffsets:
         group_metadata = self._group_metadata_now()
         request = None if isinstance(group_metadata, CommitFailedError) else commit_request(group_metadata, offsets)
         if self._resumable is None or self._resumable[0] != request:
-            task = self.begin(offsets, timeout_ms)
+            task = self.begin_automatic(offsets, timeout_ms)
             self._resumable = request, task
         await asyncio.wait([self._resumable[1]], timeout=timeout_ms / 1000)
 
     async def answered(self) -> None:
         """Returns when all commits that were started have ended, which they do at their timeouts."""
+        self._drop_periodic()
         if self._tasks:
             await asyncio.wait(tuple(self._tasks))
 
@@ -217,17 +277,44 @@ class GroupOffsets:
         because the consumer leaves the group.
         """
         self._resumable = None
+        self._drop_periodic()
         if self._tasks:
             await asyncio.wait(tuple(self._tasks), timeout=timeout_ms / 1000)
 
     def auto_commit(self, offsets: Offsets) -> None:
         """Starts a commit, unless the last automatic one is still running. The next one will include these offsets."""
         if self._auto_commit is None or self._auto_commit.done():
-            self._auto_commit = self.begin(offsets)
+            self._periodic = dict(offsets)
+            wait = partial(self._wait_for_results, self._periodic, is_urgent=False)
+            self._auto_commit = self._begin_commit(self._periodic, None, None, wait)
+
+    def _drop_periodic(self) -> None:
+        """Gives up the periodic commit unless it was sent, because it may wait for the caller's own transaction."""
+        if any(unsent is self._periodic for unsent in self._unsent):
+            self._periodic.clear()
+
+    def _forget_unsent(self, offsets: _Offsets) -> None:
+        self._unsent = [unsent for unsent in self._unsent if unsent is not offsets]
+
+    async def _wait_for_results(self, offsets: _Offsets, *, is_urgent: bool) -> None:
+        await self._results.wait(is_urgent=is_urgent, is_wanted=lambda: bool(offsets))
+        self._forget_unsent(offsets)
 
     async def _commit(
-        self, offsets: Offsets, group_metadata: ConsumerGroupMetadata | CommitFailedError, deadline_ms: float
+        self,
+        offsets: Offsets,
+        group_metadata: ConsumerGroupMetadata | CommitFailedError,
+        deadline_ms: float,
+        wait_for_results: _Wait | None,
     ) -> None:
+        if wait_for_results is not None:
+            try:
+                async with asyncio.timeout(self._remaining_ms(deadline_ms) / 1000):
+                    await wait_for_results()
+            except TimeoutError:
+                raise KafkaTimeoutError(
+                    "commit: a producer of this process still has records without an outcome, or an open transaction"
+                ) from None
         if not offsets:
             return
         if isinstance(group_metadata, CommitFailedError):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import signal
 import subprocess
 import sys
 import weakref
@@ -124,6 +125,23 @@ def test_records_that_are_lost_at_exit_are_logged() -> None:
         producer.send("prices", b"without a key")
     """)
     assert sorted(line.split()[0] for line in ended.stderr.splitlines()) == ["producer_not_closed", "records_failed"]
+
+
+@pytest.mark.parametrize("is_interrupted", [False, True])
+def test_at_exit_a_producer_waits_for_its_records_until_ctrl_c(klamm: Kit, is_interrupted: bool) -> None:
+    fault = klamm.on("Produce", topic="mails").hold()
+    program = PRELUDE + "producer = Producer()\nproducer.send('mails', b'tea')"
+    with subprocess.Popen([sys.executable, "-c", program], stderr=subprocess.PIPE, text=True) as process:
+        assert any("Ctrl-C ends the wait" in line for line in process.stderr)
+        if is_interrupted:
+            process.send_signal(signal.SIGINT)
+        else:
+            fault.release()
+        _, rest = process.communicate(timeout=30)
+    assert "Traceback" not in rest
+    assert ("records_failed" in rest) == is_interrupted
+    assert values(klamm) == ([] if is_interrupted else [b"tea"])
+    fault.remove()
 
 
 @needs_linux

@@ -679,6 +679,7 @@ def test_a_full_buffer_holds_the_sender_back_no_longer_than_max_block_ms_while_b
         with pytest.raises(KafkaTimeoutError, match="buffer_memory=5000 is full"):
             for _ in range(100):
                 await producer.send("orders", b"x" * 500)
+        await producer.close(timeout=0)
 
     run(body, buffer_memory=5_000, max_block_ms=300, delivery_timeout_ms=2_000, enable_idempotence=False)
 
@@ -787,6 +788,8 @@ def test_acks_0_follows_a_leader_that_moved() -> None:
         await until(lambda: cache.leader_of(TopicPartition("orders", 0)) == (1, 1))
         await producer.send("orders", b"1", partition=0)
         await until(lambda: partition.values() == numbers(2))
+        with pytest.raises(KafkaError, match="does not lead"):
+            await producer.flush()
 
     run(body, acks=0, **PATIENT)
 

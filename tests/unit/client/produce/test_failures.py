@@ -1,4 +1,4 @@
-"""A record that fails is logged, and raised at the end of `with` unless the program has looked at its future."""
+"""A record that fails is logged, and the producer raises its error unless the program has looked at its future."""
 
 from __future__ import annotations
 
@@ -13,7 +13,9 @@ from harness.fake_broker import FakeCluster, ProduceFault
 from harness.fake_orders import cluster_with_orders
 from klamm.client import AsyncProducer, DeliveryFuture, Producer, TopicPartition, tracing
 from klamm.client.network.loop_thread import loop_thread
-from klamm.client.produce.failures import Failure, Failures
+from klamm.client.produce.failures import Failures
+from klamm.client.results.futures import Futures
+from klamm.client.results.unseen import Failure
 from klamm.proto.errors import (
     ErrorCode,
     IllegalStateError,
@@ -101,6 +103,70 @@ def test_a_look_counts_only_for_its_record_and_only_after_the_failure(cluster: F
         assert second.failed() and second.failed()
 
 
+@pytest.mark.parametrize("method", ["flush", "close"])
+@pytest.mark.parametrize("keeps_the_last", [False, True])
+def test_flush_and_close_raise_the_error_of_a_dropped_future(cluster, method, keeps_the_last):
+    async def send_with_asyncio():
+        producer = AsyncProducer(bootstrap_servers=cluster.bootstrap_servers, linger_ms=60_000)
+        await producer.start()
+        futures = [await producer.send("orders", b"x", partition=0) for _ in range(3)]
+        del futures[: 2 if keeps_the_last else 3]
+        with pytest.raises(InvalidRecordError, match=expected):
+            await getattr(producer, method)()
+        await producer.close()
+
+    expected = f"not looked at: {2 if keeps_the_last else 3}"
+    refuse_all(cluster)
+    producer = Producer(bootstrap_servers=cluster.bootstrap_servers, linger_ms=60_000)
+    futures = [producer.send("orders", b"x", partition=0) for _ in range(3)]
+    del futures[: 2 if keeps_the_last else 3]
+    with pytest.raises(InvalidRecordError, match=expected):
+        getattr(producer, method)()
+    producer.close()
+    loop_thread().run(send_with_asyncio())
+
+
+def test_a_program_can_look_at_its_futures_after_flush_and_close(cluster):
+    refuse_all(cluster)
+    producer = Producer(bootstrap_servers=cluster.bootstrap_servers, linger_ms=60_000)
+    futures = [producer.send("orders", b"x", partition=0) for _ in range(3)]
+    producer.flush()
+    assert futures[0].failed()
+    producer.close()
+    assert [type(future.exception) for future in futures] == [InvalidRecordError] * 3
+
+
+def test_a_future_that_was_looked_at_does_not_hide_a_dropped_one_of_its_batch(cluster):
+    refuse_all(cluster)
+    producer = Producer(bootstrap_servers=cluster.bootstrap_servers, linger_ms=60_000)
+    futures = [producer.send("orders", b"x", partition=0) for _ in range(2)]
+    producer.flush()
+    assert futures[0].failed()
+    del futures[1]
+    with pytest.raises(InvalidRecordError):
+        producer.close()
+
+
+def test_flush_and_close_do_not_replace_an_exception(cluster):
+    refuse_all(cluster)
+    producer = Producer(bootstrap_servers=cluster.bootstrap_servers)
+    with pytest.raises(ZeroDivisionError):
+        try:
+            producer.send("orders", b"x")
+            raise ZeroDivisionError
+        finally:
+            producer.flush()
+            producer.close()
+
+
+def test_in_a_transaction_the_commit_reports_a_failure_and_not_flush(cluster):
+    refuse_all(cluster)
+    producer = Producer(bootstrap_servers=cluster.bootstrap_servers, transactional_id="shop")
+    with producer, pytest.raises(TransactionAbortedError), producer.transaction():
+        producer.send("orders", b"x")
+        producer.flush()
+
+
 def test_an_errback_that_raises_is_not_a_look(cluster: FakeCluster) -> None:
     refuse_all(cluster)
     with pytest.raises(InvalidRecordError), Producer(bootstrap_servers=cluster.bootstrap_servers) as producer:
@@ -125,6 +191,8 @@ def test_records_that_close_gives_up_are_reported(cluster: FakeCluster, caplog: 
     producer = Producer(bootstrap_servers=cluster.bootstrap_servers, linger_ms=60_000)
     producer.send("orders", b"x")
     producer.close(timeout=0)
+    producer.flush()
+    producer.close()
     assert IllegalStateError.__name__ in logged(caplog)[0]
 
 
@@ -163,7 +231,7 @@ def test_many_failures_fill_neither_the_log_nor_the_memory(caplog: pytest.LogCap
 
     async def fail() -> None:
         for number in range(5000):
-            failures.add(TopicPartition(f"topic-{number}", 0), 1, error)
+            failures.add(TopicPartition(f"topic-{number}", 0), 1, error, Futures())
         failures.end_log_interval()
 
     asyncio.run(fail())
