@@ -83,9 +83,9 @@ def consume(
             "--timestamp",
             "-t",
             metavar="FROM[:TO]",
-            help="Start at the first record that is at least this new: -1h (an hour ago), 2026-01-31T12:00:00 (local "
-            "time, unless it has a zone), or milliseconds since 1970. With :TO, stop before another time, at the end, "
-            "or after a duration: -2h:-1h, -1h:end, 2026-01-31:10m.",
+            help="Print the records that are at least this new: -1h (an hour ago), 2026-01-31T12:00:00 (local time, "
+            "unless it has a zone), or milliseconds since 1970. With :TO, only those that exist now and are before "
+            "another time, the end, or the end of a duration: -2h:-1h, -1h:end, 2026-01-31:10m.",
         ),
     ] = None,
     partition: Annotated[
@@ -243,7 +243,7 @@ def consume(
             report_shortened_range(consumer, ends)
         if wanted == RecordRange() and group is None and sys.stdout.isatty():
             print("Waiting for new records. To see older ones, use --from-beginning.", file=sys.stderr)
-        _print_records(consumer, ends, max_messages, layout, decoding)
+        _print_records(consumer, ends, wanted.times, max_messages, layout, decoding)
 
 
 @contextmanager
@@ -293,7 +293,7 @@ def _begin(
     if consumer.group_metadata().group_id is not None:
         consumer.subscribe(topics if followed is None else (), followed)
         return None if wanted.end is None else consumer.end_offsets(partitions)
-    starts, ends = reading.offsets_of_range(consumer, partitions, wanted)
+    starts, ends = reading.offsets_of_range(consumer, partitions, wanted.to_read)
     if followed is not None:
         consumer.subscribe(pattern=followed)
         consumer.topics()  # without a group, the partitions are assigned when the metadata has arrived
@@ -325,6 +325,7 @@ def _print_jobs(servers: str | None, group: str, topics: list[str], count_max: i
 def _print_records(
     consumer: Consumer,
     ends: reading.Offsets | None,
+    times: range | None,
     count_max: int | None,
     layout: list[Part],
     decoding: Decoding | None,
@@ -349,7 +350,13 @@ def _print_records(
     try:
         with suppress(KeyboardInterrupt):
             reading.read_records(
-                consumer, ends, print_record, count_max=count_max, on_polled=prepare, on_poll_end=after_poll
+                consumer,
+                ends,
+                print_record,
+                times=times,
+                count_max=count_max,
+                on_polled=prepare,
+                on_poll_end=after_poll,
             )
     finally:
         output.flush()

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import re
 from collections import deque
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Final, Protocol
 
-from ...proto.errors import KafkaError, UnknownTopicOrPartitionError
+from ...proto.errors import KafkaError, OffsetOutOfRangeError, UnknownTopicOrPartitionError
 from ...proto.identifiers import TopicPartition
 from ...proto.spelling import did_you_mean
 from ..structs import EARLIEST, LATEST, ConsumerRecord, OffsetAndMetadata, OffsetAndTimestamp, Partition
@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from ..admin import Admin
 
 Offsets = dict[TopicPartition, int]
+_Polled = Mapping[TopicPartition, Sequence[ConsumerRecord]]
 
 _POLL_MS: Final = 500
 POLL_TO_END_MS: Final = 50
@@ -144,9 +145,14 @@ def offsets_of_range(
 ) -> tuple[Offsets, Offsets | None]:
     """Returns where a range starts and ends in each partition, within the records that exist now.
 
-    It may read records, and then leaves the consumer without partitions.
+    A time stands for the first record that is at least that new, so pass `wanted.to_read` to miss none of a range of
+    time. It may read records, and then leaves the consumer without partitions.
+
+    :raises OffsetOutOfRangeError: the range starts at an offset that was deleted
     """
     firsts = consumer.beginning_offsets(partitions)
+    if wanted.start.timestamp is None:
+        _check_start(wanted.start.offset, firsts)
     ends = consumer.end_offsets(partitions)
 
     def offsets_at(position: Position) -> Offsets:
@@ -162,6 +168,15 @@ def offsets_of_range(
         return {name: max(firsts[name], min(offset, ends[name])) for name, offset in offsets.items()}
 
     return offsets_at(wanted.start), None if wanted.end is None else offsets_at(wanted.end)
+
+
+def _check_start(offset: int, firsts: Offsets) -> None:
+    for partition, first in sorted(firsts.items()):
+        if offset < first:
+            raise OffsetOutOfRangeError(
+                f"the range starts at offset {offset}, but the records of {partition} before offset {first} were "
+                "deleted; to begin at the oldest record, use 'start' in place of the number"
+            )
 
 
 def _before_last_records(consumer: RangeConsumer, count: int, firsts: Offsets, ends: Offsets) -> Offsets:
@@ -198,6 +213,7 @@ def read_records(
     ends: Offsets | None,
     on_record: Callable[[ConsumerRecord], object],
     *,
+    times: range | None = None,
     count_max: int | None = None,
     on_polled: Callable[[list[ConsumerRecord]], object] | None = None,
     on_poll_end: Callable[[], object] = lambda: None,
@@ -205,26 +221,44 @@ def read_records(
     """Passes records to `on_record` until each partition is at its end, or there were `count_max`; or else for ever.
 
     Even after an exception, the consumer is at the first records that were not passed on, so a group commits no others.
-    `on_polled` gets the records of each poll first, for work that is faster in batches.
+    `on_polled` gets the records of each poll first, for work that is faster in batches. With `times`, records with
+    other timestamps are left out.
     """
     remaining = count_max
     while remaining != 0 and (ends is None or not _pause_finished(consumer, ends)):
-        polled = consumer.poll(
-            timeout_ms=_POLL_MS if ends is None else POLL_TO_END_MS,
-            max_records=min(remaining or _POLL_RECORDS_MAX, _POLL_RECORDS_MAX),
-        )
-        count = _pass_on(consumer, polled, ends, on_record, on_polled)
+        # If records are left out, the last few that are wanted may be far apart.
+        records_max = _POLL_RECORDS_MAX if remaining is None or times is not None else min(remaining, _POLL_RECORDS_MAX)
+        polled = consumer.poll(timeout_ms=_POLL_MS if ends is None else POLL_TO_END_MS, max_records=records_max)
+        count = _pass_on(consumer, _within(times, polled), ends, on_record, on_polled, remaining)
         on_poll_end()
         if remaining is not None:
             remaining -= count
 
 
+def polls_until(consumer: RangeConsumer, ends: Offsets, times: range | None) -> Iterator[list[ConsumerRecord]]:
+    """Yields the records that `read_records` would pass on, in one list for each poll. A list may be empty."""
+    while not _pause_finished(consumer, ends):
+        polled = consumer.poll(timeout_ms=POLL_TO_END_MS, max_records=_POLL_RECORDS_MAX)
+        records: list[ConsumerRecord] = []
+        _pass_on(consumer, _within(times, polled), ends, records.append)
+        yield records
+
+
+def _within(times: range | None, polled: _Polled) -> _Polled:
+    if times is None:
+        return polled
+    first, end = times.start, times.stop
+    kept = {name: [record for record in records if first <= record.timestamp < end] for name, records in polled.items()}
+    return {name: records for name, records in kept.items() if records}
+
+
 def _pass_on(
     consumer: RangeConsumer,
-    polled: Mapping[TopicPartition, Sequence[ConsumerRecord]],
+    polled: _Polled,
     ends: Offsets | None,
     on_record: Callable[[ConsumerRecord], object],
-    on_polled: Callable[[list[ConsumerRecord]], object] | None,
+    on_polled: Callable[[list[ConsumerRecord]], object] | None = None,
+    count_max: int | None = None,
 ) -> int:
     count = 0
     unused = {partition: records[0].offset for partition, records in polled.items()}
@@ -234,7 +268,7 @@ def _pass_on(
         for partition, records in polled.items():
             end = None if ends is None else ends.get(partition, 0)
             for record in records:
-                if end is not None and record.offset >= end:
+                if count == count_max or (end is not None and record.offset >= end):
                     unused[partition] = record.offset  # which may be far after the one before it
                     break
                 on_record(record)

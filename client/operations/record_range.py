@@ -50,6 +50,11 @@ class RecordRange(NamedTuple):
             return None
         return range(-(2**63) if first is None else first, 2**63 if end is None else end)
 
+    @property
+    def to_read(self) -> RecordRange:
+        """The range that a reader must filter by `times`. Even the last record may be older than the end time."""
+        return self._replace(end=END) if self.end is not None and self.end.is_time else self
+
 
 def parse_offset_range(text: str, now_ms: int) -> RecordRange:
     """Reads "FROM", "FROM:TO" or ":TO", or "@" and a range of times.

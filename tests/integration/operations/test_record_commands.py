@@ -53,7 +53,7 @@ def test_the_recipes_of_the_page(run: Run) -> None:
     assert json.loads(run_line(sample("cli-spellings").strip()))
     dry, real = map(run_line, sample("cli-trim").splitlines())
     assert "nothing to delete" in dry and "Deleted the records at 2 offsets of topic orders on the cluster at" in real
-    both = run("consume orders copy -o 0:3 -f '%t:%k:%s '").split()
+    both = run("consume orders copy -o :3 -f '%t:%k:%s '").split()
     assert sorted(both) == ["copy:ann:bread", "copy:ann:tea", "copy:bob:milk", "orders:ann:bread"]
 
 
@@ -104,10 +104,21 @@ def test_ranges_end_in_the_gaps_of_a_compacted_topic(klamm: Kit) -> None:
     run("topics create prices -p 1 --config cleanup.policy=compact --config max.compaction.lag.ms=1h")
     run("produce prices -k :", "a:0\nb:1\nb:2\nb:3\nb:4\n")
     klamm.time.advance(days=2)
-    for wanted, values in {":end": "0 4", "0:3": "0", "1:3": "", "-2:end": "0 4"}.items():
+    for wanted, values in {":end": "0 4", "0:3": "0", "1:3": "", "1:end": "4", "-2:end": "0 4"}.items():
         assert run(f"consume prices -o {wanted}").stdout.split() == values.split()
     refused = run("topics trim prices -o end --dry-run")
     assert refused.returncode == 1 and "the topic is compacted" in refused.stderr
+
+
+def test_a_range_of_time_has_the_records_behind_later_ones(run: Run, fresh_topic: str) -> None:
+    run(f"topics create {fresh_topic} -p 1")
+    now_ms = int(time.time() * 1000)
+    ages = (30, 1, 50, 31, 2, 32)
+    lines = (json.dumps({"value": str(age), "timestamp": now_ms - age * 3_600_000}) for age in ages)
+    run(f"produce {fresh_topic} --json", "\n".join(lines))
+    ranges = {"-40h:-20h": "30 31 32", "-40h:-20h -n 2": "30 31", ":-40h": "50", "-20h -n 2": "1 2"}
+    for wanted, values in ranges.items():
+        assert run(f"consume {fresh_topic} -t {wanted}").split() == values.split()
 
 
 def test_trim_by_time_and_to_the_end(run: Run, plain_cluster: LocalCluster, fresh_topic: str) -> None:
@@ -120,7 +131,8 @@ def test_trim_by_time_and_to_the_end(run: Run, plain_cluster: LocalCluster, fres
     assert "Would delete the records at 4 offsets" in run(f"topics trim {fresh_topic} -o end --dry-run")
     done = json.loads(run(f"topics trim {fresh_topic} -t -2h --json"))
     assert [each["new_start_offset"] for each in done["partitions"]] == [2, 1, 0]
-    assert run(f"consume {fresh_topic} -o 0 -n 1") == "1h\n", "an offset that is gone stands for the start"
+    assert f"{fresh_topic}-0 before offset 2 were deleted" in run(f"consume {fresh_topic} -o 0 -n 1", code=1)
+    assert run(f"consume {fresh_topic} -o start -n 1") == "1h\n"
     with Admin(bootstrap_servers=plain_cluster.bootstrap_servers) as admin:
         with pytest.raises(OffsetOutOfRangeError, match="after the end"):
             admin.delete_records({(fresh_topic, 0): 4})
