@@ -98,6 +98,7 @@ if TYPE_CHECKING:
     from .consumer import Consumer
     from .produce.delivery_future import AsyncDeliveryFuture, DeliveryFuture
     from .producer import AsyncProducer, Producer
+    from .range_reader import async_read, read
     from .share.job import Job, Receipt
     from .share_consumer import AsyncShareConsumer, ShareConsumer
     from .strategies.assignors import AssignableMember, Assignor, RangePartitionAssignor, RoundRobinPartitionAssignor
@@ -123,6 +124,7 @@ _LAZY = {
     ".consumer": "Consumer",
     ".produce.delivery_future": "AsyncDeliveryFuture DeliveryFuture",
     ".producer": "AsyncProducer Producer",
+    ".range_reader": "async_read read",
     ".share.job": "Job Receipt",
     ".share_consumer": "AsyncShareConsumer ShareConsumer",
     ".strategies.assignors": "AssignableMember Assignor RangePartitionAssignor RoundRobinPartitionAssignor",
@@ -255,6 +257,8 @@ __all__ = [
     "UpgradeType",
     "UserScramCredential",
     "WakeupError",
+    "async_read",
+    "read",
 ]
 
 

@@ -20,7 +20,7 @@ def output_of(program: str) -> list[str]:
 
 def test_first_produce_and_consume(plain_cluster: LocalCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("KLAMM_BOOTSTRAP_SERVERS", plain_cluster.bootstrap_servers)
-    program = page.program("from klamm.client import Consumer, Producer\n")
+    program = page.program("from klamm.client import Producer, read\n")
     assert len([line for line in program.splitlines() if line.strip()]) <= 10
     lines = [line.split(" ", 3) for line in output_of(program)]
     assert [(int(offset), value) for _, offset, _, value in lines] == [(n, f"b'hello {n}'") for n in range(10)]

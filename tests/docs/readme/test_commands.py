@@ -20,7 +20,7 @@ pytestmark = pytest.mark.timeout(600)
 
 @pytest.mark.rules("3")
 def test_the_readme_works_up_to_the_demo_which_loses_no_acked_record(terminal: Terminal) -> None:
-    (terminal.folder / "hello.py").write_text(page.program("from klamm.client import Consumer, Producer\n"))
+    (terminal.folder / "hello.py").write_text(page.program("from klamm.client import Producer, read\n"))
     terminal.follow(*steps.START)
     terminal.follow(*steps.NEXT)
     assert (terminal.home / ".bash_completions" / "klamm.sh").is_file()
