@@ -79,6 +79,7 @@ nav:
       - Basics:
           - use/producers.md
           - use/consumers.md
+          - use/recipes.md
           - use/transactions.md
           - use/retention.md
           - use/command-line.md
