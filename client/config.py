@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, ClassVar, Final
 
 from .arguments import (
@@ -59,6 +59,7 @@ class CommonConfig(Security):
     client_id: str
     request_timeout_ms: int
     receive_buffer_bytes: int | None
+    has_own_servers: bool = field(default=True, kw_only=True)  # False if they come from the environment or the default
 
 
 def admin_config(arguments: Mapping[str, Any]) -> CommonConfig:
@@ -72,6 +73,7 @@ def admin_config(arguments: Mapping[str, Any]) -> CommonConfig:
 def common_values(client: str, declaration: type, arguments: Mapping[str, Any]) -> dict[str, Any]:
     """Returns the value of each argument, after the checks that all clients share."""
     values = checked_values(client, declaration, arguments)
+    values["has_own_servers"] = values["bootstrap_servers"] is not None
     values["bootstrap_servers"] = parse_bootstrap_servers(values["bootstrap_servers"])
     for name in _ONLY_FOR_COMPATIBILITY:
         del values[name]

@@ -19,7 +19,7 @@ from ..client.produce.inbox import to_inbox
 from ..client.produce.producer_core import check_size
 from ..client.structs import Headers
 from ..proto.delays import SUFFIXES
-from . import django_tests
+from . import running_tests
 from .job_sender import JobSender
 
 SEND_TIMEOUT_MS: Final = 4_500
@@ -39,8 +39,8 @@ _connections: Final[weakref.WeakSet[Connection]] = weakref.WeakSet()
 class Connection:
     """The queues of one application. Nothing connects before the first use, so a server may fork until then.
 
-    In the tests of a Django site, each method that needs the cluster raises `ClusterNotChosenError` unless the test has
-    chosen that cluster. So does `check`.
+    Under pytest and Django's test runner, each method that needs the cluster raises `ClusterNotChosenError` unless the
+    test has chosen that cluster. So does `check`.
 
     :param prefix: is put before the name of each queue, to give the name of its topic and its share group
     :param queue_options: keywords for `Admin.ensure_queue`
@@ -144,9 +144,9 @@ class Connection:
         return ",".join(map(str, parse_bootstrap_servers(self._admin_arguments.get("bootstrap_servers"))))
 
     def _guard_tests(self) -> None:
-        if django_tests.is_running():
+        if running_tests.is_running():
             servers = self._servers()
-            django_tests.refuse_unless_chosen(servers)
+            running_tests.refuse_unless_chosen(servers)
             if self._sender is not None and self._sender_servers != servers:  # it is older than the test's choice
                 self.close()
 

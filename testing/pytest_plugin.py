@@ -46,6 +46,7 @@ pytest_plugins = ("klamm.testing.explorer.pytest_mark",)
 KIT = pytest.StashKey["Kit"]()
 """The key of the kit in the stash of a test that uses `klamm`."""
 _POOL = pytest.StashKey[KitPool]()
+_SESSION_KIT = pytest.StashKey["Kit"]()
 _EARLY_OPTIONS = pytest.StashKey[dict[str, Any]]()
 _LOG_SIZES = pytest.StashKey[dict[Path, int]]()
 _PORTS_VARIABLE = "KLAMM_FIXED_PORTS"  # tells the workers of xdist that their parent serves these ports
@@ -213,6 +214,7 @@ def klamm_session(pytestconfig: pytest.Config) -> Iterator[Kit]:
     """
     with _clear_errors():
         kit = _pool(pytestconfig).default()
+    pytestconfig.stash[_SESSION_KIT] = kit
     with _environment(kit.environment()):
         yield kit
 
@@ -235,10 +237,22 @@ def _klamm_kit(request: pytest.FixtureRequest) -> Iterator[Kit]:
             message = "@pytest.mark.klamm gives this test another cluster than the one that its fixtures get from"
             request.node.warn(pytest.PytestWarning(f"{message} klamm_session"))
         stack.enter_context(_environment(kit.environment()))
+        stack.enter_context(_only_clusters(kit, request.config.stash.get(_SESSION_KIT, kit)))
         close_all()  # a test without the kit may have connected to another cluster
         stack.callback(close_all)
         with _watching(kit.core.watch):
             yield kit
+
+
+def _only_clusters(*kits: Kit) -> contextlib.AbstractContextManager[None]:
+    """Makes a client without an address fail if it would use any other cluster."""
+    from ..client.network.fixture_guard import only_cluster
+
+    addresses = []
+    for kit in kits:
+        core = kit.core
+        addresses += [core.grpc_address, core.kafka_address, core.registry_address, kit.cluster.bootstrap_servers]
+    return only_cluster(",".join(addresses))
 
 
 @contextlib.contextmanager
@@ -272,8 +286,8 @@ def pytest_fixture_setup(fixturedef: pytest.FixtureDef[Any], request: pytest.Fix
         yield
         return
     pool = _pool(request.config)
-    pool.default()
-    yield
+    with _only_clusters(pool.default()):
+        yield
     request.addfinalizer(pool.keep())
 
 
@@ -287,6 +301,7 @@ def _klamm_test(request: pytest.FixtureRequest) -> Iterator[None]:
         request.getfixturevalue("_klamm_kit")
     with contextlib.ExitStack() as stack:
         if KIT not in request.node.stash and "klamm_session" in request.fixturenames:
+            stack.enter_context(_only_clusters(request.getfixturevalue("klamm_session")))
             stack.enter_context(_watching(Watch()))
         yield
         if KIT not in request.node.stash:

@@ -33,6 +33,7 @@ from ...transport.timeouts import GrowingTimeouts
 from ..config import LOOPBACK_HOSTS, CommonConfig, parse_bootstrap_servers
 from ..structs import BrokerAddress
 from .backoff import client_backoff
+from .fixture_guard import FixtureGuard, WrongClusterError
 from .metadata_cache import MetadataCache
 from .system_clock import SystemClock
 from .transport import NOT_GRPC, Channels, NotGrpcError, call
@@ -64,7 +65,7 @@ class LoginEndedError(NodeNotReadyError):
 
 
 _NOT_LET_IN: Final = (IllegalSaslStateError, SaslAuthenticationFailedError, UnsupportedSaslMechanismError)
-NEVER_CONNECTED: Final = (WrongPortError, *_NOT_LET_IN)
+NEVER_CONNECTED: Final = (WrongPortError, WrongClusterError, *_NOT_LET_IN)
 """What `refresh` raises if the arguments of a new client are wrong, so that no retry helps."""
 SET_TLS: Final = "set security_protocol"
 """The advice for a client without TLS. The `klamm` command has no such option, and replaces it."""
@@ -100,7 +101,8 @@ class ClusterClient:
         self.random = random or Random()
         setup_timeout_ms = max(SETUP_TIMEOUT_MS, config.request_timeout_ms // _SETUP_SHARE)
         window_bytes = window_for(config.receive_buffer_bytes or 0)
-        self.channels = Channels(config.client_id, config, setup_timeout_ms, config.kind, window_bytes)
+        guard = FixtureGuard(None if config.has_own_servers else ",".join(map(str, config.bootstrap_servers)))
+        self.channels = Channels(config.client_id, config, setup_timeout_ms, config.kind, window_bytes, guard)
         self.waits = WaitLog(self.clock.monotonic_ms)
         self.timeouts = GrowingTimeouts()
         self.topics: set[str] | None = set()  # the topics to keep up to date; None: all
@@ -199,6 +201,7 @@ class ClusterClient:
 
     async def _first_metadata(self, request: MetadataRequest) -> MetadataResponse:
         """Returns the first response of several brokers. Each is asked when the one before it is slow or has failed."""
+        self.channels.guard.check()  # below, its error would look like an outage
         pending: set[asyncio.Task[tuple[BrokerAddress, MetadataResponse]]] = set()
         errors: list[KafkaError] = []
         candidates = self._candidates()

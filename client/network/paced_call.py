@@ -19,22 +19,34 @@ from ...transport.cancellation import end_tasks
 from ...transport.channels import RESPONSE_BYTES_MAX
 from ...transport.login_metadata import Metadata
 from ...transport.pieces import PIECE_BYTES_KEY, Pace, PieceStream
+from .fixture_guard import FixtureGuard
 
 
 class PacedCall:
     """A streaming call. It has the methods of gRPC's own, and also takes requests that are already serialized."""
 
-    def __init__(self, call: Any, response_type: type[Message], pace: Pace, on_progress: Callable[[int], None]) -> None:
+    def __init__(
+        self,
+        call: Any,
+        response_type: type[Message],
+        pace: Pace,
+        on_progress: Callable[[int], None],
+        guard: FixtureGuard,
+    ) -> None:
         self.pace = pace
         self.cancel = call.cancel
         self.code = call.code
         self.details = call.details
         self.initial_metadata = call.initial_metadata
         self._call = call
+        self._guard = guard
         self._response_type = response_type
         self._pieces = PieceStream(pace, call, RESPONSE_BYTES_MAX, on_progress)
 
     async def write(self, request: Message | bytes) -> None:
+        if self._guard.refusal() is not None:  # the stream is older than the test, and opening the next one will raise
+            await self.done_writing()
+            raise asyncio.InvalidStateError("the call has ended")
         await self._pieces.write(request if isinstance(request, bytes) else request.SerializeToString())
 
     async def done_writing(self) -> None:
@@ -50,12 +62,18 @@ class PacedMethod:
     """A method of one broker. `stream` or `single` takes its place in a stub."""
 
     def __init__(
-        self, channel: grpc.aio.Channel, path: str, response_type: type[Message], on_progress: Callable[[], None]
+        self,
+        channel: grpc.aio.Channel,
+        path: str,
+        response_type: type[Message],
+        on_progress: Callable[[], None],
+        guard: FixtureGuard,
     ) -> None:
         """Prepares the method. `on_progress` is called whenever a piece of any of its calls has crossed the link."""
         self._method: Any = channel.stream_stream(path)  # on the wire, a single message is a stream too
         self._response_type = response_type
         self._on_progress = on_progress
+        self._guard = guard
         self._pace_of_singles = Pace()  # each call is too short to find the pace by itself
 
     def stream(
@@ -95,7 +113,7 @@ class PacedMethod:
             on_progress()
 
         call = self._method(metadata=(*metadata, (PIECE_BYTES_KEY, str(pace.incoming_bytes))), **options)
-        return PacedCall(call, self._response_type, pace, note_progress)
+        return PacedCall(call, self._response_type, pace, note_progress, self._guard)
 
 
 async def _exchange(call: PacedCall, requests: list[Message]) -> Any:

@@ -50,6 +50,7 @@ from ...transport.node_network import SETUP_TIMEOUT_MS
 from ...transport.real_time import is_wall_time_faked
 from ..security import Security
 from ..structs import BrokerAddress
+from .fixture_guard import FixtureGuard
 from .fork import GrpcUser, check_fork
 from .green_threads import refuse_green_threads
 from .login import ClientLogin, LoggedInStub
@@ -101,6 +102,7 @@ class Channels:
         setup_timeout_ms: int = SETUP_TIMEOUT_MS,
         kind: str = "client",
         window_bytes: int = WINDOW_BYTES,
+        guard: FixtureGuard | None = None,
     ) -> None:
         """Prepares the channels, without connecting yet.
 
@@ -110,6 +112,7 @@ class Channels:
         check_fork()
         refuse_green_threads()
         self.user: Final = GrpcUser(f"the {kind} with client_id={client_id!r}")
+        self.guard: Final = guard or FixtureGuard(None)
         self._client_id = client_id
         self.setup_timeout_ms: Final = setup_timeout_ms
         self._window_bytes = window_bytes
@@ -158,8 +161,11 @@ class Channels:
         """Returns the Broker service at an address. It also has TakeJobs of the Records service.
 
         The calls that carry records are those of `paced_call.py`.
+
+        :raises WrongClusterError: a test is running, and this is not its cluster
         """
         check_fork()
+        self.guard.check()
         address = self.destination(address)
         connection = self._channels.get(address)
         if connection is None:
@@ -177,7 +183,7 @@ class Channels:
             )
             stub: Any = BrokerStub(channel)  # type: ignore[no-untyped-call,unused-ignore]
             for path, response_type in (_PACED_STREAMS | _PACED_SINGLES).items():
-                method = PacedMethod(channel, path, response_type, self._transfers.note_progress)
+                method = PacedMethod(channel, path, response_type, self._transfers.note_progress, self.guard)
                 setattr(stub, path.rpartition("/")[2], method.stream if path in _PACED_STREAMS else method.single)
             if self._login is not None:
                 stub = LoggedInStub(stub, self._login)

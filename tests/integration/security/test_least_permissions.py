@@ -34,6 +34,7 @@ from klamm.client import (
     TopicPartition,
 )
 from klamm.client.admin.security import ClientQuota
+from klamm.client.environment import choose_for_tests
 from klamm.client.structs import LATEST
 from klamm.console.visitors import Visitors
 from klamm.deploy.local import LocalCluster
@@ -179,6 +180,7 @@ def test_the_advice_for_a_refused_delay_repairs_the_queue(
 @pytest.mark.parametrize(("without", "expected_runs"), [("", 2), ("Write", 1)])
 def test_dramatiq(admin: Admin, new_user: NewUser, without: str, expected_runs: int, caplog: Any) -> None:
     user = new_user("A Dramatiq worker", without)
+    choose_for_tests(user.settings["bootstrap_servers"])
     broker = KlammBroker(**user.settings)
     sender = KlammBroker(**new_user("Sending to Dramatiq").settings)
     dead_letters_before = admin.count_dead_letters("mails")

@@ -10,6 +10,7 @@ from unittest import mock
 import pytest
 from harness.waiting import WAIT_MS
 from klamm.client import KafkaConfigurationError, KafkaError, MessageSizeTooLargeError
+from klamm.client.environment import choose_for_tests
 from klamm.tasks.connection import Connection
 from klamm.testing import Kit
 
@@ -60,6 +61,7 @@ def test_an_argument_that_cannot_work_is_refused(arguments: dict[str, Any]) -> N
     ],
 )
 def test_check_raises_what_send_would(queue: str, size: int, days: int | None, error: type[Exception]) -> None:
+    choose_for_tests("nowhere.invalid:1")
     connection = Connection(bootstrap_servers="nowhere.invalid:1", max_request_size=1000)
     at = None if days is None else datetime.now(UTC) + timedelta(days=days)
     connection.check("mails", bytes(880))

@@ -8,6 +8,7 @@ from contextlib import closing
 
 import pytest
 from harness.free_ports import free_range
+from klamm.client.environment import choose_for_tests
 from klamm.deploy.local import LocalCluster
 from klamm.proto.errors import KafkaTimeoutError, NodeNotReadyError, TopicAuthorizationFailedError
 from klamm.tasks.connection import Connection
@@ -19,6 +20,7 @@ HOUR_MS = 3_600_000
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[LocalCluster]:
     with LocalCluster(1, 1, combined=True, spare=False) as started:
+        choose_for_tests(started.bootstrap_servers)
         yield started
 
 
@@ -32,6 +34,7 @@ def is_sent(connection: Connection) -> bool:
 
 def test_the_timeout_covers_the_setup_for_all_threads_and_later_sends_do_not_wait() -> None:
     nowhere = f"127.0.0.1:{free_range(1)}"
+    choose_for_tests(nowhere)
     connection = Connection(bootstrap_servers=nowhere, request_timeout_ms=HOUR_MS, send_timeout_ms=300)
     with closing(connection), ThreadPoolExecutor(20) as threads:
         assert not any(threads.map(is_sent, [connection] * 20))
@@ -63,6 +66,7 @@ def test_sends_fail_at_once_until_a_broker_responds(
 
 def test_a_failover_goes_unnoticed() -> None:
     with LocalCluster(3, 3, combined=True, spare=False) as cluster:
+        choose_for_tests(cluster.bootstrap_servers)
         connection = Connection(bootstrap_servers=cluster.bootstrap_servers, queue_options={"partitions": 1})
         with closing(connection):
             connection.ensure("mails")

@@ -15,7 +15,7 @@ from klamm.tasks.django import run_due_tasks
 from klamm.tasks.django.message import Message
 from klamm.tasks.django.results.models import StoredResult
 from klamm.tasks.django.schedule import Entry
-from klamm.tasks.django_tests import ClusterNotChosenError, is_running
+from klamm.tasks.running_tests import ClusterNotChosenError, is_running
 from mails.tasks import send_invoice
 
 assert is_running() or "pytest" not in sys.modules, "what a test module does at its import counts too"
@@ -60,7 +60,7 @@ class ConnectionTest(SimpleTestCase):
 
     def test_a_producer_from_before_the_tests_is_not_used(self):
         early = connection.Connection()
-        with mock.patch("klamm.tasks.django_tests.is_running", return_value=False):
+        with mock.patch("klamm.tasks.running_tests.is_running", return_value=False):
             early.send("mails", b"")
         self.assertRaises(ClusterNotChosenError, early.send, "mails", b"")
         with mock.patch.dict(os.environ, KLAMM_BOOTSTRAP_SERVERS="ci.invalid:1", KLAMM_TEST_SERVERS="ci.invalid:1"):

@@ -1,8 +1,8 @@
-"""Keeps the tests of a Django site away from real clusters.
+"""Keeps the tasks that tests enqueue away from real clusters.
 
-Django's test runner replaces the database and the mail backend, so nobody expects a test to reach a real worker. That
-worker would apply the ids of the test database to the real one. This module imports neither Django nor pytest, because
-sites with Dramatiq need it too, and other users of Dramatiq have neither.
+Tests replace the database and the mail backend, so nobody expects one to reach a real worker. That worker would apply
+the ids of the test database to the real one. This module imports neither Django nor pytest, because users of Dramatiq
+may have neither.
 """
 
 from __future__ import annotations
@@ -21,18 +21,14 @@ class ClusterNotChosenError(RuntimeError):
 
 
 def is_running() -> bool:
-    """Returns True if this process runs the tests of a Django site, with Django's runner or with pytest."""
+    """Returns True if this process runs tests, with Django's runner or with pytest."""
     # `setup_test_environment` sets this, also in the processes of `--parallel`. `mail.outbox` would not do, because a
     # site can keep its mails in memory outside of tests.
     test_state = getattr(sys.modules.get("django.test.utils"), "_TestState", None)
     if hasattr(test_state, "saved_data"):
         return True
-    # pytest imports the tests, and may run fixtures, before pytest-django calls that function.
     has_pytest_variable = "PYTEST_VERSION" in os.environ or "PYTEST_CURRENT_TEST" in os.environ
-    if not has_pytest_variable or "pytest" not in sys.modules:  # the programs that a test starts inherit the variables
-        return False
-    settings = getattr(sys.modules.get("django.conf"), "settings", None)
-    return settings is not None and bool(settings.configured)
+    return has_pytest_variable and "pytest" in sys.modules  # the programs that a test starts inherit the variables
 
 
 def refuse_unless_chosen(servers: str) -> None:
