@@ -6,6 +6,8 @@ This module also names the group that records which dead letters were sent back.
 from collections.abc import Iterable, Sequence
 from typing import Final
 
+from .url_logins import hide_logins
+
 PREFIX: Final = "__dlq.errors."
 TOPIC: Final = f"{PREFIX}topic"
 PARTITION: Final = f"{PREFIX}partition"
@@ -20,6 +22,15 @@ EARLIER_TOPICS: Final = f"{PREFIX}earlier.topics"
 
 PROGRESS_PREFIX: Final = "klamm-sent-back."
 """With the name of a queue, this is the consumer group and the transactional id that send dead letters back."""
+
+_REASON_LENGTH_MAX: Final = 1_000
+_SEARCHED_LENGTH_MAX: Final = 20_000
+"""A broker must not spend long on a huge text, but a login that begins in the reason may end far behind it."""
+
+
+def dead_letter_reason(text: str) -> str:
+    """Returns the part of an error's text that a dead letter may have: its beginning, without the logins of URLs."""
+    return text and hide_logins(text[:_SEARCHED_LENGTH_MAX])[:_REASON_LENGTH_MAX]
 
 
 def source_topics(headers: Iterable[tuple[str, bytes | None]]) -> list[str]:

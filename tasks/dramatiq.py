@@ -17,6 +17,7 @@ from dramatiq.common import iter_queue
 from ..client import Job, KafkaError, ShareConsumer
 from ..proto.delays import SUFFIXES
 from ..proto.errors import BrokerNotAvailableError
+from ..proto.url_logins import hide_logins
 from .connection import Connection
 
 logger = logging.getLogger(__name__)
@@ -64,6 +65,7 @@ class KlammBroker(dramatiq.Broker):
         """Sends a message, and waits until it is stored. `delay` is in ms.
 
         :raises ConnectionFailed: it may not be stored
+        :raises ClusterNotChosenError: a test calls this, and has not chosen the broker's cluster
         """
         self.emit_before("enqueue", message, delay)
         unsent: list[_Unsent] | None = getattr(self._thread, "unsent", None)
@@ -79,7 +81,7 @@ class KlammBroker(dramatiq.Broker):
 
     def _send(self, message: dramatiq.Message[Any], delay: int | None) -> None:
         delay_s = delay / 1000 if delay and delay > 0 else None
-        self._connection.send(message.queue_name, message.encode(), delay=delay_s)
+        self._connection.send(message.queue_name, _without_logins(message).encode(), delay=delay_s)
         self.emit_after("enqueue", message, delay)
 
     def _resend(self, message: _Message, unsent: _Unsent) -> Exception | None:
@@ -293,6 +295,27 @@ class _Consumer(dramatiq.Consumer):
             jobs.stop_taking()
             with suppress(KafkaError):  # each job that is lost has been logged
                 jobs.flush()
+
+
+def _without_logins(message: dramatiq.Message[Any]) -> dramatiq.Message[Any]:
+    """Hides the logins in what the middleware has noted about an error, because a dead letter copies its message.
+
+    A retry has the traceback in its options. A callback gets the failed message, and `on_failure` also the error.
+    """
+    match message.args:
+        case ({"message_id": _, "actor_name": _, "options": dict(options)} as failed, outcome):
+            match outcome:
+                case {"type": _, "message": str(text)} if len(outcome) == 2:
+                    outcome = {**outcome, "message": hide_logins(text)}
+            message = message.copy(args=({**failed, "options": options | _clean_traceback(options)}, outcome))
+    if traceback := _clean_traceback(message.options):
+        message = message.copy(options=traceback)  # it keeps the other options
+    return message
+
+
+def _clean_traceback(options: dict[str, Any]) -> dict[str, str]:
+    traceback = options.get("traceback")
+    return {"traceback": hide_logins(traceback)} if isinstance(traceback, str) else {}
 
 
 def _stop_consuming(worker: dramatiq.Worker) -> None:

@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
 from ...proto import records_pb2
+from ...proto.dead_letter_headers import dead_letter_reason
 from ...proto.delays import DELAY_MS_MAX
 from ...proto.errors import ErrorCode, KafkaError
 from ...proto.forwarding_pb2 import ForwardedAcknowledgement, ForwardedRequest
@@ -26,7 +27,6 @@ from .outbox import Outbox
 
 HELD_MAX: Final = 100_000
 """Beyond this the oldest job is forgotten. Only a client that never acknowledges has this many."""
-REASON_LENGTH_MAX: Final = 1_000
 _OUTCOMES: Final = frozenset(records_pb2.Outcome.values()) - {records_pb2.OUTCOME_UNSPECIFIED}
 _LEADER_IS_MOVING: Final = frozenset(
     {ErrorCode.NETWORK_EXCEPTION, ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.SHARE_SESSION_NOT_FOUND}
@@ -300,7 +300,7 @@ async def _ask(source: JobSource | None, entries: Sequence[_Entry], timeout_ms: 
             partition=partition,
             offset=offset,
             outcome=acknowledgement.outcome,
-            reason=acknowledgement.reason[:REASON_LENGTH_MAX],
+            reason=dead_letter_reason(acknowledgement.reason),
             delay_ms=acknowledgement.delay_ms,
             claim=held.claim,
         )

@@ -13,7 +13,7 @@ import traceback
 from collections.abc import Callable, Generator, Sequence
 from typing import Any, Final
 
-from ...proto.dead_letter_headers import dead_letter_headers
+from ...proto.dead_letter_headers import dead_letter_headers, dead_letter_reason
 from ...proto.errors import BadRecordError, KafkaConfigurationError, KafkaError
 from ..consume.consumer_core import ConsumerCore
 from ..consume.group.offset_messages import Offsets
@@ -29,7 +29,6 @@ logger = logging.getLogger(__name__)
 _PAUSE_MS_MAX: Final = 30_000
 _SLOW_CALLS_MAX: Final = 3
 """A single slow call proves nothing, because the process may have been suspended."""
-_REASON_LENGTH_MAX: Final = 1000
 
 
 class Attempts:
@@ -285,4 +284,4 @@ def _stack(error: BaseException) -> str:
 
 
 def _reason(error: BaseException) -> str:
-    return f"{type(error).__name__}: {error}"[:_REASON_LENGTH_MAX]
+    return dead_letter_reason(f"{type(error).__name__}: {error}")

@@ -17,6 +17,7 @@ from django.tasks import TaskContext, TaskResult, TaskResultStatus, signals
 from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist
 from django.utils import timezone
 
+from ...proto.dead_letter_headers import dead_letter_reason
 from . import sentry, traces
 from .attempt import Attempt
 from .backend import KlammBackend
@@ -33,7 +34,6 @@ STORE_SECONDS_MAX: Final = 3_600
 """How long a finished task waits for the database. Giving up sooner would only leave more work to the operator."""
 _BRIEF_SECONDS_MAX: Final = 5
 _PAUSE_SECONDS: Final = 1
-_REASON_LENGTH_MAX: Final = 1_000
 _DATABASE_UNAVAILABLE: Final = (OperationalError, InterfaceError)
 
 
@@ -287,7 +287,7 @@ def _after_error(error: Exception) -> Outcome:
     else:
         action = Action.RELEASE
         reason = f"{type(error).__name__}: {_text_of(error)}".removesuffix(": ")
-    return Outcome(action, reason[:_REASON_LENGTH_MAX])
+    return Outcome(action, dead_letter_reason(reason))
 
 
 def _text_of(error: Exception) -> str:

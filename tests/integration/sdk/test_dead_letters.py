@@ -5,12 +5,13 @@ from __future__ import annotations
 import asyncio
 import json
 from pathlib import Path
+from typing import Any
 
 import pytest
 from harness.kit_monitoring import console_pages
 from harness.samples import run_shell
-from klamm.client import Admin, Producer, TopicPartition
-from klamm.proto.dead_letter_headers import dead_letter_headers
+from klamm.client import Admin, Consumer, Producer, TopicPartition
+from klamm.proto.dead_letter_headers import MESSAGE, dead_letter_headers
 from klamm.testing import Kit
 
 SEND_BACK = "klamm queues send-back billing --topic orders.dead"
@@ -88,3 +89,15 @@ def test_the_page_of_the_group_leads_to_its_committed_dead_letters(klamm: Kit) -
     assert retry in group
     assert "1 job to orders" in preview
     assert 'role="alert"' in mistyped and "Reset offsets" in mistyped
+
+
+def test_the_dead_letter_of_a_service_has_no_login(klamm: Kit) -> None:
+    def handle(order: Any) -> None:
+        if order.value == b"tea":
+            raise OSError("https://ann:secret@prices.example.org is down")
+        consumer.wakeup()
+
+    with Consumer("orders", group_id="prices", auto_offset_reset="earliest") as consumer, Producer() as producer:
+        consumer.run(handle, producer, dead_letter_topic="orders.dead", attempts=1)
+    [dead_letter] = klamm.topic("orders.dead").wait_for(count=1)
+    assert dead_letter.headers[MESSAGE] == b"OSError: https://***@prices.example.org is down"

@@ -21,9 +21,11 @@ from harness.sample_project import write_files
 from harness.samples import run_python, sample
 from harness.waiting import PROMPT_MS, WAIT_MS, WAIT_S, wait_for
 from klamm.client import KafkaConfigurationError, MessageSizeTooLargeError, ShareConsumer
+from klamm.client.environment import choose_for_tests
 from klamm.proto.errors import KafkaTimeoutError, NodeNotReadyError
 from klamm.tasks.connection import Connection
 from klamm.tasks.dramatiq import KlammBroker
+from klamm.tasks.running_tests import ClusterNotChosenError
 from klamm.testing import Kit
 
 APP = """# app.py
@@ -259,10 +261,39 @@ def test_errors_are_those_that_dramatiq_expects(broker: KlammBroker) -> None:
         dramatiq.actor(print, queue_name="mails.delayed")
     with pytest.raises(MessageSizeTooLargeError):  # not a connection error, because trying again cannot help
         dramatiq.actor(print).send("x" * 2_000_000)
-    nowhere = KlammBroker(bootstrap_servers=f"127.0.0.1:{free_range(1)}", request_timeout_ms=100)
+    servers = f"127.0.0.1:{free_range(1)}"
+    choose_for_tests(servers)
+    nowhere = KlammBroker(bootstrap_servers=servers, request_timeout_ms=100)
     for call in (lambda: send_work(nowhere, 1), lambda: nowhere.consume("default")):
         with pytest.raises(dramatiq.BrokerConnectionError):
             call()
+
+
+def test_a_test_that_forgets_the_fixture_reaches_no_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("KLAMM_BOOTSTRAP_SERVERS", f"127.0.0.1:{free_range(1)}")
+    monkeypatch.setattr("klamm.client.environment._servers_of_kits", set())  # an earlier kit may have had this port
+    broker = KlammBroker(request_timeout_ms=100, send_timeout_ms=100)
+    for call in (lambda: send_work(broker, 1), lambda: broker.consume("default"), lambda: broker.flush("default")):
+        with pytest.raises(ClusterNotChosenError, match="fixture klamm"):
+            call()
+
+
+def test_no_dead_letter_has_the_login_of_an_error(klamm: Kit, broker: KlammBroker, worker: dramatiq.Worker) -> None:
+    queue = klamm.queue("default")
+
+    @dramatiq.actor(max_retries=0)
+    def report(message: Any, details: Any) -> None:
+        raise ValueError("the callback fails too")
+
+    @dramatiq.actor(max_retries=1, min_backoff=1, max_backoff=2, on_failure="report", on_retry_exhausted="report")
+    def connect() -> None:
+        raise OSError("amqp://ann:secret@mq is down")
+
+    connect.send()
+    klamm.wait_until(lambda: len(queue.dead_letters()) == 4)
+    assert "OSError: amqp://***@mq is down" in [dead_letter.reason for dead_letter in queue.dead_letters()]
+    values = [record.text for record in klamm.topic("dlq.default").records()]
+    assert all("amqp://***@mq" in value and "secret" not in value for value in values)
 
 
 def test_pipelines_groups_results_and_time_limits(klamm: Kit, broker: KlammBroker, worker: dramatiq.Worker) -> None:
