@@ -8,7 +8,7 @@ def subjects():
     return [message.subject for message in mail.outbox]
 
 
-def test_a_new_user_gets_three_mails(klamm, client):
+def test_a_new_user_gets_three_mails(klamm, db, client):
     client.post("/sign-up", {"address": "ann@example.org"})
     assert subjects() == ["Welcome"]  # the invoice has failed once
 

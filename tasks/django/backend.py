@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 from django.apps import apps
 from django.core import checks
 from django.core.exceptions import ImproperlyConfigured
-from django.db import DEFAULT_DB_ALIAS, connections
+from django.db import connections
 from django.tasks import Task, TaskResult, TaskResultStatus, signals, task_backends
 from django.tasks.backends.base import BaseTaskBackend
 from django.tasks.exceptions import TaskResultDoesNotExist
@@ -19,7 +19,7 @@ from django.utils.module_loading import import_string
 from ...client import KafkaConfigurationError
 from ..connection import Connection
 from . import traces
-from .commits import after_commit
+from .commits import after_commit, open_transactions
 from .message import Message, find_task
 from .schedule import Entry
 from .traces import TraceContext, TracedConnection
@@ -38,7 +38,7 @@ class KlammBackend(BaseTaskBackend):
 
     Its `OPTIONS` are the arguments of `Connection`, and these:
 
-    * `database`: the alias of the database whose commit a task waits for, or None. Default: "default"
+    * `database`: the alias of the only database whose commit a task waits for, or None for none. Default: all
     * `reject_on`: the paths of the exceptions after which a task is not retried
     * `schedule`: the recurring tasks
     * `strict_queues`: see `may_run`
@@ -50,7 +50,8 @@ class KlammBackend(BaseTaskBackend):
     def __init__(self, alias: str, params: dict[str, Any]) -> None:
         super().__init__(alias, params)
         arguments = dict(self.options)
-        self._database = arguments.pop("database", DEFAULT_DB_ALIAS)
+        self._waits_for_all = "database" not in arguments
+        self._database = arguments.pop("database", None)
         self._reject_on = arguments.pop("reject_on", [])
         self._schedule = arguments.pop("schedule", {})
         self._strict_queues = arguments.pop("strict_queues", False)
@@ -75,7 +76,8 @@ class KlammBackend(BaseTaskBackend):
     def enqueue(self, task: Task, args: Any, kwargs: Any) -> TaskResult:
         """Sends a task, and waits until the brokers have stored it. In a transaction, it is sent after the commit.
 
-        With the app for results, the task is stored in the caller's transaction, and a worker sends it if this fails.
+        With the app for results, the task is stored first, and a worker sends it if this fails. If a transaction is
+        open in that app's database, the task commits with it. Otherwise it waits for all open transactions.
 
         :raises KafkaError: the task is too large or too far in the future. Without that app, also if it may not be
             stored; in a transaction, the commit raises that error
@@ -90,21 +92,23 @@ class KlammBackend(BaseTaskBackend):
         Message.decode(value)  # like the next line, it raises now what would otherwise fail after the commit
         self.connection.check(task.queue_name, value, at=_due_at(message), headers=headers)
 
+        awaited = {alias for alias in open_transactions() if self._waits_for_all or alias == self._database}
         results = self.results
         if results is None:
-            after_commit(self._database, partial(self._send_and_announce, result, message, trace_context))
-        elif results.database() == self._database:
+            after_commit(awaited, partial(self._send_and_announce, result, message, trace_context))
+        elif results.database() in awaited:
             self._store_and_send(results, result, trace_context)
         else:
-            after_commit(self._database, partial(self._store_and_send, results, result, trace_context))
+            after_commit(awaited, partial(self._store_and_send, results, result, trace_context))
         return result
 
     def enqueue_tick(self, entry: Entry, tick: datetime) -> None:
-        """Enqueues a recurring task, unless some worker has done so for this tick."""
+        """Enqueues a recurring task, unless some worker has done so for this tick, perhaps under another name."""
         assert self.results is not None, "a schedule needs them"
         message = Message(entry.task.module_path, entry.args, entry.kwargs, entry.result_id(tick), timezone.now(), None)
         result = self._new_result(entry.task, message)
-        if (row := self.results.add_if_new(result)) is not None:
+        scheduled_ids = [scheduled.result_id(tick) for scheduled in self._entries]
+        if (row := self.results.add_tick(result, scheduled_ids)) is not None:
             self._send_row_and_announce(row, result)
 
     def send(self, queue: str, message: Message, trace_context: TraceContext) -> None:
@@ -133,7 +137,7 @@ class KlammBackend(BaseTaskBackend):
         """Enqueues a stored task again, with all its attempts. Returns False unless it has failed or was cancelled."""
         if not row.reset():
             return False
-        after_commit(row.database(), partial(row.try_to_send, self.send))
+        after_commit([row.database()], partial(row.try_to_send, self.send))
         return True
 
     def result_of(self, queue: str, message: Message) -> TaskResult:
@@ -165,6 +169,10 @@ class KlammBackend(BaseTaskBackend):
         if self._schedule and self.results is None:
             raise ImproperlyConfigured(f'{name} needs "{RESULTS_APP}" in INSTALLED_APPS, which notes each run')
         return [Entry.parse(self.alias, name, value) for name, value in self._schedule.items()]
+
+    @cached_property
+    def _entries(self) -> list[Entry]:
+        return self.schedule()
 
     def final_errors(self) -> tuple[type[Exception], ...]:
         """Returns the exceptions of the option `reject_on`, and imports their modules.
@@ -230,7 +238,7 @@ class KlammBackend(BaseTaskBackend):
 
     def _store_and_send(self, results: "type[StoredResult]", result: TaskResult, trace_context: TraceContext) -> None:
         row = results.add(result, trace_context)
-        after_commit(results.database(), partial(self._send_row_and_announce, row, result))
+        after_commit([results.database()], partial(self._send_row_and_announce, row, result))
 
     def _send_row_and_announce(self, row: "StoredResult", result: TaskResult) -> None:
         row.try_to_send(self.send)

@@ -1,6 +1,7 @@
-"""Puts off an action until the caller's database transaction has committed, also in tests."""
+"""Puts off an action until the caller's database transactions have committed, also in tests."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
+from functools import partial
 
 from django.db import connections, transaction
 
@@ -20,15 +21,28 @@ class _Once:
             action()
 
 
-def after_commit(database: str | None, action: Callable[[], object]) -> None:
-    """Calls `action` after the commit, never after a rollback, and at once if there is no transaction.
+def open_transactions() -> set[str]:
+    """Returns the aliases of the databases that are inside of `atomic()`. A test's own transaction does not count.
 
-    Unlike `on_commit`, it does not connect to the database, and does not wait for a test's own transaction.
+    It does not connect to any database.
     """
-    if database is not None and is_in_transaction(connections[database]):
-        transaction.on_commit(_Once(action), using=database)
-    else:
+    return {database.alias for database in connections.all(initialized_only=True) if is_in_transaction(database)}
+
+
+def after_commit(databases: Iterable[str], action: Callable[[], object]) -> None:
+    """Calls `action` when the open transactions of all these databases have committed, and never after a rollback."""
+    awaited = open_transactions().intersection(databases)
+    if not awaited:
         action()
+        return
+
+    def note_commit(alias: str) -> None:
+        awaited.remove(alias)
+        if not awaited:
+            action()
+
+    for alias in sorted(awaited):
+        transaction.on_commit(_Once(partial(note_commit, alias)), using=alias)
 
 
 def run_committed_in_test() -> None:

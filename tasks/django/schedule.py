@@ -1,7 +1,8 @@
 """Recurring tasks: the entries of `OPTIONS["schedule"]`, and their ticks.
 
 Each worker makes a task for each tick. Its id follows from the entry and the tick, so the primary key of the results
-lets only one of them succeed, and no worker has to be the leader.
+lets only one of them succeed, and no worker has to be the leader. `StoredResult.add_tick` also recognizes
+the task of an entry that has been renamed.
 """
 
 import hashlib
@@ -79,6 +80,12 @@ class Entry(NamedTuple):
 def entry_digest(tick_id: str) -> str:
     """Returns the end of a tick's id, which all ticks of its entry share. Their ids sort by time."""
     return tick_id.rpartition("-")[2]
+
+
+def id_range(tick_id: str) -> tuple[str, str]:
+    """Returns two ids that no task has. Those of all entries for the same tick lie between them."""
+    start = tick_id.removesuffix(entry_digest(tick_id))
+    return f"{start}0", f"{start}z"
 
 
 def _import_task(path: object, backend_alias: str) -> Task:

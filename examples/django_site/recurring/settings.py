@@ -1,16 +1,8 @@
-"""The site's settings, with stored results and a report on each weekday."""
+"""The site's settings, with a report on each weekday."""
 
 from settings import *  # noqa: F403
-from settings import INSTALLED_APPS, TASKS
+from settings import TASKS
 
-INSTALLED_APPS = [*INSTALLED_APPS, "klamm.tasks.django.results"]
-DATABASES = {
-    "default": {
-        "ENGINE": "django.db.backends.sqlite3",
-        "NAME": "db.sqlite3",
-        "OPTIONS": {"transaction_mode": "IMMEDIATE"},
-    }
-}
 TASKS["default"]["OPTIONS"] = {
     "schedule": {
         "morning report": {

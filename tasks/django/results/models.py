@@ -25,7 +25,7 @@ from datetime import datetime, timedelta
 from typing import Any, Final, Self
 
 from django.db import Error as DatabaseError
-from django.db import connections, models, router
+from django.db import connections, models, router, transaction
 from django.tasks import TaskResult, TaskResultStatus
 from django.tasks.base import TaskError
 from django.utils import timezone
@@ -36,7 +36,7 @@ from ..attempt import Attempt
 from ..errors import Cancelled, WorkerLost, summary, task_error
 from ..library_names import RETURN_VALUE, set_return_value, update
 from ..message import ID_LENGTH_MAX, Message, parse_time
-from ..schedule import TICK_AGE_MAX, TICK_PREFIX, entry_digest
+from ..schedule import TICK_AGE_MAX, TICK_PREFIX, entry_digest, id_range
 from ..traces import TraceContext
 
 logger = logging.getLogger(__name__)
@@ -156,11 +156,25 @@ class StoredResult(models.Model):
         return row
 
     @classmethod
-    def add_if_new(cls, result: TaskResult) -> Self | None:
-        """Stores a task like `add`, or returns None if its id is taken."""
-        defaults = {"send_at": timezone.now() + SEND_TIME, **_columns(result)}
-        row, is_new = cls.rows().get_or_create(id=result.id, defaults=defaults)
-        return row if is_new else None
+    def add_tick(cls, result: TaskResult, scheduled_ids: Collection[str]) -> Self | None:
+        """Stores a recurring task like `add`, or returns None if its tick has this task already.
+
+        That task may have the id of a name which the entry had earlier, or has in a newer worker.
+
+        :param scheduled_ids: the ids for this tick of all entries in the schedule. Two equal entries both run
+        """
+        if cls.rows().filter(id=result.id).exists():
+            return None
+        lock_id, last_id = id_range(result.id)
+        call = _call_of(Message.decode(Message.of(result).encode()))
+        with transaction.atomic(using=cls.database()):
+            # Not all databases have locks by name, but all make the second insert of a key wait for the first one.
+            cls.rows().create(id=lock_id, used_at=timezone.now()).delete()
+            same_tick = cls.rows().filter(id__range=(lock_id, last_id), backend=result.backend)
+            for row in same_tick:
+                if row.id == result.id or (row.id not in scheduled_ids and _call_of(row.message) == call):
+                    return None
+            return cls.add(result, {})
 
     def try_to_send(self, send: Send) -> None:
         """Sends this task. It is committed, so a failure only leaves it to a worker, and must not fail the request."""
@@ -287,6 +301,10 @@ class StoredResult(models.Model):
         for name, value in columns.items():
             setattr(self, name, value)
         return True
+
+
+def _call_of(message: Message) -> tuple[str, Any, Any]:
+    return message.task, message.args, message.kwargs
 
 
 def _columns(

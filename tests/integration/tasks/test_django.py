@@ -248,11 +248,11 @@ def test_a_reader_follows_the_page_in_an_empty_folder(klamm: Kit, environment: P
         tasks.write(sample("django-prune-task"))
     (tmp_path / "test_mails.py").write_text(sample("django-test-schedule"), encoding="utf-8")
     assert "1 passed" in run_shell(sample("django-pytest", plugin), tmp_path, variables)
-    run_shell("python manage.py migrate", tmp_path, variables)
     run_shell(sample("django-worker", {"1000": "1000 --burst"}), tmp_path, variables)
 
 
 def test_the_test_of_the_example(site: Site) -> None:
+    shutil.copy(EXAMPLE / "settings.py", site.folder)
     command = "python -m pytest -p klamm.testing.pytest_plugin --klamm-brokers 1 -W error"
     assert "1 passed" in site.run(command)
     assert "1 passed" in site.run(f"{command} --ds recurring.settings recurring")

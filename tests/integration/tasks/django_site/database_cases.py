@@ -1,6 +1,8 @@
 """Commits, the outbox, recurring tasks and the admin. test_django.py runs this file on SQLite and on PostgreSQL."""
 
 import logging
+import threading
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from datetime import UTC, datetime, timedelta
 from unittest import mock
@@ -11,7 +13,7 @@ from django.contrib.auth.models import Permission, User
 from django.core.checks import run_checks
 from django.core.management import call_command
 from django.core.management.base import CommandError, SystemCheckError
-from django.db import DatabaseError, DataError, OperationalError, connection, transaction
+from django.db import DatabaseError, DataError, OperationalError, connection, connections, transaction
 from django.db.migrations.recorder import MigrationRecorder
 from django.db.models.signals import post_delete, post_init
 from django.tasks import default_task_backend
@@ -28,8 +30,10 @@ from klamm.tasks.django.worker import Worker
 
 pytestmark = pytest.mark.django_db
 with_commits = pytest.mark.django_db(transaction=True)
+with_two_databases = pytest.mark.django_db(transaction=True, databases=["default", "other"])
 
 BACKEND = {"BACKEND": "klamm.tasks.django.KlammBackend"}
+MORNING = {"task": "checks.tasks.add", "cron": "0 7 * * *", "args": [1, 2]}
 LIST = "/admin/klamm_results/storedresult/"
 
 
@@ -86,6 +90,31 @@ def test_the_transaction_of_a_test_does_not_count(klamm, queue, has_results):
         transaction.set_rollback(True)
     assert values(run_due_tasks()) == [2, 4]
     assert run_due_tasks() == []
+
+
+@with_two_databases
+def test_a_task_waits_for_the_commit_of_another_database(klamm, queue, has_results):
+    with transaction.atomic(using="other"):
+        add.enqueue(1, 1)
+        transaction.set_rollback(True, using="other")
+    with transaction.atomic(using="other"):
+        add.enqueue(2, 2)
+        assert sent(klamm) == []
+    assert sent(klamm) == [[2, 2]]
+    assert StoredResult.objects.count() == int(has_results)
+
+
+@with_two_databases
+@pytest.mark.parametrize("aliases", [("default", "other"), ("other", "default")])
+def test_a_task_commits_with_the_results_or_else_waits_for_all_databases(klamm, queue, has_results, aliases):
+    outer, inner = aliases
+    for undone in ("default", "other", "none"):
+        with transaction.atomic(using=outer):
+            with transaction.atomic(using=inner):
+                say.enqueue(undone)
+                transaction.set_rollback(undone == inner, using=inner)
+            transaction.set_rollback(undone == outer, using=outer)
+    assert sent(klamm) == ([["other"], ["none"]] if has_results else [["none"]])
 
 
 @with_commits
@@ -229,6 +258,14 @@ def test_an_attempt_is_lost_only_if_nobody_confirms_it(queue, monkeypatch):
     assert StoredResult.prune(days=-1) == 0
 
 
+def test_a_dead_letter_has_no_login(queue):
+    with mock.patch("checks.tasks.note", side_effect=OSError("postgres://ann:secret@db/shop is down")):
+        say.enqueue("hello")
+        run_due_tasks()
+    queue.wait_drained()
+    assert queue.dead_letters()[0].reason == "OSError: postgres://***@db/shop is down"
+
+
 def test_only_three_tracebacks_are_stored(klamm):
     klamm.queue("default", attempts=6)
     result = add.enqueue(1, 2, failures=9)
@@ -358,6 +395,45 @@ def test_each_tick_makes_one_task(queue, settings):
     assert run_due_tasks(now=datetime(2030, 1, 1, 7, 30)) == []
     assert values(run_due_tasks(now=datetime(2030, 1, 2, 7, 59))) == [3]
     assert run_due_tasks(now=datetime(2030, 1, 3, 8, 1)) == []
+
+
+def test_a_renamed_entry_repeats_no_tick(queue, settings):
+    def run_with(now, **arguments):
+        schedule = {name: MORNING | {"args": args} for name, args in arguments.items()}
+        settings.TASKS = {"default": BACKEND | {"OPTIONS": {"schedule": schedule}}}
+        return values(run_due_tasks(now=now))
+
+    now = datetime(2030, 1, 1, 7, 10)
+    assert run_with(now, morning=[1, 2], equal=[1, 2]) == [3, 3]
+    assert run_with(now, renamed=[1, 2], equal=[1, 2]) == []
+    assert run_with(now, morning=[2, 2]) == []
+    assert run_with(now, renamed=[1, 2], new=[2, 3]) == [5]
+    assert run_with(now + timedelta(days=1), renamed=[1, 2]) == [3]
+
+
+def test_the_id_of_a_tick_is_the_same_in_all_versions():
+    """Otherwise the old and the new workers of an upgrade could both run a tick."""
+    result_id = Entry.parse("default", "morning", MORNING).result_id(datetime(2030, 1, 1, 7, tzinfo=UTC))
+    assert result_id == "tick-20300101T070000Z-af17f4a081a01853310c54c3a4fc4712"
+
+
+@with_commits
+def test_workers_with_two_names_for_an_entry_make_one_task_at_the_same_moment(queue):
+    if connection.vendor == "sqlite":
+        pytest.skip("the threads of a database in memory do not wait for each other")
+    ticks = [datetime(2030, 1, day, 7, tzinfo=UTC) for day in range(1, 21)]
+    barrier = threading.Barrier(2, timeout=30)
+
+    def work(name):
+        backend = KlammBackend("default", {"OPTIONS": {"schedule": {name: MORNING}}})
+        for tick in ticks:
+            barrier.wait()
+            backend.enqueue_tick(backend.schedule()[0], tick)
+        connections.close_all()
+
+    with ThreadPoolExecutor(2) as workers:
+        list(workers.map(work, ["old", "new"]))
+    assert StoredResult.objects.count() == len(ticks)
 
 
 def test_a_failed_tick_is_retried_until_its_entry_has_a_newer_one(klamm, settings):

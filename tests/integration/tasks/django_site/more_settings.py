@@ -6,7 +6,10 @@ import os
 from settings import *  # noqa: F403
 
 SQLITE = {"ENGINE": "django.db.backends.sqlite3", "NAME": "db.sqlite3"}
-DATABASES = {"default": json.loads(os.environ.get("SITE_DATABASE", "null")) or SQLITE}
+DATABASES = {
+    "default": json.loads(os.environ.get("SITE_DATABASE", "null")) or SQLITE,
+    "other": SQLITE | {"NAME": "other"},
+}
 INSTALLED_APPS = [
     "django.contrib.admin",
     "django.contrib.auth",
