@@ -16,8 +16,9 @@ import math
 import threading
 import time
 import weakref
-from collections.abc import Coroutine, Iterable, Mapping, Sequence
-from contextlib import AbstractContextManager, suppress
+from collections.abc import Coroutine, Iterable, Iterator, Mapping, Sequence
+from concurrent.futures import Future
+from contextlib import AbstractContextManager, contextmanager, suppress
 from types import TracebackType
 from typing import Any, Generic, Self, Unpack
 
@@ -30,6 +31,7 @@ from .network.cluster_client import ClusterClient
 from .network.waiter import Waiter
 from .serialization.conversion import refuse_async
 from .share.config import ShareConsumerConfig, share_consumer_config
+from .share.idle import CHECK_INTERVAL_MS
 from .share.job import Job, Receipt, setter_of
 from .share.runtime import ShareRuntime
 from .share.share_core import UNCLAIMED_MS, Taker
@@ -42,6 +44,9 @@ class _ShareConsumerBase:
     def __init__(self, arguments: Mapping[str, Any]) -> None:
         config = self._config = share_consumer_config(arguments)
         self._deserializer = config.deserializer
+        # A loop checks its brokers only after this wait, so one that has jobs sends no further requests.
+        timeout_ms = config.consumer_timeout_ms
+        self._first_wait_ms = timeout_ms if math.isinf(timeout_ms) else min(timeout_ms, CHECK_INTERVAL_MS)
         self._open()
 
     def _open(self) -> None:
@@ -78,6 +83,14 @@ class _ShareConsumerBase:
             )
         return time.monotonic() + timeout_ms / 1000
 
+    @contextmanager
+    def _watching_idle(self) -> Iterator[Future[None]]:
+        idle = self._runtime.watch_idle(self._first_wait_ms)
+        try:
+            yield idle
+        finally:
+            idle.cancel()
+
     def _close_timeout_ms(self, timeout_ms: float | None) -> float:
         self._is_closed = True
         return self._config.request_timeout_ms if timeout_ms is None else timeout_ms
@@ -87,12 +100,12 @@ class ShareConsumer(_ShareConsumerBase, Generic[V, K]):
     """Takes jobs from topics as a member of a share group. `ShareConsumerArguments` has the arguments.
 
     `for job in consumer` waits for jobs until `stop_taking`, `close` or `consumer_timeout_ms` ends it. Several threads
-    may do so at once.
+    may do so at once. That timeout counts only while the brokers answer. If it is set and they do not, the loop raises
+    `KafkaTimeoutError` after `default_api_timeout_ms`.
 
-    If the group has neither settings nor start offsets, the consumer first sets it up as `Admin.ensure_queue` does, but
-    creates no topic of jobs. Without the permissions for that, it raises `GroupAuthorizationFailedError`, unless
-    the topics are empty or the group's `share.auto.offset.reset` is set. If the topics have a retention, only
-    `ensure_queue` makes it stop at unfinished jobs.
+    If the group has no start offsets yet, the consumer first sets it up as `Admin.ensure_queue` does. It keeps what the
+    group or the brokers have set, and creates no topic of jobs. Without the permissions for that, it logs a warning. If
+    the topics have a retention, only `ensure_queue` makes it stop at unfinished jobs.
 
     Example:
 
@@ -155,10 +168,10 @@ class ShareConsumer(_ShareConsumerBase, Generic[V, K]):
         self._check_open()
         return self._poll(timeout_ms)
 
-    def _poll(self, timeout_ms: float) -> Job | None:
+    def _poll(self, timeout_ms: float, idle: Future[None] | None = None) -> Job | None:
         self._runtime.thread.check()
         deadline = self._deadline(timeout_ms)
-        while (job := self._take(deadline, is_brief=timeout_ms < UNCLAIMED_MS)) is not None:
+        while (job := self._take(deadline, idle, is_brief=timeout_ms < UNCLAIMED_MS)) is not None:
             try:
                 if self._deserializer is not None:
                     job.record = self._deserializer.deserialize(job.record)
@@ -169,15 +182,20 @@ class ShareConsumer(_ShareConsumerBase, Generic[V, K]):
                 return job
         return None
 
-    def _take(self, deadline: float, *, is_brief: bool) -> Job | None:
+    def _take(self, deadline: float, idle: Future[None] | None, *, is_brief: bool) -> Job | None:
         runtime = self._runtime
         waiter = Waiter()
         taker = Taker(threading.current_thread(), waiter.wake)
+        if idle is not None:
+            idle.add_done_callback(lambda _: taker.wake())
         timed_out = False
         try:
             while not runtime.is_stopped and not timed_out:
                 if (delivery := runtime.take(taker)) is not None:
                     return Job(self._runtime, delivery, self._around_work)
+                if idle is not None and idle.done() and not runtime.is_stopped:
+                    idle.result()  # raises after a long outage
+                    return None
                 timed_out = not runtime.is_stopped and not waiter.wait(deadline - time.monotonic())
             return None
         except BaseException:
@@ -191,7 +209,10 @@ class ShareConsumer(_ShareConsumerBase, Generic[V, K]):
         return self
 
     def __next__(self) -> Job[V, K]:
-        job = self._poll(self._config.consumer_timeout_ms)
+        job = self._poll(self._first_wait_ms)
+        if job is None and not self._runtime.is_stopped:
+            with self._watching_idle() as idle:
+                job = self._poll(math.inf, idle)
         if job is None:
             raise StopIteration
         return job
@@ -293,11 +314,11 @@ class AsyncShareConsumer(_ShareConsumerBase, Generic[V, K]):
         self._check_open()
         return await self._poll(timeout_ms)
 
-    async def _poll(self, timeout_ms: float) -> Job | None:
+    async def _poll(self, timeout_ms: float, idle: Future[None] | None = None) -> Job | None:
         self._runtime.thread.check()
         deadline = self._deadline(timeout_ms)
         await asyncio.sleep(0)  # otherwise a loop over a full queue would block the event loop
-        while (job := await self._take(deadline, is_brief=timeout_ms < UNCLAIMED_MS)) is not None:
+        while (job := await self._take(deadline, idle, is_brief=timeout_ms < UNCLAIMED_MS)) is not None:
             try:
                 if self._deserializer is not None:
                     job.record = await self._deserializer.deserialize_async(job.record)
@@ -308,16 +329,21 @@ class AsyncShareConsumer(_ShareConsumerBase, Generic[V, K]):
                 return job
         return None
 
-    async def _take(self, deadline: float, *, is_brief: bool) -> Job | None:
+    async def _take(self, deadline: float, idle: Future[None] | None, *, is_brief: bool) -> Job | None:
         runtime = self._runtime
         woken = asyncio.Event()
         taker = Taker(asyncio.current_task(), setter_of(woken))
+        if idle is not None:
+            idle.add_done_callback(lambda _: taker.wake())
         timed_out = False
         try:
             while not runtime.is_stopped and not timed_out:
                 woken.clear()
                 if (delivery := runtime.take(taker)) is not None:
                     return Job(self._runtime, delivery, self._around_work)
+                if idle is not None and idle.done() and not runtime.is_stopped:
+                    idle.result()  # raises after a long outage
+                    return None
                 timed_out = not runtime.is_stopped and not await _wait(woken, deadline - time.monotonic())
             return None
         except BaseException:
@@ -331,7 +357,10 @@ class AsyncShareConsumer(_ShareConsumerBase, Generic[V, K]):
         return self
 
     async def __anext__(self) -> Job[V, K]:
-        job = await self._poll(self._config.consumer_timeout_ms)
+        job = await self._poll(self._first_wait_ms)
+        if job is None and not self._runtime.is_stopped:
+            with self._watching_idle() as idle:
+                job = await self._poll(math.inf, idle)
         if job is None:
             raise StopAsyncIteration
         return job

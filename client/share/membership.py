@@ -14,21 +14,23 @@ from contextlib import suppress
 from typing import Final
 
 from ...proto import records_pb2 as pb
+from ...proto.broker_pb2 import MetadataRequest
 from ...proto.errors import (
     ErrorCode,
     IllegalStateError,
     KafkaError,
     KafkaTimeoutError,
+    LeaderNotAvailableError,
     NodeNotReadyError,
     error_for,
 )
-from ...proto.share_offsets_pb2 import DescribeShareGroupOffsetsRequest
+from ...proto.share_offsets_pb2 import DescribeShareGroupOffsetsRequest, SharePartitionOffsets
 from ...transport.background import start_task
 from ...transport.cancellation import end_tasks
 from ..network.backoff import client_backoff
 from ..network.cluster_client import ClusterClient
 from ..network.coordinator import CoordinatorClient
-from ..network.transport import is_refusal
+from ..network.transport import call, is_refusal
 from ..structs import BrokerAddress
 from .config import ShareConsumerConfig
 from .job_stream import JobStream
@@ -74,7 +76,6 @@ class Membership:
         self._logins: set[asyncio.Task[None]] = set()  # one for each stream
         self._has_left = False
         self._cluster_id: str | None = None  # of the cluster in which it has joined last
-        self._checked_topics: set[str] = set()  # by `_warn_of_restores`
 
     async def subscribe(self, topics: Sequence[str]) -> None:
         """Joins with these topics, and stays a member. After an error, an earlier subscription goes on.
@@ -127,6 +128,16 @@ class Membership:
         del ended.subscription.held[:]
         ended.subscription.held.extend(held)
         return await self._join_in_time(ended.subscription)
+
+    async def check_brokers(self, stream: JobStream) -> None:
+        """Asks all brokers that jobs depend on. A stream is silent both without jobs and while a leader is away.
+
+        :raises KafkaError: the stream's broker, the coordinator or the leader of a partition does not answer
+        """
+        await call(self._cluster.channels.stub(stream.address).GetMetadata, MetadataRequest(), _JOIN_MS_MAX)
+        for entry in await self._describe_offsets(asks_leaders=True):
+            if entry.topic in stream.subscription.topics and not entry.HasField("progress"):
+                raise LeaderNotAvailableError(f"the leader of {entry.topic}-{entry.partition} does not answer")
 
     def keep_login(self, stream: JobStream, running: asyncio.Task[KafkaError]) -> None:
         if self._cluster.channels.logs_in:
@@ -219,7 +230,6 @@ class Membership:
         if self._cluster_id not in (None, cluster_id):
             await self._check_queue_was_kept(subscription)
         await self._set_up_if_new(subscription)
-        await self._warn_of_restores(subscription)
         timeout_ms = min(_JOIN_MS_MAX, self._config.request_timeout_ms)
         subscription.generation += 1
         own = pb.Subscription(resume_key=uuid.uuid4().hex)
@@ -233,7 +243,7 @@ class Membership:
         return stream
 
     async def _set_up_if_new(self, subscription: pb.Subscription) -> None:
-        """Gives a new group the defaults of a queue. A join would fix its start offsets at the ends of the topics."""
+        """Gives a new group the defaults of a queue. After a join, it would count as a running one."""
         if self._is_queue_checked:
             return
         try:
@@ -256,7 +266,7 @@ class Membership:
     async def _check_queue_was_kept(self, subscription: pb.Subscription) -> None:
         """Checks that a cluster which has replaced the former one knows how far the group has come (rule 51).
 
-        A join would otherwise create the group without its settings, and skip the jobs that are waiting. It would
+        A join would otherwise create the group without its settings, and repeat the finished jobs. It would
         also keep a restore that is still running from storing the group's progress.
 
         :raises IllegalStateError: the cluster lacks the group, or its progress in one of the topics
@@ -269,29 +279,13 @@ class Membership:
                 "restore has finished, run `klamm queues setup` again, and restart this worker"
             )
 
-    async def _warn_of_restores(self, subscription: pb.Subscription) -> None:
-        """Warns if the group is about to begin in a topic after a restore.
-
-        To a worker that has just started, a queue that the backup lacked looks like a new one, which must not fail.
-        """
-        unchecked_topics = set(filter(self._cluster.cache.topic, subscription.topics)) - self._checked_topics
-        if not self._cluster.cache.has_restores or not unchecked_topics:
-            return
-        for name in sorted(unchecked_topics - await self._topics_with_progress()):
-            logger.warning(
-                "no_offset_after_restore group=%s topic=%s: by default the queue starts at the end, which is right if "
-                "it is new. If it existed before the restore, it skips the waiting jobs: stop its workers, and run "
-                "`klamm queues setup` and `klamm queues reset`",
-                subscription.group,
-                name,
-            )
-        self._checked_topics |= unchecked_topics
-
     async def _topics_with_progress(self) -> set[str]:
         """Returns the topics in which the group has start offsets."""
-        # With ranges, the coordinator responds without asking the leaders, one of which may be down.
+        return {partition.topic for partition in await self._describe_offsets(asks_leaders=False)}
+
+    async def _describe_offsets(self, *, asks_leaders: bool) -> Sequence[SharePartitionOffsets]:
         request = DescribeShareGroupOffsetsRequest(
-            group_id=self._config.group_id, all_partitions=True, with_ranges=True
+            group_id=self._config.group_id, all_partitions=True, with_ranges=not asks_leaders
         )
         coordinator = CoordinatorClient(self._cluster, self._config.group_id)
         try:
@@ -300,7 +294,7 @@ class Membership:
             await coordinator.close()
         if response.error_code not in (ErrorCode.NONE, ErrorCode.GROUP_ID_NOT_FOUND):
             raise error_for(response.error_code, response.error_message)
-        return {partition.topic for partition in response.partitions}
+        return list(response.partitions)
 
     def _choose(self, subscription: pb.Subscription) -> BrokerAddress:
         """Returns a random leader, so that members spread as partitions do, or any broker if all leaders failed."""

@@ -13,12 +13,13 @@ import math
 import os
 import threading
 from collections.abc import Callable, Sequence
+from concurrent.futures import Future
 from contextlib import suppress
 from functools import partial
 from typing import Final
 
 from ...proto import records_pb2 as pb
-from ...proto.errors import IllegalStateError, KafkaError, KafkaTimeoutError, RequestTimedOutError
+from ...proto.errors import IllegalStateError, KafkaError, KafkaTimeoutError, NetworkError, RequestTimedOutError
 from ...transport.background import start_task
 from ...transport.cancellation import end_tasks
 from ...transport.shielding import shielded
@@ -27,6 +28,7 @@ from ..network.loop_thread import loop_thread
 from ..network.system_clock import SystemClock
 from ..structs import LostJob
 from .config import ShareConsumerConfig
+from .idle import wait_while_idle
 from .job_stream import JobStream
 from .membership import Membership, SetUpQueue
 from .session import Delivery, Session
@@ -118,6 +120,14 @@ class ShareRuntime:
         if failure is not None:
             raise failure
 
+    def watch_idle(self, waited_ms: float) -> Future[None]:
+        """Returns a future that is done when `consumer_timeout_ms` has passed, or fails after a long outage."""
+        config = self.config
+        idle = wait_while_idle(
+            self._check_brokers, config.consumer_timeout_ms, waited_ms, config.default_api_timeout_ms
+        )
+        return asyncio.run_coroutine_threadsafe(idle, self.thread.loop)
+
     def stop(self) -> None:
         """Hands out no more jobs. It takes no lock, so a signal handler may call it."""
         self.is_stopped = True
@@ -160,6 +170,14 @@ class ShareRuntime:
         )
 
     # --- on the background loop ------------------------------------------------------------------------------------
+
+    async def _check_brokers(self) -> None:
+        session = self._core.current
+        if session is None or self._membership is None:
+            raise NetworkError("the consumer has lost its connection, and has not joined again")
+        await self._membership.check_brokers(self._streams[session])
+        if session is not self._core.current:
+            raise NetworkError("the consumer has lost its connection")
 
     def _step(self) -> None:
         core = self._core
