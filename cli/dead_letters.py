@@ -13,8 +13,10 @@ from ..client.operations.dead_letters import (
     DeadLetter,
     DeadLetters,
     LostJobError,
+    OtherReadersError,
     SentBack,
     UnverifiedCopyError,
+    other_readers_text,
     targets_text,
 )
 from ..client.operations.record_json import json_line
@@ -96,6 +98,7 @@ def send_back(
     ] = False,
     again: Annotated[bool, typer.Option("--again", help="Also send those that were sent back before.")] = False,
     skip_lost: Annotated[bool, typer.Option("--skip-lost", help="Skip dead letters that cannot be sent back.")] = False,
+    force: Annotated[bool, typer.Option("--force", help="Send them even if other groups read their topics.")] = False,
     execute: Annotated[bool, typer.Option("--execute/--dry-run", help="Send them. Default: only count them.")] = False,
     topic: ServiceTopic = None,
     bootstrap_servers: BootstrapServers = None,
@@ -104,14 +107,18 @@ def send_back(
     """Write dead letters to their topics again, as new jobs.
 
     Each dead letter is first compared with its original record.
-    Every other group that reads these topics gets them again, too. The queue remembers which were sent back.
+    The command refuses if other groups read these topics, because they would get the records again, too.
+    The queue remembers which were sent back.
     """
     servers = reachable_servers(bootstrap_servers)
     with connected_admin(servers) as admin:
+        dead_letters = _dead_letters_of(admin, servers, queue, topic)
         try:
-            result = _dead_letters_of(admin, servers, queue, topic).send_back(
-                execute=execute, limit=limit, trust_copies=trust_copies, again=again, skip_lost=skip_lost
+            result = dead_letters.send_back(
+                execute=execute, limit=limit, trust_copies=trust_copies, again=again, skip_lost=skip_lost, force=force
             )
+        except OtherReadersError as error:
+            fail(f"{_printable(str(error))}. To send them anyway, add --force")
         except LostJobError as error:
             advice = f". {_TRUST_ADVICE}" if isinstance(error, UnverifiedCopyError) else ""
             fail(f"{_printable(str(error))}. To skip it, add --skip-lost{advice}")
@@ -122,11 +129,12 @@ def send_back(
                 "executed": execute,
                 "jobs": result.jobs,
                 "topics": dict(result.jobs_by_topic),
+                **({"other_groups": list(result.other_readers)} if result.other_readers else {}),
                 "lost": [str(error) for error in result.lost],
             }
         )
     else:
-        _print_result(result, execute=execute)
+        _print_result(result, dead_letters.topic, execute=execute)
 
 
 def queue_names(admin: Admin) -> list[str]:
@@ -134,7 +142,7 @@ def queue_names(admin: Admin) -> list[str]:
     return [group.group_id for group in admin.list_share_groups()]
 
 
-def _print_result(result: SentBack, *, execute: bool) -> None:
+def _print_result(result: SentBack, dead_letter_topic: str, *, execute: bool) -> None:
     lost = [str(error) for error in result.lost]
     if lost:
         heading = "were passed over" if execute else "cannot be sent back, and need --skip-lost"
@@ -146,9 +154,13 @@ def _print_result(result: SentBack, *, execute: bool) -> None:
     if not result.jobs:
         say("There is nothing to send back.")
     elif execute:
-        say(f"Sent back {targets}. Other groups that read the same topics get them again, too.")
+        say(f"Sent back {targets}.")
+    elif result.other_readers:
+        say(f"This would send back {targets}.")
+        say(f"{_printable(other_readers_text(result.other_readers, dead_letter_topic))}.")
+        say("Nothing was changed. To send them anyway, add --execute and --force.")
     else:
-        say(f"This would send back {targets}. Other groups that read the same topics would get them, too.")
+        say(f"This would send back {targets}.")
         say("Nothing was changed. To send them, add --execute.")
 
 

@@ -11,15 +11,16 @@ from __future__ import annotations
 
 import itertools
 from collections import Counter
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, field
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from uuid import UUID
 
 from ...proto import dead_letter_headers as names
 from ...proto.dead_letter_headers import PROGRESS_PREFIX
-from ...proto.errors import KafkaError, UnknownTopicIdError
+from ...proto.errors import GroupAuthorizationFailedError, GroupIdNotFoundError, KafkaError, UnknownTopicIdError
 from ...proto.identifiers import TopicPartition
 from ..queue_settings import DEAD_LETTER_TOPIC
 from ..structs import ConsumerRecord
@@ -79,6 +80,10 @@ class UnverifiedCopyError(LostJobError):
     """A dead letter has a copy of its job, but the original is missing or differs."""
 
 
+class OtherReadersError(KafkaError):
+    """Other groups read a topic to which dead letters would be sent, and would take them for new records."""
+
+
 Originals = Callable[[TopicPartition, int], ConsumerRecord | None]
 """Returns the committed record at an offset, or None if there is none."""
 
@@ -108,6 +113,7 @@ class SentBack(NamedTuple):
     jobs_by_topic: Mapping[str, int]
     lost: list[LostJobError]  # why the other dead letters were skipped
     dead_letters: Selection
+    other_readers: Sequence[str] = ()  # the other groups and queues with offsets in those topics
 
     @property
     def jobs(self) -> int:
@@ -191,11 +197,41 @@ class DeadLetters:
         trust_copies: bool = False,
         again: bool = False,
         skip_lost: bool = False,
+        force: bool = False,
     ) -> SentBack:
         """Writes the jobs to their topics again, or without `execute` only counts them.
 
         `job_of` explains `trust_copies`, and `Sender.send_all` explains `limit` and `skip_lost`.
+
+        :param force: send them even if other groups read these topics
+        :raises OtherReadersError: other groups read these topics, and nothing was sent
         """
+        send = partial(self._send, limit=limit, trust_copies=trust_copies, again=again, skip_lost=skip_lost)
+        if execute and force:
+            return send(execute=True, only=only)
+        readers = self._other_readers()
+        if execute and not readers:
+            return send(execute=True, only=only)
+
+        # The group may read several topics, and only those that would get a job matter.
+        plan = send(execute=False, only=only)
+        affected = sorted(group for group, topics in readers.items() if not topics.isdisjoint(plan.jobs_by_topic))
+        if not execute:
+            return plan._replace(other_readers=affected)
+        if affected:
+            raise OtherReadersError(f"nothing was sent. {other_readers_text(affected, self.topic)}")
+        return send(execute=True, only=plan.dead_letters)
+
+    def _send(
+        self,
+        *,
+        execute: bool,
+        only: Selection | None,
+        limit: int | None,
+        trust_copies: bool,
+        again: bool,
+        skip_lost: bool,
+    ) -> SentBack:
         from ..arguments import FOR_ANY_RECORD
         from ..producer import Producer
 
@@ -274,6 +310,31 @@ class DeadLetters:
             return set(self._admin.list_consumer_group_offsets(self._queue))
         return set(self._admin.list_share_group_offsets(self._queue))
 
+    def _other_readers(self) -> dict[str, set[str]]:
+        """Returns the other groups with offsets in this one's topics, and those topics.
+
+        Brokers list only the groups that the user may see.
+        """
+        own_topics = {partition.topic for partition in self._input_partitions()}
+        readers = {}
+        for group in self._admin.list_consumer_groups(complete=True):
+            if group.group_id == self._queue or group.group_id.startswith(PROGRESS_PREFIX):
+                continue
+            self._on_poll()
+            admin = self._admin
+            list_offsets = (
+                admin.list_share_group_offsets if group.type == "share" else admin.list_consumer_group_offsets
+            )
+            try:
+                topics = own_topics.intersection(partition.topic for partition in list_offsets(group.group_id))
+            except GroupIdNotFoundError:  # it was deleted in the meantime
+                continue
+            except GroupAuthorizationFailedError:  # it may read any of them
+                topics = own_topics
+            if topics:
+                readers[group.group_id] = topics
+        return readers
+
     def _consumer(self) -> Consumer:
         from ..arguments import WITH_RETRIES
         from ..consumer import Consumer
@@ -302,6 +363,14 @@ def targets_text(jobs_by_topic: Mapping[str, int]) -> str:
     """Returns a text such as "2 jobs to mails, 1 job to orders"."""
     targets = [f"{count_of(count, 'job')} to {topic}" for topic, count in sorted(jobs_by_topic.items())]
     return ", ".join(targets) or "no jobs"
+
+
+def other_readers_text(groups: Sequence[str], dead_letter_topic: str) -> str:
+    """Returns why dead letters should not be sent back while these groups read their topics, and what to do instead."""
+    return (
+        f"Other groups would get these records a second time: {', '.join(groups)}. "
+        f"To avoid that, run your handler on the topic {dead_letter_topic} instead"
+    )
 
 
 def job_of(

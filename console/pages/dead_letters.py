@@ -21,7 +21,14 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from ...client import Admin
-from ...client.operations.dead_letters import DeadLetters, Selection, SentBack, origin_of, targets_text
+from ...client.operations.dead_letters import (
+    DeadLetters,
+    Selection,
+    SentBack,
+    origin_of,
+    other_readers_text,
+    targets_text,
+)
 from ...client.operations.wording import count_of
 from ...proto.dead_letter_headers import GROUP, PROGRESS_PREFIX
 from ...proto.errors import KafkaError, KafkaTimeoutError
@@ -119,6 +126,7 @@ async def preview(request: Request) -> Response:
         trust_copies=trust_copies,
         planned=planned,
         targets=targets_text(planned.jobs_by_topic),
+        other_readers=other_readers_text(planned.other_readers, topic) if planned.other_readers else "",
         chosen=chosen,
         offsets=" ".join(f"{number}:{span.start}:{span.stop}" for number, span in chosen.offsets.items()),
         dead_letters=await visit_of(request).workspace.contents.show(topic, chosen.examples),
@@ -135,11 +143,14 @@ async def _retry(request: Request, form: FormData) -> str:
     only = _confirmed(form)
     skip_lost = "skip_lost" in form
     trust_copies = "trust_copies" in form
+    force = "force" in form
     lock = _RETRYING.setdefault(request.path_params["queue"], threading.Lock())
 
     def send_back(dead_letters: DeadLetters) -> SentBack:
         with lock:
-            return dead_letters.send_back(execute=True, only=only, skip_lost=skip_lost, trust_copies=trust_copies)
+            return dead_letters.send_back(
+                execute=True, only=only, skip_lost=skip_lost, trust_copies=trust_copies, force=force
+            )
 
     done = await _with_dead_letters(request, send_back)
     if not done.jobs and not done.lost:

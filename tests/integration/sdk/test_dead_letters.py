@@ -58,6 +58,31 @@ def test_a_dead_letter_whose_original_has_expired_is_sent_only_if_it_is_trusted(
     assert orders(klamm, 2) == [b"milk", b"tea"]
 
 
+@pytest.mark.parametrize("kind", ["group", "queue"])
+def test_nothing_is_sent_back_to_other_readers_unless_the_user_insists(klamm: Kit, tmp_path: Path, kind: str) -> None:
+    write_dead_letters((0, b"tea"))
+    with Admin() as admin:
+        alter_offsets = admin.alter_share_group_offsets if kind == "queue" else admin.alter_consumer_group_offsets
+        alter_offsets("shipping", {TopicPartition("orders", 0): 2})
+    assert json.loads(run_shell(f"{SEND_BACK} --json", tmp_path))["other_groups"] == ["shipping"]
+    refusal = " ".join(run_shell(f"{SEND_BACK} --execute", tmp_path, exit_code=1).split())
+    assert "shipping" in refusal
+    assert "handler on the topic orders.dead" in refusal
+    assert orders(klamm, 2) == [b"tea", b"milk"]
+    run_shell(f"{SEND_BACK} --execute --force", tmp_path)
+    assert orders(klamm, 3) == [b"tea", b"milk", b"tea"]
+
+
+def test_readers_of_a_topic_that_gets_no_job_do_not_matter(klamm: Kit, tmp_path: Path) -> None:
+    klamm.topic("refunds", partitions=1)
+    write_dead_letters((0, b"tea"))
+    with Admin() as admin:
+        for group in ("billing", "shipping"):
+            admin.alter_consumer_group_offsets(group, {TopicPartition("refunds", 0): 0})
+    run_shell(f"{SEND_BACK} --execute", tmp_path)
+    assert orders(klamm, 3) == [b"tea", b"milk", b"tea"]
+
+
 @pytest.mark.hole("56-aborted-original")
 def test_neither_an_aborted_record_nor_the_next_one_is_sent_back(tmp_path: Path) -> None:
     with Producer(transactional_id="shop") as producer:
