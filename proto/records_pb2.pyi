@@ -336,6 +336,7 @@ class ReadRequest(_message.Message):
     MAX_RECORDS_FIELD_NUMBER: _builtins.int
     MAX_WAIT_MS_FIELD_NUMBER: _builtins.int
     READ_COMMITTED_FIELD_NUMBER: _builtins.int
+    READ_UNCOMMITTED_FIELD_NUMBER: _builtins.int
     topic: _builtins.str
     partition: _builtins.int
     offset: _builtins.int
@@ -345,7 +346,9 @@ class ReadRequest(_message.Message):
     max_wait_ms: _builtins.int
     """how long to wait if there is no record yet"""
     read_committed: _builtins.bool
-    """leaves out aborted transactions, and stops at open ones"""
+    """clients need not set it. Brokers do, when they forward a request without read_uncommitted"""
+    read_uncommitted: _builtins.bool
+    """also returns the records of aborted and open transactions"""
     def __init__(
         self,
         *,
@@ -355,10 +358,11 @@ class ReadRequest(_message.Message):
         max_records: _builtins.int = ...,
         max_wait_ms: _builtins.int = ...,
         read_committed: _builtins.bool = ...,
+        read_uncommitted: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["max_records", b"max_records", "max_wait_ms", b"max_wait_ms", "offset", b"offset", "partition", b"partition", "read_committed", b"read_committed", "topic", b"topic"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["max_records", b"max_records", "max_wait_ms", b"max_wait_ms", "offset", b"offset", "partition", b"partition", "read_committed", b"read_committed", "read_uncommitted", b"read_uncommitted", "topic", b"topic"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

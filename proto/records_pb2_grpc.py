@@ -48,7 +48,7 @@ class RecordsServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def Read(self, request, context):
-        """Returns records of one partition from an offset on.
+        """Returns records of one partition from an offset on. It leaves out aborted transactions, and stops at open ones.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

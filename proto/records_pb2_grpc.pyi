@@ -40,7 +40,7 @@ class RecordsStub:
     their order. The broker repeats an append while leaders move, and never writes a record twice.
     """
     Read: _grpc.UnaryUnaryMultiCallable[_records_pb2.ReadRequest, _records_pb2.ReadResponse]
-    """Returns records of one partition from an offset on."""
+    """Returns records of one partition from an offset on. It leaves out aborted transactions, and stops at open ones."""
     TakeJobs: _grpc.StreamStreamMultiCallable[_records_pb2.TakeJobsRequest, _records_pb2.TakeJobsResponse]
     """Makes the caller a member of a share group (KIP-932) for as long as the stream lasts. When it ends, the jobs that
     were not acknowledged go to other members. After the caller has closed its side, the broker sends the results of all
@@ -63,7 +63,7 @@ class RecordsAsyncStub(RecordsStub):
     their order. The broker repeats an append while leaders move, and never writes a record twice.
     """
     Read: _aio.UnaryUnaryMultiCallable[_records_pb2.ReadRequest, _records_pb2.ReadResponse]  # type: ignore[assignment]
-    """Returns records of one partition from an offset on."""
+    """Returns records of one partition from an offset on. It leaves out aborted transactions, and stops at open ones."""
     TakeJobs: _aio.StreamStreamMultiCallable[_records_pb2.TakeJobsRequest, _records_pb2.TakeJobsResponse]  # type: ignore[assignment]
     """Makes the caller a member of a share group (KIP-932) for as long as the stream lasts. When it ends, the jobs that
     were not acknowledged go to other members. After the caller has closed its side, the broker sends the results of all
@@ -95,7 +95,7 @@ class RecordsServicer(metaclass=_abc_1.ABCMeta):
         request: _records_pb2.ReadRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_records_pb2.ReadResponse, _abc.Awaitable[_records_pb2.ReadResponse]]:
-        """Returns records of one partition from an offset on."""
+        """Returns records of one partition from an offset on. It leaves out aborted transactions, and stops at open ones."""
 
     @_abc_1.abstractmethod
     def TakeJobs(

@@ -27,7 +27,10 @@ async def read(forwarder: Forwarder, caller: Caller, request: ReadRequest) -> Re
     caller.check_readable(request.topic)
     if request.offset < EARLIEST_TIMESTAMP or request.max_records < 0:
         raise InvalidRequestError("offset must be -2 (the earliest), -1 (the latest) or more, max_records 0 or more")
+    if request.read_committed and request.read_uncommitted:
+        raise InvalidRequestError("read_committed and read_uncommitted cannot both be set")
     await forwarder.find_topic(request.topic)
+    request.read_committed = not request.read_uncommitted
     request.max_records = min(request.max_records or DEFAULT_RECORDS, RECORDS_MAX)
     wait = Retries(limit_wait(request.max_wait_ms))
     while True:

@@ -74,7 +74,7 @@ def test_a_request_may_be_compressed(admin: Admin, clients: dict[int, PlainClien
     assert [each.value for each in clients[2].read_all(request.topic, partition=0)] == [b"a" * 10_000]
 
 
-def test_read_committed_passes_over_aborted_records(
+def test_read_passes_over_aborted_records_unless_it_asks_for_all(
     plain_cluster: LocalCluster, admin: Admin, clients: dict[int, PlainClient]
 ) -> None:
     topic = new_topic(admin, 1)
@@ -85,9 +85,9 @@ def test_read_committed_passes_over_aborted_records(
             producer.begin_transaction()
             producer.send(topic, value).get()
             end()
-    (record,) = clients[1].read(topic, max_records=1, max_wait_ms=50_000, read_committed=True).records
+    (record,) = clients[1].read(topic, max_records=1, max_wait_ms=50_000).records
     assert (record.offset, record.value) == (2, b"yes")
-    assert [each.value for each in clients[2].read_all(topic)] == [b"no" * 5_000, b"yes"]
+    assert [each.value for each in clients[2].read_all(topic, read_uncommitted=True)] == [b"no" * 5_000, b"yes"]
 
 
 def test_large_requests_fit_the_topic_and_the_stubs(admin: Admin, clients: dict[int, PlainClient]) -> None:
