@@ -47,6 +47,9 @@ DEAD_LETTER_AUTO_CREATE: Final = "errors.deadletterqueue.auto.create.topics.enab
 QUEUE_TOPICS: Final = "share.queue.topics"
 STALL_WARNING: Final = "stall.warning.ms"
 SHARE_START: Final = "share.auto.offset.reset"
+SHARE_ISOLATION: Final = "share.isolation.level"
+KAFKA_SHARE_DEFAULTS: Final = {SHARE_START: "latest", SHARE_ISOLATION: "read_uncommitted"}
+DESCRIBE_KAFKA_DEFAULTS: Final = "group.share.describe.kafka.defaults"
 AUTHOR_KEYS: Final = {
     name: f"{name}.author" for name in (DEAD_LETTER_TOPIC, DEAD_LETTER_COPY, QUEUE_TOPICS, SHARE_START)
 }
@@ -255,9 +258,8 @@ class GroupSettings:
     share_auto_offset_reset: str = _group_setting(
         SHARE_START,
         OFFSET_RESET,
-        default="latest",
-        has_broker_default=False,
-        doc="Where a share group begins to read a partition: `latest`, `earliest`, or an age, as in "
+        default="earliest",
+        doc="Where a share group begins to read a partition: `earliest`, `latest`, or an age, as in "
         "`by_duration:PT1H`.",
     )
     share_auto_offset_reset_author: Author
@@ -271,11 +273,11 @@ class GroupSettings:
     )
     share_heartbeat_interval_ms: int = _heartbeat_interval("share")
     share_isolation_level: str = _group_setting(
-        "share.isolation.level",
+        SHARE_ISOLATION,
         choice("read_committed", "read_uncommitted"),
-        default="read_uncommitted",
-        has_broker_default=False,
-        doc="Whether a share group reads only committed records of transactions (`read_committed`), or all.",
+        default="read_committed",
+        doc="Whether a share group reads only committed records of transactions (`read_committed`), or all "
+        "(`read_uncommitted`).",
     )
     share_partition_max_record_locks: int = _group_setting(
         "share.partition.max.record.locks",
@@ -390,7 +392,7 @@ class GroupSettings:
         doc="How often members report the offsets of their tasks.",
     )
     assignment_intervals: Mapping[str, AssignmentInterval]  # by protocol
-    is_share_start_chosen: bool  # `share.auto.offset.reset` is set, even if to its default
+    is_share_start_chosen: bool  # the group has its own `share.auto.offset.reset`
 
     @classmethod
     def resolve(cls, overrides: Mapping[str, str], broker: BrokerValues) -> GroupSettings:
@@ -411,6 +413,14 @@ class GroupSettings:
         values["assignment.intervals"] = intervals
         values["is.share.start.chosen"] = SHARE_START in overrides
         return cls(**{name.replace(".", "_"): value for name, value in values.items()})
+
+    @property
+    def rewinds_unused_partitions(self) -> bool:
+        """True if a start that `latest` has given moves back, in the partitions that have delivered nothing yet.
+
+        Only the group's own setting does that. Another default of the brokers must not give a running queue old jobs.
+        """
+        return self.is_share_start_chosen and self.share_auto_offset_reset != "latest"
 
     @property
     def retry_author(self) -> Author:

@@ -54,12 +54,6 @@ class ClientShareOffsets:
             )
         )
 
-    async def skips_earlier_records(self, group_id: str) -> bool:
-        """Answers those who may join the group. They need not be allowed to read its settings."""
-        if self._client.group_error(Operation.READ, group_id):
-            return False
-        return await self._groups.share_offsets.skips_earlier_records(group_id)
-
     async def alter(self, group_id: str, resets: Sequence[PartitionReset]) -> ChangedOffsets:
         if error := self._client.group_error(Operation.READ, group_id):
             return ChangedOffsets(error, error.message)

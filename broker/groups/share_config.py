@@ -2,7 +2,7 @@
 
 Kafka's `group.share.assignment.interval.ms` is 1 s. Here that applies only to large groups, so that a new member of a
 small one has work at once. Kafka lacks the settings of the pause between attempts, and that of the acquire mode. Its
-limits for attempts and locks are narrower.
+limits for attempts and locks are narrower, and its brokers have no settings for the start and the isolation level.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
-from ...cluster.group_settings import DEAD_LETTER_AUTO_CREATE, DEAD_LETTER_PREFIX
+from ...cluster.group_settings import DEAD_LETTER_AUTO_CREATE, DEAD_LETTER_PREFIX, DESCRIBE_KAFKA_DEFAULTS
 from ...cluster.settings.node_config import parse_bool, parse_int
 from ...cluster.settings.setting import setting
 from .group_defaults import default_of, limit_of
@@ -50,6 +50,15 @@ class ShareGroupConfig:
     retry_backoff_ms: int = default_of("share.retry.backoff.ms")
     retry_backoff_max_ms: int = default_of("share.retry.backoff.max.ms")
     acquire_mode: str = default_of("share.acquire.mode")
+    auto_offset_reset: str = default_of("share.auto.offset.reset")
+    isolation_level: str = default_of("share.isolation.level")
+    describes_kafka_defaults: bool = setting(
+        DESCRIBE_KAFKA_DEFAULTS,
+        False,
+        parse_bool,
+        "For test clusters that stand in for Kafka. If the two settings above are `latest` and `read_uncommitted`, "
+        "groups show them as built-in defaults, so the SDK's workers replace them and behave as in production.",
+    )
     max_size: int = setting(
         "group.share.max.size",
         200,

@@ -19,8 +19,10 @@ from ...cluster.config_key import ConfigKey
 from ...cluster.dynamic_keys import is_dynamic, scope_error, split_key
 from ...cluster.group_settings import (
     AUTHOR_KEYS,
+    DESCRIBE_KAFKA_DEFAULTS,
     GROUP_CONFIG_KEYS,
     INTERNAL_GROUP_KEYS,
+    KAFKA_SHARE_DEFAULTS,
     BrokerValues,
     GroupSettings,
     has_author,
@@ -312,7 +314,9 @@ class ConfigDescriber:
         Each value is the one in force, which a limit may have changed.
         """
         overrides = image.group_overrides(group_id)
-        settings = GroupSettings.resolve(overrides, self.group_defaults(image))
+        broker_values = self.group_defaults(image)
+        settings = GroupSettings.resolve(overrides, broker_values)
+        kafka_defaults = KAFKA_SHARE_DEFAULTS if broker_values.get(DESCRIBE_KAFKA_DEFAULTS) else {}
         for name, key in GROUP_CONFIG_KEYS.items():
             if name in INTERNAL_GROUP_KEYS and name not in overrides:
                 continue
@@ -323,6 +327,9 @@ class ConfigDescriber:
             if key.broker_synonym in self.definition.keys:
                 of_broker = self._node_synonyms(image, str(self.broker_id), key.broker_synonym)
             default = ConfigSynonym(key.broker_synonym or name, key.default, ConfigSource.DEFAULT)
+            if of_broker and of_broker[0].value == kafka_defaults.get(name):
+                default = ConfigSynonym(name, of_broker[0].value, ConfigSource.DEFAULT)
+                of_broker = []
             described = described_by(name, [*own, *of_broker, default], key.type, key.documentation, read_only=False)
             is_ignored = isinstance(unsupported_for_groups(name), Ignored)
             yield replace(described, value=settings.text(name), is_ignored=is_ignored)

@@ -20,7 +20,6 @@ class ShareOffsetCalls(GroupCalls):
         await check_count(context, request.partitions, OFFSETS_PER_REQUEST_MAX, "partitions")
         named = list(dict.fromkeys((asked.topic, asked.partition) for asked in request.partitions))
         offsets = self._parts.seen_by(context).share_offsets
-        skips_earlier_records = request.with_start and await offsets.skips_earlier_records(request.group_id)
         result = await offsets.describe(
             request.group_id, None if request.all_partitions else named, with_progress=not request.with_ranges
         )
@@ -32,7 +31,6 @@ class ShareOffsetCalls(GroupCalls):
                 for partition in result.partitions
                 if partition.is_known or partition.error
             ],
-            skips_earlier_records=skips_earlier_records,
         )
 
     async def AlterShareGroupOffsets(

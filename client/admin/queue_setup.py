@@ -32,7 +32,6 @@ from ..queue_settings import (
     FORMER_DEAD_LETTER_RETENTION,
     JOB_RETENTION,
     LOCK,
-    START,
     TAKES_DEAD_LETTERS,
     TOPICS,
     dead_letter_topic_of,
@@ -149,29 +148,21 @@ class AsyncQueueAdmin(AsyncDelayAdmin):
             raise type(error)(f"{error}. {advice}") from None
 
     async def _set_up_for_worker(self, name: str, topics: Sequence[str]) -> None:
-        """Sets up a group without start offsets for its first worker, unless somebody has given it a setting.
+        """Sets up a group without start offsets for its first worker, with what neither it nor the brokers set.
 
-        Unlike `ensure_queue`, it creates no topic of jobs and keeps the cluster's own defaults. It marks no topic
-        either, because a group that somebody tries once would then stall a retention that somebody else has set.
+        Unlike `ensure_queue`, it creates no topic of jobs. It marks no topic either, because a group that somebody
+        tries once would then stall a retention that somebody else has set.
 
-        If the brokers refuse a step, it logs a warning, provided that the worker can still run. It also finishes the
-        setup of a worker that was interrupted, or whose topics did not exist yet.
+        If the brokers refuse a step, it logs a warning, and the worker still runs. It also finishes the setup of a
+        worker that was interrupted, or whose topics did not exist yet.
 
-        :raises GroupAuthorizationFailedError: the user may not set up the group, which would skip the waiting jobs
         :raises KafkaError: an error that a retry may fix
         """
         group = ConfigResource(ConfigResourceType.GROUP, name)
         defaults: dict[str, str] = {}
         try:
             entries = (await self.describe_configs([group]))[group]
-            if all(entry.source != "GROUP" for entry in entries):
-                defaults = await _defaults_left_open(self, name, entries)
-            elif not _has_settings_of_worker(name, entries):
-                if all(entry.name != START for entry in entries if entry.source == "GROUP"):
-                    # This only finds out whether the worker lacks the permission to choose the start.
-                    start = ConfigResource(group.resource_type, name, {START: DEFAULTS[START]})
-                    await self.alter_configs([start], validate_only=True)
-                return
+            defaults = await _defaults_left_open(self, name, entries)
             ensure = partial(_ensure, self, name, list(topics), None, {}, True, defaults)
             await self._until_topics_are_known(ensure)
         except GroupIdNotFoundError:
@@ -179,36 +170,16 @@ class AsyncQueueAdmin(AsyncDelayAdmin):
         except KafkaError as error:
             if not is_refusal(error):
                 raise
-            if defaults:  # even without its further topics, the queue should start at the first job, and pause
+            if defaults:  # even without its further topics, the queue should pause between attempts
                 await _alter_unless_refused(self, ConfigResource(group.resource_type, name, defaults))
             options = [word for topic in topics for word in ("--topic", topic)]
             command = shlex.join(["klamm", "queues", "setup", name, *options])
-            lacks_permission = isinstance(error, GroupAuthorizationFailedError | TopicAuthorizationFailedError)
-            if lacks_permission and await self._skips_earlier_records(name) and not await self._are_empty(topics):
-                raise GroupAuthorizationFailedError(
-                    f"nobody has set up the queue {name!r}, so this worker would skip the jobs that were sent before "
-                    f"its first start. It may not set the queue up itself, so an administrator must run `{command}`"
-                ) from error
             logger.warning(
-                "queue_not_set_up queue=%r error=%s: it may skip earlier jobs and drop failed ones. An administrator "
-                "should run `%s`",
+                "queue_not_set_up queue=%r error=%s: it may drop failed jobs. An administrator should run `%s`",
                 name,
                 error,
                 command,
             )
-
-    async def _are_empty(self, topics: Sequence[str]) -> bool:
-        """Returns True if all these topics exist, and none has a record."""
-        names: list[TopicPartition] = []
-        for name in topics:
-            topic = await find_topic(self, name)
-            if topic is None:
-                return False
-            names += [TopicPartition(name, info.partition) for info in topic.partitions]
-        firsts = await self.list_offsets(dict.fromkeys(names, EARLIEST))
-        ends = await self.list_offsets(dict.fromkeys(names, LATEST))
-        bounds = [(firsts[name], ends[name]) for name in names]
-        return all(first and end and first.offset == end.offset for first, end in bounds)
 
     async def _until_topics_are_known(self, ensure: Callable[[], Awaitable[None]]) -> None:
         clock = self._client().clock
@@ -230,17 +201,8 @@ async def _alter_unless_refused(admin: AsyncQueueAdmin, change: ConfigResource) 
             raise
 
 
-def _has_settings_of_worker(name: str, entries: list[ConfigEntry]) -> bool:
-    """Returns True if a group has exactly the settings that its first worker gives it, in a single request."""
-    own = {entry.name: entry.value for entry in entries if entry.source == "GROUP" and entry.name != TOPICS}
-    unset = {entry.name for entry in entries if entry.source == "DEFAULT"}
-    usual = {**DEFAULTS, DEAD_LETTER_TOPIC: dead_letter_topic_of(name)}
-    lacks_one = not unset.isdisjoint(usual.keys() - _LIMITED)
-    return not lacks_one and own.items() <= usual.items()
-
-
 async def _defaults_left_open(admin: AsyncQueueAdmin, name: str, entries: list[ConfigEntry]) -> dict[str, str]:
-    """Returns the defaults of a queue, without those that the cluster sets itself, or that its limits forbid."""
+    """Returns the defaults of a queue, without those that the group or the brokers set, or that limits forbid."""
     unset = {entry.name for entry in entries if entry.source == "DEFAULT"}
     defaults = {key: value for key, value in DEFAULTS.items() if key in unset}
     for key in sorted(defaults.keys() & _LIMITED):

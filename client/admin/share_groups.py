@@ -153,23 +153,6 @@ class AsyncShareGroupAdmin(AsyncGroupAdmin):
             if not may_be_done:
                 raise_for(entry.error_code, entry.error_message, f"topic {entry.topic!r}")
 
-    async def _skips_earlier_records(self, group_id: str) -> bool:
-        """Returns True if the group has neither start offsets nor `share.auto.offset.reset`.
-
-        It needs only Read on the group.
-        """
-        request = pb.DescribeShareGroupOffsetsRequest(group_id=group_id, with_ranges=True, with_start=True)
-
-        async def ask(client: CoordinatorClient) -> bool:
-            response: pb.DescribeShareGroupOffsetsResponse = await client.call(
-                "DescribeShareGroupOffsets", request, _CALL_TIMEOUT_MS
-            )
-            if response.error_code != ErrorCode.GROUP_ID_NOT_FOUND:
-                raise_for(response.error_code, response.error_message, f"group {group_id!r}")
-            return response.skips_earlier_records
-
-        return await self._with_coordinator(group_id, "start of the group", ask)
-
 
 async def _describe(
     client: CoordinatorClient, partitions: Collection[Partition] | None, *, with_ranges: bool

@@ -3,7 +3,7 @@
 Several members may read one partition, so nothing is revoked: each heartbeat takes its member straight to the target
 assignment, also the first one. The group's epoch grows whenever its members, their subscriptions or that target change.
 
-The group never expires, as in Kafka. It would begin again at `share.auto.offset.reset`, and skip the records that wait.
+The group never expires, as in Kafka. It would begin again at `share.auto.offset.reset`, and repeat or skip records.
 """
 
 from __future__ import annotations

@@ -81,18 +81,6 @@ class OffsetAdmin:
 
         return DescribedOffsets(ErrorCode.NONE, "", tuple(described(*partition) for partition in wanted))
 
-    async def skips_earlier_records(self, group_id: str) -> bool:
-        """Returns True if a first member would begin at the ends of its topics only because that is the default."""
-        shard = self._shard_of(group_id)
-        if isinstance(shard, ErrorCode):
-            return False
-        if (await self._keeper.current_settings(shard, group_id)).is_share_start_chosen:
-            return False
-        entry_and_group = shard.find(group_id, ShareGroup)
-        if entry_and_group is None:
-            return group_id not in shard.entries  # a group of another type refuses the join itself
-        return not entry_and_group[1].stored.partitions
-
     async def alter(self, group_id: str, resets: Sequence[PartitionReset], user: str = "") -> ChangedOffsets:
         """Replaces snapshots. Creates the group if it does not exist, as Kafka does."""
         replaced = [reset for reset in resets if reset.snapshot is not None]

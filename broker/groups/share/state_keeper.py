@@ -83,15 +83,15 @@ class StateKeeper:
         return shard.context.factory.settings.of(group_id)
 
     async def _follow_setting(self, group_id: str, partition: TopicIdPartition) -> ErrorCode:
-        """Moves the start of a partition that is still unused, if `share.auto.offset.reset` is no longer `latest`.
+        """Moves the start of a partition that is still unused, if the group has chosen another start than `latest`.
 
-        As in Kafka, a value other than the default takes effect even if it is set after a member has joined.
+        As in Kafka, that choice takes effect even if it is set after a member has joined.
         """
         shard_and_group = self.find(group_id)
         if isinstance(shard_and_group, ErrorCode) or not shard_and_group[1].stored.is_at_latest(partition):
             return ErrorCode.NONE
         settings = await self.current_settings(shard_and_group[0], group_id)
-        if settings.share_auto_offset_reset == "latest":
+        if not settings.rewinds_unused_partitions:
             return ErrorCode.NONE
         start = (await look_up_starts(self.leaders, group_id, (partition,), settings, shard_and_group[0].clock))[
             partition

@@ -56,7 +56,7 @@ def _start_of(shard: GroupShard, group: ShareGroup, partition: TopicIdPartition)
     stored = group.stored.partitions.get(partition)
     if stored is None or not isinstance(state := stored.current_state(), bytes):
         return Snapshot(0)
-    if stored.is_at_latest and shard.context.factory.settings.of(group.group_id).share_auto_offset_reset != "latest":
+    if stored.is_at_latest and shard.context.factory.settings.of(group.group_id).rewinds_unused_partitions:
         return Snapshot(0)
     return decode_snapshot(state)
 

@@ -37,6 +37,9 @@ BASE_SETTINGS: Final = {
     "log.flush.interval.messages": "9223372036854775807",
     "log.retention.hours": "168",
     "offsets.retention.minutes": "10080",
+    "group.share.auto.offset.reset": "latest",
+    "group.share.isolation.level": "read_uncommitted",
+    "group.share.describe.kafka.defaults": "true",
 }
 
 

@@ -100,20 +100,29 @@ def test_a_worker_creates_no_topic_of_jobs_but_is_ready_for_it(klamm: Kit) -> No
     assert [record.text for record in wait_for(klamm.topic("dlq.mailers").records)] == ["first"]
 
 
-def test_a_worker_leaves_a_group_with_a_setting_or_a_position_alone(klamm: Kit) -> None:
+def test_a_worker_fills_in_what_a_new_group_leaves_open(klamm: Kit) -> None:
+    klamm.topic("mails").seed(["early"])
+    with Admin() as admin:
+        admin.alter_configs([ConfigResource("group", "mailers", {"share.delivery.count.limit": "3"})])
+        with ShareConsumer("mails", group_id="mailers", consumer_timeout_ms=WAIT_MS) as worker, next(worker) as job:
+            assert job.value == b"early"
+        values = "earliest read_committed 3 30000 5000 3600000 true dlq.mailers batch_optimized"
+        assert list(queue_settings(admin, "mailers").values()) == values.split()
+
+
+def test_a_worker_leaves_a_running_queue_alone(klamm: Kit) -> None:
     klamm.topic("mails")
     with Admin() as admin:
-        admin.alter_configs([ConfigResource("group", "configured", {"share.delivery.count.limit": "3"})])
         admin.alter_share_group_offsets("begun", {("mails", 0): 0})
-        for group in ("configured", "begun"):
-            ShareConsumer("mails", group_id=group).close()
-        assert own_settings(admin, "configured") == {"share.delivery.count.limit": "3"}
+        ShareConsumer("mails", group_id="begun").close()
         assert own_settings(admin, "begun") == {}
+        assert list(queue_settings(admin, "begun").values())[:2] == ["latest", "read_uncommitted"]  # as in Kafka
         assert not [topic for topic in admin.list_topics() if topic.startswith(("dlq.", "mails."))]
 
 
 def test_a_worker_respects_the_defaults_and_the_limits_of_the_cluster() -> None:
     settings = {
+        "group.share.auto.offset.reset": "latest",
         "group.share.retry.backoff.ms": 7,
         "group.share.max.delivery.count.limit": 10,
         "log.cleanup.policy": "compact",  # which the dead-letter topic must not inherit
@@ -123,15 +132,15 @@ def test_a_worker_respects_the_defaults_and_the_limits_of_the_cluster() -> None:
         with Admin(bootstrap_servers=servers) as admin:
             admin.create_topics([NewTopic("mails")])
             ShareConsumer("mails", group_id="mailers", bootstrap_servers=servers).close()
-            values = "earliest read_committed 5 30000 7 3600000 true dlq.mailers batch_optimized"
+            values = "latest read_committed 5 30000 7 3600000 true dlq.mailers batch_optimized"
             assert list(queue_settings(admin, "mailers").values()) == values.split()
 
 
 @pytest.mark.parametrize(
     ("preparation", "first_job"),
-    [("may alter the group", b"early"), ("start offsets", b"early"), ("earliest", b"early"), ("latest", b"late")],
+    [("may alter the group", b"early"), ("start offsets", b"early"), ("none", b"early"), ("latest", b"late")],
 )
-def test_a_worker_without_the_permissions_runs_if_somebody_has_chosen_the_start(
+def test_a_worker_without_the_permissions_gets_the_early_jobs_unless_somebody_has_chosen_latest(
     secure_cluster: LocalCluster, caplog: pytest.LogCaptureFixture, preparation: str, first_job: bytes
 ) -> None:
     topic, group = (f"{kind}-{uuid4().hex[:8]}" for kind in ("mails", "mailers"))
@@ -143,7 +152,7 @@ def test_a_worker_without_the_permissions_runs_if_somebody_has_chosen_the_start(
         producer.send(topic, b"early").get()
         if preparation == "start offsets":
             admin.alter_share_group_offsets(group, {(topic, 0): 0})
-        elif preparation in ("earliest", "latest"):
+        elif preparation == "latest":
             admin.alter_configs([ConfigResource("group", group, {"share.auto.offset.reset": preparation})])
         with ShareConsumer(topic, group_id=group, consumer_timeout_ms=WAIT_MS, **as_app) as worker:
             producer.send(topic, b"late").get()
@@ -151,44 +160,3 @@ def test_a_worker_without_the_permissions_runs_if_somebody_has_chosen_the_start(
                 assert job.value == first_job
     warnings = caplog.text.count(f"klamm queues setup {group} --topic {topic}")
     assert warnings == (0 if preparation == "start offsets" else 1)
-
-
-@pytest.mark.parametrize("may_see_settings", [False, True])
-@pytest.mark.parametrize("settings", [{}, {"share.delivery.count.limit": "7"}], ids=["no settings", "another setting"])
-def test_a_worker_that_would_skip_the_early_jobs_refuses_until_the_setup_has_run(
-    secure_cluster: LocalCluster, settings: dict[str, str], may_see_settings: bool
-) -> None:
-    topic, group = (f"{kind}-{uuid4().hex[:8]}" for kind in ("mails", "mailers"))
-    as_admin, as_app = (secure_cluster.client_settings("klamm", user) for user in ("admin", "app"))
-    with Admin(**as_admin) as admin, Producer(**as_admin) as producer:
-        admin.create_topics([NewTopic(topic, 1)])
-        secure_cluster.allow("app", "read", topic=topic, group=group)
-        if may_see_settings:
-            secure_cluster.allow("app", "describe_configs", group=group)
-        if settings:
-            admin.alter_configs([ConfigResource("group", group, settings)])
-        producer.send(topic, b"early").get()
-        with pytest.raises(GroupAuthorizationFailedError, match=f"klamm queues setup {group} --topic {topic}"):
-            ShareConsumer(topic, group_id=group, **as_app)
-
-        admin.ensure_queue(group, topics=[topic])
-        with ShareConsumer(topic, group_id=group, consumer_timeout_ms=WAIT_MS, **as_app) as worker, next(worker) as job:
-            assert job.value == b"early"
-
-
-def test_a_worker_without_the_permissions_runs_only_on_topics_that_exist_and_are_empty(
-    secure_cluster: LocalCluster, caplog: pytest.LogCaptureFixture
-) -> None:
-    topic, group = (f"{kind}-{uuid4().hex[:8]}" for kind in ("mails", "mailers"))
-    as_admin, as_app = (secure_cluster.client_settings("klamm", user) for user in ("admin", "app"))
-    secure_cluster.allow("app", "read", topic=topic, group=group)
-    with pytest.raises(GroupAuthorizationFailedError, match="klamm queues setup"):
-        ShareConsumer(topic, group_id=group, **as_app)  # the first jobs could arrive before it hears of the topic
-
-    with Admin(**as_admin) as admin, Producer(**as_admin) as producer:
-        admin.create_topics([NewTopic(topic, 2)])
-        with ShareConsumer(topic, group_id=group, consumer_timeout_ms=WAIT_MS, **as_app) as worker:
-            producer.send(topic, b"first").get()
-            with next(worker) as job:
-                assert job.value == b"first"
-    assert caplog.text.count(f"klamm queues setup {group} --topic {topic}") == 1

@@ -48,9 +48,15 @@ def worker(**arguments: Any) -> ShareConsumer:
 
 
 def keep_kafkas_defaults() -> None:
-    """A worker does not set up a group that has a setting. It then starts at the end, and retries without a pause."""
+    """The group then starts at the end, retries five times without a pause, and has no dead letters."""
+    settings = {
+        "share.auto.offset.reset": "latest",
+        "share.delivery.count.limit": "5",
+        "share.retry.backoff.ms": "0",
+        "errors.deadletterqueue.topic.name": "",
+    }
     with Admin() as admin:
-        admin.alter_configs([ConfigResource("group", "mailers", {"share.auto.offset.reset": "latest"})])
+        admin.alter_configs([ConfigResource("group", "mailers", settings)])
 
 
 def next_job(queue: ShareConsumer) -> Job:

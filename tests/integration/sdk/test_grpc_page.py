@@ -53,9 +53,8 @@ def test_grpcurl(plain_cluster: LocalCluster, name: str, tmp_path: Path) -> None
         assert stream.stdin is not None and stream.stdout is not None
         stream.stdin.write(sample("grpc-subscribe", {"greetings": name, "greeters": name}))
         assert "joined" in next_message(stream.stdout)
-        run_shell(publish, tmp_path)
         (job,) = next_message(stream.stdout)["jobs"]
-        assert (job["id"], job["record"]["offset"], job["record"]["value"]) == ("1", "1", "aGVsbG8=")
+        assert (job["id"], job["record"]["offset"], job["record"]["value"]) == ("1", "0", "aGVsbG8=")
         stream.stdin.write(sample("grpc-accept"))
         stream.stdin.close()
         assert next_message(stream.stdout) == {"results": [{"job_id": "1", "outcome": "ACCEPT"}]}

@@ -94,6 +94,17 @@ def test_a_large_streams_group_assigns_its_new_members_together() -> None:
     assert [*states, tested.group.state] == [GroupState.ASSIGNING, GroupState.RECONCILING]
 
 
+def test_the_start_and_the_isolation_come_from_the_group_then_the_broker_then_the_safe_defaults() -> None:
+    def resolved(own, broker):
+        settings = GroupSettings.resolve(own, broker)
+        return settings.share_auto_offset_reset, settings.share_isolation_level
+
+    broker = {"group.share.auto.offset.reset": "latest", "group.share.isolation.level": "read_uncommitted"}
+    assert resolved({}, values_of(GroupConfig())) == ("earliest", "read_committed")
+    assert resolved({}, broker) == ("latest", "read_uncommitted")
+    assert resolved({"share.auto.offset.reset": "earliest"}, broker) == ("earliest", "read_uncommitted")
+
+
 def test_keys_fields_and_the_brokers_defaults_agree() -> None:
     of_brokers = ["errors.deadletterqueue.auto.create.topics.enable", "errors.deadletterqueue.topic.name.prefix"]
     names = sorted([*GROUP_CONFIG_KEYS, *of_brokers, *AUTHOR_KEYS.values()])

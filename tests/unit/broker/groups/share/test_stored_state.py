@@ -27,7 +27,7 @@ from klamm.broker.shares.coordinator_store import CoordinatorStore
 from klamm.broker.shares.share_partition import UNFINISHED_MAX
 from klamm.broker.shares.snapshot_codec import RANGES_MAX, encode_snapshot
 from klamm.broker.shares.stored_state import EncodedWrite, LoadedState, RecordState, Snapshot, StateRange, StateWrite
-from klamm.cluster.group_settings import GroupSettings, offset_reset_duration_ms
+from klamm.cluster.group_settings import KAFKA_SHARE_DEFAULTS, GroupSettings, offset_reset_duration_ms
 from klamm.proto.errors import ErrorCode, NetworkError
 from klamm.proto.identifiers import BrokerId, LeaderEpoch, Offset, TopicIdPartition
 from klamm.proto.share_state_pb2 import (
@@ -78,6 +78,7 @@ class World(CoordinatorUnderTest):
         self.admin = self.coordinator.share_offsets
         self.sent: list[ShareStateRequest] = []
         self.loses_response: Callable[[], bool] = lambda: False
+        self.configure()
 
     def host_the_leader(self) -> None:
         coordinator = self.coordinator
@@ -93,7 +94,8 @@ class World(CoordinatorUnderTest):
         raise NetworkError("no response")
 
     def configure(self, **settings: Any) -> None:
-        cast(Any, self.coordinator.settings).of = lambda _: replace(GroupSettings.resolve({}, {}), **settings)
+        own = GroupSettings.resolve(KAFKA_SHARE_DEFAULTS, {})
+        cast(Any, self.coordinator.settings).of = lambda _: replace(own, **settings)
 
     def configure_with_next_command(self, reset: str) -> None:
         """The controllers have this setting, and the coordinator learns of it when it asks them."""
@@ -233,6 +235,18 @@ def test_a_later_setting_moves_a_latest_start_back_unless_the_group_has_moved_on
         assert [(await world.load(number)).snapshot.start_offset for number in (0, 1, 3)] == [101, 100, offset]
 
     run(scenario, partitions=4)
+
+
+def test_another_default_of_the_brokers_gives_an_idle_queue_no_old_jobs() -> None:
+    """An upgrade from a version whose default was `latest` is such a change."""
+
+    async def scenario(world: World) -> None:
+        assert await world.join() is NONE
+        await world.move()
+        world.configure(share_auto_offset_reset="earliest", is_share_start_chosen=False)
+        assert (await world.load()).snapshot == Snapshot(100)
+
+    run(scenario)
 
 
 def test_a_later_setting_skips_no_record() -> None:
