@@ -354,7 +354,8 @@ def test_a_worker_warns_once_that_a_queue_without_a_setup_drops_failed_jobs(
     klamm: Kit, caplog: pytest.LogCaptureFixture, outcome: Any
 ) -> None:
     mails = klamm.topic("mails")
-    keep_kafkas_defaults()
+    with Admin() as admin:  # a worker does not set up a group that has a position
+        admin.alter_share_group_offsets("mailers", {("mails", 0): 0})
     with worker() as queue:
         mails.seed(["good", "bad", "worse"])
         next_job(queue).accept().get()
