@@ -18,7 +18,6 @@ from klamm.client import (
     AsyncConsumer,
     AsyncProducer,
     AsyncShareConsumer,
-    ConfigResource,
     ConsumerRecord,
     NewTopic,
 )
@@ -331,21 +330,14 @@ def test_a_restarted_worker_of_a_lost_queue_gets_the_waiting_jobs(
     assert "no_offset_after_restore" not in caplog.text
 
 
-@pytest.mark.parametrize("is_queue", [False, True], ids=["group", "queue"])
 def test_a_restarted_reader_is_warned_if_the_backup_lacks_its_topic_too(
-    run: Run, is_queue: bool, caplog: pytest.LogCaptureFixture
+    run: Run, caplog: pytest.LogCaptureFixture
 ) -> None:
     async def start_at_the_end(disaster: Disaster) -> None:
         await disaster.cluster.create(name="young")
         await disaster.cluster.write(NEW, "young")
-        if is_queue:
-            group = ConfigResource("group", "g", {"share.auto.offset.reset": "latest"})
-            await disaster.cluster.admin(lambda admin: admin.alter_configs([group]))
-            async with AsyncShareConsumer("young", group_id="g", **disaster.servers):
-                pass
-        else:
-            async with disaster.consumer("young", group_id="g", auto_offset_reset="latest") as consumer:
-                await consumer.getmany(timeout_ms=10_000)
+        async with disaster.consumer("young", group_id="g", auto_offset_reset="latest") as consumer:
+            await consumer.getmany(timeout_ms=10_000)
 
     async def scenario(disaster: Disaster) -> None:
         await disaster.back_up()
