@@ -8,9 +8,10 @@ from dataclasses import dataclass
 from typing import Any
 
 import pytest
-from harness.fake_broker import FakeCluster
+from harness.fake_broker import FakeCluster, StoredBatch
 from harness.fake_orders import cluster_with_orders, fill, offsets
 from harness.waiting import wait_for
+from klamm.broker.delays.ladder import batch_of, body_of
 from klamm.client import (
     BadRecordError,
     ConsumerRecord,
@@ -25,6 +26,7 @@ from klamm.client import (
 )
 from klamm.client.consumer import _open_consumers
 from klamm.client.network.loop_thread import loop_thread
+from klamm.proto.records.batch import RETRY_FLAG, set_offset_and_epoch
 
 pytestmark = pytest.mark.job("slow")
 
@@ -98,6 +100,18 @@ def test_a_range_of_time_has_all_its_records_and_decodes_no_others(read_all: Rea
     assert [record.value for record in read_all(offset="-2:-1", value_type=Order)] == [Order("milk")]
     with pytest.raises(BadRecordError, match="offset 1 of orders-0"):
         read_all(value_type=Order)
+
+
+def test_the_retries_of_a_queue_are_left_out(cluster: FakeCluster, read_all: ReadAll) -> None:
+    partition = cluster.partition("orders", 0)
+    for offset in (1, 3):
+        fill(cluster, 0, 1)
+        retry = bytearray(batch_of([body_of(0, None, b"job", [])], 1, RETRY_FLAG))
+        set_offset_and_epoch(retry, offset, 0)
+        partition.batches.append(StoredBatch(offset, offset + 1, 0, 1, bytes(retry)))
+        partition.end_offset += 1
+    assert offsets(read_all()) == [0, 2]
+    assert offsets(read_all(offset="-1")) == [2]
 
 
 def test_a_start_that_was_deleted_is_an_error(cluster: FakeCluster, read_all: ReadAll) -> None:
