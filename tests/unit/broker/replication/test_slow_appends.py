@@ -126,3 +126,28 @@ def test_once_a_stop_has_begun_nothing_is_appended_at_once_behind_what_was_refus
         assert slow.any and all(name in slow for name in names)
 
     asyncio.run(main())
+
+
+class ReadyDesk(Desk):
+    def append_one(self, request, acks, prepared, guard=None):
+        self.appended.append(request.partition)
+        return ProduceOutcome(ErrorCode.NONE), None, None
+
+
+@pytest.mark.parametrize("stops", [False, True])
+def test_the_many_batches_of_one_request_do_not_fill_one_iteration_of_the_event_loop(stops):
+    async def main():
+        desk = ReadyDesk()
+        appends = SlowAppends(desk)
+        slow = [(number, PartitionProduce("t", UUID(int=1), number, None, BATCH)) for number in range(100)]
+        future = appends.add(slow, [UNDECIDED] * 100, [], 1, 1_000)
+        await asyncio.sleep(0)
+        assert 0 < len(desk.appended) < 50
+        if stops:
+            await appends.shutdown()
+        errors = [outcome.error for outcome in await future]
+        refused = 100 - len(desk.appended)
+        assert errors == [ErrorCode.NONE] * len(desk.appended) + [ErrorCode.NOT_LEADER_OR_FOLLOWER] * refused
+        assert bool(refused) == stops
+
+    asyncio.run(main())
