@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import re
-from typing import Annotated
+import sys
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from ..client.operations.record_range import END, Position
-from ..client.operations.trim import check_trimmable, plan_trim, trim
+from ..client.operations.trim import Trim, check_trimmable, groups_stopped_by, plan_trim, trim
 from ..client.operations.wording import count_of
+from ..proto.errors import KafkaError
 from .arguments import Topic, now_ms, parse_time
 from .terminal.output import (
     BootstrapServers,
@@ -24,6 +27,9 @@ from .terminal.output import (
     say,
     suggesting,
 )
+
+if TYPE_CHECKING:
+    from ..client.admin import Admin
 
 
 @client_errors()
@@ -55,7 +61,8 @@ def trim_topic(
     """Delete the oldest records of a topic.
 
     The topic, its settings and the offsets of the other records stay. This cannot be undone. A topic whose
-    cleanup.policy is only compact cannot be trimmed.
+    cleanup.policy is only compact cannot be trimmed. The command names the consumer groups that have not read the
+    records yet.
     """
     before = _position(offset, timestamp)
     with connected_admin(bootstrap_servers) as admin, suggesting([topic], admin.list_topics):
@@ -67,15 +74,32 @@ def trim_topic(
         if not as_json:
             rows = [(*trim[1:-1], trim.offset_count) for trim in plan]
             print_table(("partition", "old start", "new start", "end", "offsets to delete"), rows)
+        groups = _warn_of_stopped_groups(admin, plan)
         if count and not dry_run:
             confirm(f"Delete {what}", bootstrap_servers, yes=yes)
             trim(admin, plan)
     if as_json:
-        print_json({"executed": not dry_run, "partitions": [trim._asdict() for trim in plan]})
+        print_json({"executed": not dry_run, "partitions": [trim._asdict() for trim in plan], "stopped_groups": groups})
     elif count:
         say(f"{'Would delete' if dry_run else 'Deleted'} {what} on {cluster_at(bootstrap_servers)}.")
     else:
         say(f"There is nothing to delete in topic {topic} on {cluster_at(bootstrap_servers)}.")
+
+
+def _warn_of_stopped_groups(admin: Admin, plan: Sequence[Trim]) -> list[str] | None:
+    """Names the groups that would lose records, and returns them. Returns None if they cannot be found out."""
+    try:
+        groups = groups_stopped_by(admin, plan)
+    except KafkaError as error:  # a trim may be what frees the coordinator's disk
+        say(f"Cannot tell which groups have not read these records: {error}", sys.stderr)
+        return None
+    if groups:
+        say(
+            f"This stops {count_of(len(groups), 'group')} with unread records: {', '.join(groups)}. The SDK's "
+            "consumers raise an error until you reset the offsets, unless they set auto_offset_reset.",
+            sys.stderr,
+        )
+    return groups
 
 
 def _position(offset: str | None, timestamp: str | None) -> Position:

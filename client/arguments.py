@@ -1,4 +1,4 @@
-"""The keyword arguments of producers, consumers and admin clients, with kafka-python's names and defaults.
+"""The keyword arguments of producers, consumers and admin clients, with kafka-python's names.
 
 Each is declared here with its type, its default and its check. Editors and type checkers read the types; `config.py`
 applies defaults and checks when a client is created, and has the rules that concern several arguments.
@@ -156,7 +156,9 @@ class _ReaderArguments(_RecordClientArguments[V, K], total=False):
     default_api_timeout_ms: Annotated[int, _integer(60_000, least=1)]
     """The timeout of calls that pass no `timeout_ms`."""
     consumer_timeout_ms: Annotated[float, Argument(float("inf"), _check_duration)]
-    """Iteration ends if there is no record for this long."""
+    """Iteration ends when there has been nothing left to read for this long. An outage or a rebalance does not count.
+    If you set it, iteration raises an error when the brokers have not responded for `default_api_timeout_ms`.
+    """
 
 
 class ConsumerArguments(_ReaderArguments[V, K], total=False):
@@ -185,9 +187,9 @@ class ConsumerArguments(_ReaderArguments[V, K], total=False):
         AssignorChoice | Iterable[AssignorChoice], Argument(("range", "roundrobin"))
     ]
     """How the group may assign partitions, the preferred way first."""
-    auto_offset_reset: Annotated[OffsetReset, _one_of("latest", OffsetReset)]
-    """Where to start without a valid offset. "none" raises an error instead. Unless you pass this argument, a new
-    group logs a warning if it skips records.
+    auto_offset_reset: Annotated[OffsetReset | None, _optional(_one_of(None, OffsetReset))]
+    """Where to start without a valid offset. "none" raises an error instead. None: a group begins at the oldest record,
+    and raises an error if records were deleted before it read them. A consumer without a group begins at the end.
     """
     isolation_level: Annotated[IsolationLevel, _one_of("read_committed", IsolationLevel)]
     """With "read_committed", a consumer skips aborted transactions and waits for open ones to end."""
@@ -196,7 +198,7 @@ class ConsumerArguments(_ReaderArguments[V, K], total=False):
     fetch_min_bytes: Annotated[int, _integer(1)]
     """A broker waits until it has this many bytes, or until `fetch_max_wait_ms` is over."""
     fetch_max_wait_ms: Annotated[int, _integer(500)]
-    """How long a broker waits for `fetch_min_bytes`."""
+    """How long a broker waits for `fetch_min_bytes`. A shorter `consumer_timeout_ms` lowers it, down to 100."""
     fetch_max_bytes: Annotated[int, _integer(52_428_800, least=1)]
     """The largest response in bytes, and roughly how much the consumer keeps in memory. The consumer starts with
     256 KiB, and then asks for no more than the network carries in a few seconds.

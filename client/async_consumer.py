@@ -24,6 +24,7 @@ from .consume.fetched_records import Only, Polled
 from .consume.group.offset_messages import checked_partition
 from .consume.group.offsets import CommitCallback
 from .consume.group.rebalance import Steps
+from .consume.loop_timeout import LoopTimeout
 from .consume.subscription import Subscription
 from .consumer_record import K, V
 from .producer import AsyncProducer
@@ -50,7 +51,7 @@ class AsyncConsumer(ConsumerBase, Generic[V, K]):
         from klamm.client import AsyncConsumer
 
         async def main():
-            async with AsyncConsumer("orders", auto_offset_reset="earliest") as consumer:
+            async with AsyncConsumer("orders", group_id="packing") as consumer:
                 record = await consumer.getone()
                 print(record.key, record.value)
 
@@ -119,7 +120,8 @@ class AsyncConsumer(ConsumerBase, Generic[V, K]):
         :param max_records: the most records to return, from all partitions together. The default is `max_poll_records`.
         :return: a dict with a list of records for each partition, in order. It is empty if none came in time.
         :raises BadRecordError: the next record cannot be deserialized
-        :raises OffsetOutOfRangeError: the position is not in the log, and `auto_offset_reset` is "none"
+        :raises OffsetOutOfRangeError: records were deleted before the group read them, and `auto_offset_reset` is not
+            set; or the position is not in the log, and it is "none"
         :raises NoOffsetForPartitionError: a partition has no committed offset, and `auto_offset_reset` is "none"
         :raises CorruptRecordError: a batch is damaged; the message gives partition and offset
         :raises SaslAuthenticationFailedError: the login is refused, for example because the user was removed
@@ -164,12 +166,11 @@ class AsyncConsumer(ConsumerBase, Generic[V, K]):
     async def _next_record(self, task: _Task, only: Only, *, is_loop: bool) -> ConsumerRecord[V, K]:
         core = self._core or self._of_core()
         deserializer = core.deserializer
-        timeout_ms = self._config.consumer_timeout_ms if is_loop else math.inf
         while not core.is_closing:
             caller = core.callers.for_read(task or asyncio.current_task())
             raw = caller.loop.peek()
             if raw is None or (only and (raw.topic, raw.partition) not in only):
-                raw = await self._read(caller, partial(_peek, core, caller, only), only, timeout_ms)
+                raw = await self._wait_for_record(core, caller, only, is_loop=is_loop)
             if raw is None:
                 break
             if deserializer is None:
@@ -181,6 +182,17 @@ class AsyncConsumer(ConsumerBase, Generic[V, K]):
             if caller.loop.advance(raw):
                 return record
         raise StopAsyncIteration if is_loop else ConsumerStoppedError(core.closed_reason)
+
+    async def _wait_for_record(
+        self, core: ConsumerCore, caller: Caller, only: Only, *, is_loop: bool
+    ) -> ConsumerRecord | None:
+        """Returns the next record without moving the position, or None if the loop ends or the consumer closes."""
+        peek = partial(_peek, core, caller, only)
+        timeout = LoopTimeout(core)
+        while True:
+            record = await self._read(caller, peek, only, timeout.wait_ms if is_loop else math.inf)
+            if record is not None or core.is_closing or timeout.has_expired():
+                return record
 
     async def _take(
         self,

@@ -4,7 +4,7 @@ With a `group_id`, a consumer shares the partitions of its topics with the other
 offsets. Without one, it reads all partitions of its topics, or those chosen with `assign`, and only keeps its positions
 in memory.
 
-    with Consumer("orders", group_id="billing", auto_offset_reset="earliest") as consumer:
+    with Consumer("orders", group_id="billing") as consumer:
         for record in consumer:
             print(record.partition, record.offset, record.value)
 """
@@ -36,6 +36,7 @@ from .consume.fetched_records import Polled
 from .consume.group.consumer_group import ConsumerGroup
 from .consume.group.offsets import CommitCallback
 from .consume.group.rebalance import OnLoop, Steps
+from .consume.loop_timeout import LoopTimeout
 from .consume.record_loop import RecordIterator
 from .consume.subscription import Subscription
 from .consumer_record import K, V
@@ -58,18 +59,14 @@ class Consumer(ConsumerBase, Generic[V, K]):
     """Reads records. Only one thread may use it at a time. The arguments are kafka-python's; `ConsumerArguments`
     has their defaults.
 
-    `Consumer("topic")` reads all partitions of the topic. Iteration never ends unless `consumer_timeout_ms` is set.
+    With a `group_id`, it begins at the group's committed offsets, or else at the oldest record. Without one, it follows
+    the end of all partitions. Iteration never ends unless `consumer_timeout_ms` is set.
 
     Example:
 
         from klamm.client import Consumer
 
-        with Consumer(
-            "orders",
-            group_id="shipping",
-            auto_offset_reset="earliest",
-            consumer_timeout_ms=5000,
-        ) as consumer:
+        with Consumer("orders", group_id="shipping", consumer_timeout_ms=5000) as consumer:
             for record in consumer:
                 print(record.key, record.value)
     """
@@ -117,7 +114,8 @@ class Consumer(ConsumerBase, Generic[V, K]):
         :param max_records: the most records to return, from all partitions together. The default is `max_poll_records`.
         :return: a dict with a list of records for each partition, in order. It is empty if none came in time.
         :raises BadRecordError: the next record cannot be deserialized
-        :raises OffsetOutOfRangeError: the position is not in the log, and `auto_offset_reset` is "none"
+        :raises OffsetOutOfRangeError: records were deleted before the group read them, and `auto_offset_reset` is not
+            set; or the position is not in the log, and it is "none"
         :raises NoOffsetForPartitionError: a partition has no committed offset, and `auto_offset_reset` is "none"
         :raises CorruptRecordError: a batch is damaged; the message gives partition and offset
         :raises SaslAuthenticationFailedError: the login is refused, for example because the user was removed
@@ -146,7 +144,7 @@ class Consumer(ConsumerBase, Generic[V, K]):
 
             from klamm.client import Consumer, Producer
 
-            orders = Consumer("orders", group_id="invoicing", auto_offset_reset="earliest")
+            orders = Consumer("orders", group_id="invoicing")
             invoices = Producer(transactional_id="invoicing-1")
 
             def bill(record):
@@ -196,7 +194,7 @@ class Consumer(ConsumerBase, Generic[V, K]):
                 print("storing", len(records), "orders")
                 orders.wakeup()  # a real service goes on until it gets a signal
 
-            with Consumer("orders", group_id="archive", auto_offset_reset="earliest") as orders:
+            with Consumer("orders", group_id="archive") as orders:
                 orders.run_batches(store, max_records=1000)
 
         :param handler: does the work for a list. After a `RetriableError`, it is called with these records again. After
@@ -390,7 +388,12 @@ class Consumer(ConsumerBase, Generic[V, K]):
             if self._core.is_closing:
                 return None
             raise  # the process was forked
-        return self._read(core, partial(core.fetched.peek, self._caller), self._config.consumer_timeout_ms)
+        peek = partial(core.fetched.peek, self._caller)
+        timeout = LoopTimeout(core)
+        while True:
+            record = self._read(core, peek, timeout.wait_ms)
+            if record is not None or core.is_closing or timeout.has_expired():
+                return record
 
     def seek_to_beginning(self, *partitions: Partition) -> None:
         """Continues at the earliest offset of these partitions.

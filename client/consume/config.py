@@ -21,6 +21,7 @@ from ..strategies.sticky_assignor import CooperativeStickyAssignor, StickyPartit
 _FETCH_SIZE_MAX: Final = 15 * 1024 * 1024
 """The most that a consumer asks for. A response can exceed this by one batch, and must still fit into a gRPC message.
 """
+_LOOP_FETCH_WAIT_MS_MIN: Final = 100
 ASSIGNORS: Final[dict[str, type[Assignor]]] = {
     assignor.name: assignor
     for assignor in (
@@ -39,7 +40,8 @@ class ConsumerConfig(CommonConfig):
     kind: ClassVar[str] = "consumer"
 
     auto_offset_reset: str
-    has_chosen_offset_reset: bool
+    stops_at_deleted_records: bool
+    """True for a group without `auto_offset_reset`, which neither skips records nor reads a topic again."""
     deserializer: RecordDeserializer | None
     max_poll_records: int
     fetch_min_bytes: int
@@ -76,8 +78,15 @@ def consumer_config(arguments: Mapping[str, Any]) -> ConsumerConfig:
     _check_group(values)
     for name in ("fetch_max_bytes", "max_partition_fetch_bytes"):
         values[name] = min(values[name], _FETCH_SIZE_MAX)
+    # A loop ends only after an empty response, which must not take much longer than its timeout.
+    loop_wait_ms = max(values["consumer_timeout_ms"], _LOOP_FETCH_WAIT_MS_MIN)
+    values["fetch_max_wait_ms"] = int(min(values["fetch_max_wait_ms"], loop_wait_ms))
+    has_group = values["group_id"] is not None
+    values["stops_at_deleted_records"] = has_group and values["auto_offset_reset"] is None
+    if values["auto_offset_reset"] is None:
+        values["auto_offset_reset"] = "earliest" if has_group else "latest"
     deserializer = pop_deserializer(values)
-    return ConsumerConfig(**values, deserializer=deserializer, has_chosen_offset_reset="auto_offset_reset" in arguments)
+    return ConsumerConfig(**values, deserializer=deserializer)
 
 
 def _check_group(values: dict[str, Any]) -> None:

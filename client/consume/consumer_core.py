@@ -123,6 +123,21 @@ class ConsumerCore:
         return subscription.pattern is None and subscription.topics == {topic for topic, _ in list(self.positions)}
 
     @property
+    def is_joining(self) -> bool:
+        """True while the partitions of a subscription are unknown, or a rebalance may change them."""
+        if self.group is not None and self.subscription.is_automatic and not self.group.is_stable:
+            return True
+        return not self.has_assignment
+
+    def is_missing(self, partition: TopicPartition) -> bool:
+        """Returns True if the brokers have said that this partition, or its topic, does not exist."""
+        cache = self.cluster.cache
+        topic = cache.topic(partition.topic)
+        if topic is None:
+            return cache.topic_errors.get(partition.topic) is ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+        return partition.partition >= len(topic.partitions)
+
+    @property
     def has_positions(self) -> bool:
         """False while the consumer looks up where to begin in one of its partitions."""
         positions = list(self.positions.values())
@@ -517,7 +532,6 @@ class ConsumerCore:
         await end_tasks(self._looking, self._starting)
         if self.group is not None:
             await self.group.close()
-        await self._start_offsets.close()
         await self.fetcher.close()
         await self.cluster.close()
         self._on_data()

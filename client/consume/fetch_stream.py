@@ -100,6 +100,7 @@ class FetchStream:
         self._request_due = asyncio.Event()
         self._waits_since_ms = cluster.clock.monotonic_ms()
         self.answered_at_ms = 0  # the wall time of the last response
+        self._answered_at_monotonic_ms = 0
         self.task = asyncio.create_task(self._run())
 
     def want(self, position: PartitionPosition, request: PartitionFetchRequest) -> None:
@@ -129,6 +130,15 @@ class FetchStream:
         """Returns how long the stream has waited for a login, a part of a response or its end; 0 if it is idle."""
         return now_ms - self._waits_since_ms if self._unanswered or not self._is_open else 0
 
+    def found_nothing_at_ms(self, position: PartitionPosition) -> int | None:
+        """Returns the monotonic time at which the broker last had no records for a position, or None if it has not
+        responded since the position moved.
+        """
+        known = self._known.get(position.topic_partition)
+        if known is None or known.position is not position or not known.is_current:
+            return None
+        return self._answered_at_monotonic_ms
+
     def was_refused(self, error: KafkaError) -> bool:
         """Returns True if the error that has ended this stream would end a new one too.
 
@@ -146,6 +156,7 @@ class FetchStream:
             else:
                 self._known[partition] = change
         self._has_found_nothing = True
+        self._answered_at_monotonic_ms = self._cluster.clock.monotonic_ms()
         results = []
         for result in response.partitions:
             partition = TopicPartition(result.topic, result.partition)

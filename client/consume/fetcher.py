@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import shlex
 from collections.abc import Callable, Collection
 from operator import attrgetter
 from typing import Final
@@ -96,6 +97,23 @@ class Fetcher:
         if not self._pump_due and not self.closed:
             self._pump_due = True
             self._loop.call_soon(self._pump)
+
+    def want_metadata(self) -> None:
+        """Requests new metadata. It can be called from any thread."""
+        self._loop.call_soon_threadsafe(self._metadata.want)
+
+    def ends_confirmed_at_ms(self, positions: Collection[PartitionPosition]) -> int | None:
+        """Returns the time of the oldest of the last responses for these positions, or None unless they show that all
+        are at their ends. The caller holds the lock.
+        """
+        times_ms = []
+        for position in positions:
+            stream = None if position.fetching is None else self._streams.get(position.fetching)
+            time_ms = stream.found_nothing_at_ms(position) if stream is not None and position.is_at_end else None
+            if time_ms is None:
+                return None
+            times_ms.append(time_ms)
+        return min(times_ms, default=None)
 
     async def close(self) -> None:
         """Cancels all requests."""
@@ -319,17 +337,12 @@ class Fetcher:
         where = f"{position.topic_partition} at offset {position.fetch_offset}"
         logger.info("fetch_refused partition=%s offset=%s error=%s", *position.topic_partition, code.name)
         if code is ErrorCode.OFFSET_OUT_OF_RANGE:
-            reset = _RESETS.get(self._config.auto_offset_reset)
-            if reset is None:
+            if self._config.auto_offset_reset == "none":
                 position.error = OffsetOutOfRangeError(f"{where}: {code.message}, and auto_offset_reset is 'none'")
+            elif self._config.stops_at_deleted_records:
+                self._out_of_range_by_default(position, response)
             else:
-                logger.warning(
-                    "offset_out_of_range partition=%s offset=%s reset=%s",
-                    position.topic_partition,
-                    position.fetch_offset,
-                    self._config.auto_offset_reset,
-                )
-                position.out_of_range(reset)
+                _reset_out_of_range(position, self._config.auto_offset_reset)
         elif code is ErrorCode.CORRUPT_MESSAGE:
             # Producers may retry this error. For a consumer it lasts until an operator acts, so a silent retry would
             # look like a hang.
@@ -346,6 +359,31 @@ class Fetcher:
                 self._metadata.want()
         else:
             position.error = error_for(code, f"{where}: {response.error_message or code.message}")
+
+    def _out_of_range_by_default(self, position: PartitionPosition, response: PartitionFetchResponse) -> None:
+        """Handles a position outside of the log for a group that has not chosen an `auto_offset_reset`."""
+        offset = position.fetch_offset
+        start_offset = response.log_start_offset
+        assert offset is not None
+        if offset > max(response.high_watermark, start_offset):
+            _reset_out_of_range(position, "latest")
+        elif offset >= start_offset:
+            # The log has the offset, but no longer knows the leader epoch of the record before it.
+            position.last_fetched_epoch = None
+            position.retry_at_ms = self._clock.monotonic_ms() + self._config.retry_backoff_ms
+        elif position.is_untouched:
+            position.seek(None, reset=EARLIEST)
+        else:
+            position.error = self._deleted_records_error(position.topic_partition, offset, start_offset)
+
+    def _deleted_records_error(self, partition: TopicPartition, offset: int, start_offset: int) -> KafkaError:
+        group_id = str(self._config.group_id)
+        # This moves only offsets that are outside of their logs. --to-earliest would replay the other partitions.
+        command = ["klamm", "groups", "reset-offsets", group_id, "--all-topics", "--to-current", "--execute"]
+        return OffsetOutOfRangeError(
+            f"offsets {offset} to {start_offset - 1} of {partition} were deleted before group {group_id!r} read them. "
+            f"To continue without them, stop the group's consumers and run: {shlex.join(command)}"
+        )
 
     def _truncated(self, position: PartitionPosition, response: PartitionFetchResponse) -> None:
         end_offset = response.diverging_epoch_end_offset
@@ -435,3 +473,10 @@ class Fetcher:
                 self._on_ended(stream, RequestTimedOutError("nothing arrived in time; the broker or the network hangs"))
         self._metadata.want_if_old(self._config.metadata_max_age_ms, stalled=stalled)
         self.wake_here()
+
+
+def _reset_out_of_range(position: PartitionPosition, reset: str) -> None:
+    logger.warning(
+        "offset_out_of_range partition=%s offset=%s reset=%s", position.topic_partition, position.fetch_offset, reset
+    )
+    position.out_of_range(_RESETS[reset])

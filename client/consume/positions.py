@@ -19,7 +19,7 @@ from ...proto.errors import CorruptRecordError, KafkaError, OffsetOutOfRangeErro
 from ...proto.identifiers import TopicPartition
 from ...proto.records.aborted_batches import AbortedBatches
 from ...proto.records.batch import CONTROL_FLAG, RETRY_FLAG, RecordBatchHeader, batches
-from ..structs import ConsumerRecord
+from ..structs import EARLIEST, ConsumerRecord
 from .origin import Origin
 
 _CHUNKS_MAX: Final = 2
@@ -61,7 +61,7 @@ class Checkpoint(NamedTuple):
 class Chunk:
     """The data of one fetch for one partition."""
 
-    __slots__ = ("aborted", "batches", "data", "size_bytes", "start_offset")
+    __slots__ = ("aborted", "batches", "data", "opened_at", "size_bytes", "start_offset")
 
     def __init__(self, data: bytes, start_offset: int, aborted: Sequence[tuple[int, int]]) -> None:
         self.data = data
@@ -69,6 +69,7 @@ class Chunk:
         self.size_bytes = len(data)
         self.start_offset = start_offset
         self.batches = batches(data)
+        self.opened_at = 0  # where in `data` the last batch that was opened begins
 
 
 class PartitionPosition:
@@ -84,6 +85,7 @@ class PartitionPosition:
         # Where reading continues after an aborted transaction: at the last committed offset, or where it began after an
         # assignment or a seek.
         self.checkpoint: Checkpoint | None = None
+        self.began_at: int | None = None  # the log's start, if reading began there and nothing was committed since
         self.committed_offset = 0  # the last commit of this consumer since its last seek
         # True if the partition starts at the group's committed offset, which is not known yet
         self.awaits_committed = False
@@ -155,6 +157,7 @@ class PartitionPosition:
             self.origin = None
             self._needs_seek = False
         self.committed_offset = 0
+        self.began_at = None
         self._move(offset, reset, checkpoint)
         self.topic_id = topic_id
 
@@ -297,8 +300,40 @@ class PartitionPosition:
         """True if all fetched records have been returned, and more data should be fetched."""
         return self.wants_data and not self._chunks and not self.is_held
 
+    @property
+    def is_at_end(self) -> bool:
+        """True if everything that the last fetch knew of has been returned."""
+        if self.fetch_offset is None or self.end_offset is None:
+            return False
+        return self.fetch_offset >= self.end_offset and not self.has_data
+
+    @property
+    def is_untouched(self) -> bool:
+        """True if reading began at the log's start, and nothing has been returned or committed since."""
+        return self.began_at is not None and self.position == self.began_at
+
+    def past_markers(self) -> Checkpoint:
+        """Returns the offset to commit: `position`, or a later one if no record for the program lies between them.
+
+        Otherwise a group would keep a lag, and would seem to have missed a record once the marker is deleted.
+        """
+        assert self.position is not None
+        for record in self.held[-1:]:  # a loop may take it at any moment, without the lock
+            is_same_epoch = record.offset == self.position or record.leader_epoch == self.position_epoch
+            return Checkpoint(record.offset, self.position_epoch if is_same_epoch else None)
+        place = self._after_held or Checkpoint(self.position, self.position_epoch)
+        for chunk in self._chunks:
+            for _, header in batches(chunk.data, chunk.opened_at):
+                if header.next_offset <= place.offset:
+                    continue
+                if not header.attributes & self._skipped_flags:
+                    return place
+                place = Checkpoint(header.next_offset, _known_epoch(header))
+        return place
+
     def reset_to(self, offset: int) -> None:
         """Sets the offset that `reset` was resolved to. Buffered records are still returned first."""
+        self.began_at = offset if self.reset == EARLIEST else None
         self.reset = None
         self.fetch_offset = offset
         self.last_fetched_epoch = None
@@ -392,6 +427,7 @@ class PartitionPosition:
                 except reader.errors as error:
                     self._damaged(header, str(error))
                     break
+                chunk.opened_at = position
                 return OpenBatch(self.topic_partition, header, _known_epoch(header), records)
             else:
                 self._chunks.popleft()

@@ -20,7 +20,6 @@ from .config import ConsumerConfig
 from .offset_lookup import look_up_offsets
 from .origin import Origin
 from .positions import PartitionPosition
-from .skipped_records import SkippedRecords
 from .subscription import Subscription
 
 logger = logging.getLogger(__name__)
@@ -45,11 +44,6 @@ class StartOffsets:
         self._topics: dict[str, _TopicAtStart] = {}
         self._is_complete = False  # True if a topic that is not in `_topics` was created after the subscription
         self._warned_topics: set[str] = set()
-        self._skipped = SkippedRecords(config, cluster)
-
-    async def close(self) -> None:
-        """Cancels the work in the background."""
-        await self._skipped.close()
 
     def start(self, position: PartitionPosition) -> None:
         """Moves a position to where `auto_offset_reset` says.
@@ -77,9 +71,6 @@ class StartOffsets:
         else:
             position.seek(None, reset=LATEST)
             self._warn_of_restore(partition, self._origin_of(partition.topic))
-        exists = self._cluster.cache.topic(partition.topic) is not None
-        if exists and self._config.group_id is not None and partition.topic not in self._warned_topics:
-            self._skipped.note(partition, end_offset)
 
     def change(self, subscription: Subscription) -> None:
         """Sets a new subscription, and forgets the topics that it does not have."""

@@ -6,11 +6,15 @@ The plan has exact offsets. Records that are written after it was made are never
 from __future__ import annotations
 
 from collections.abc import Sequence, Set
+from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple
 from uuid import UUID
 
+from ...proto.copy_notes import NOTES
+from ...proto.dead_letter_headers import PROGRESS_PREFIX
 from ...proto.errors import (
     ErrorCode,
+    GroupAuthorizationFailedError,
     LeaderNotAvailableError,
     OffsetOutOfRangeError,
     TopicAuthorizationFailedError,
@@ -19,7 +23,7 @@ from ...proto.errors import (
 )
 from ...proto.identifiers import TopicPartition
 from ..structs import EARLIEST, LATEST, ConfigResource, ConfigResourceType
-from .offset_reset import OffsetReset
+from .offset_reset import SHARE, OffsetReset
 from .offsets import offsets_by_time
 from .partitions import name_of, select_partitions
 from .record_range import Position
@@ -73,6 +77,29 @@ def plan_trim(admin: Admin, topic: str, partitions: Set[int], before: Position) 
             )
         plan.append(Trim(name.topic, name.partition, start, new_start, end, info.topic_id))
     return plan
+
+
+def groups_stopped_by(admin: Admin, plan: Sequence[Trim]) -> list[str]:
+    """Returns the consumer groups whose committed offsets would be below the new start of a partition.
+
+    Groups that this user may not describe are left out.
+
+    :raises KafkaError: a coordinator does not respond
+    """
+    new_starts = {
+        TopicPartition(step.topic, step.partition): step.new_start_offset for step in plan if step.offset_count
+    }
+    if not new_starts:
+        return []
+    stopped = []
+    for group in admin.list_consumer_groups(complete=True):
+        if group.type == SHARE or group.group_id.startswith((NOTES, PROGRESS_PREFIX)):
+            continue  # queues go on at the new start, and Klamm's tools only keep notes in their offsets
+        with suppress(GroupAuthorizationFailedError):
+            committed = admin.list_consumer_group_offsets(group.group_id, list(new_starts))
+            if any(entry.offset < new_starts[partition] for partition, entry in committed.items()):
+                stopped.append(group.group_id)
+    return stopped
 
 
 def check_trimmable(admin: Admin, topic: str) -> None:

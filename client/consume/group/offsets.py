@@ -121,7 +121,7 @@ class GroupOffsets:
         """
         with self._lock:
             return {
-                topic_partition: ConsumedOffset.of(position)
+                topic_partition: ConsumedOffset.at(position, *position.past_markers())
                 for topic_partition, position in self._positions.items()
                 if position.position is not None and (partitions is None or topic_partition in partitions)
             }
@@ -180,6 +180,7 @@ class GroupOffsets:
                 position = self._positions.get(topic_partition)
                 if position is not None:
                     position.checkpoint = Checkpoint(entry.offset, entry.leader_epoch)
+                    position.began_at = None
                     if entry.offset <= (position.position or 0):  # or the program has gone back since
                         position.committed_offset = entry.offset
 

@@ -359,6 +359,15 @@ def test_a_deletion_asks_on_a_terminal_and_names_the_cluster(
     assert (unasked.stdout, unasked.stderr) == (f"Deleted topic orders {where}.\n", "")
 
 
+def test_trim_names_the_groups_that_it_would_stop(cluster: FakeCluster) -> None:
+    klamm("produce", "orders", "-p", "1", cluster=cluster, stdin=b"a\nb\nc\n")
+    for group, offset in (("behind", "1"), ("ahead", "2"), ("klamm-sent-back.mails", "0")):
+        klamm("groups", "reset-offsets", group, "-t", "orders:1", "--to-offset", offset, "--execute", cluster=cluster)
+    shown = klamm("topics", "trim", "orders", "-o", "2", "-p", "1", "--dry-run", "--json", cluster=cluster)
+    assert "This stops 1 group with unread records: behind." in shown.stderr
+    assert json.loads(shown.stdout)["stopped_groups"] == ["behind"]
+
+
 def test_trim_shows_what_would_go_and_asks(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     klamm("produce", "orders", "-p", "1", cluster=cluster, stdin=b"a\nb\nc\n")
     monkeypatch.setattr(output, "is_interactive", lambda: True)
