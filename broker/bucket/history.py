@@ -76,7 +76,10 @@ class History:
 
     @property
     def is_adopted(self) -> bool:
-        """False after `klamm recover`, until a leader has looked for objects that the recovered metadata lack."""
+        """False after `klamm recover`, until a leader has looked for objects that the recovered metadata lack.
+
+        Those may have replaced the listed ones, so a missing object does not count as damage before that.
+        """
         return self._record().recovery_offset == self._recovery_offset()
 
     @property
@@ -110,10 +113,11 @@ class History:
         self._retry_ms = self._clock.monotonic_ms() + RETRY_MS
 
     async def _load(self) -> None:
+        is_adopted = self.is_adopted
         try:
             self._take(await ObjectList.load(self._store, self._record(), self._list))
         except BucketError as error:
-            self._load_failed(error)
+            self._load_failed(error if is_adopted else BucketError(str(error)))  # which is no damage
         finally:
             self.loading = None
         if self._awaited is not None:
@@ -216,7 +220,7 @@ class History:
         """Records whether a block is damaged, after its download has ended."""
         if error is None:
             self.damaged.pop(block, None)
-        elif isinstance(error, UnreadableObjectError) and block not in self.damaged:
+        elif isinstance(error, UnreadableObjectError) and block not in self.damaged and self.is_adopted:
             listed = self.known_list
             if len(self.damaged) < _DAMAGED_MAX and (listed is None or listed.has(block)):
                 logger.error("object_unreadable error=%s", error)

@@ -6,6 +6,8 @@ import asyncio
 from random import Random
 
 import pytest
+from klamm.broker.bucket.objects import Name
+from klamm.broker.bucket.store import BucketError
 from klamm.proto.errors import PolicyViolationError
 from klamm.proto.problems_pb2 import ProblemKind
 from simulator.damage.lost_quorum import folder_copies, recover_from_brokers, start_from_copies
@@ -116,5 +118,34 @@ def test_a_running_broker_deletes_nothing_once_it_lists_an_unknown_restore_point
         await asyncio.sleep(15)
         assert cluster.problems(ProblemKind.BUCKET_AHEAD)
         assert cluster.bucket.calls["delete"] == delete_count
+
+    run(scenario, retention_ms=1_000)
+
+
+@pytest.mark.rules("B11")
+@pytest.mark.job("recovery")
+def test_objects_that_the_lost_history_has_merged_are_not_reported_as_lost(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The recovered metadata list them until the leader has found the merged object."""
+    monkeypatch.setattr("klamm.broker.tiering.tiering._SCRUB_MS", 1_000)
+
+    async def scenario(cluster: Cluster) -> None:
+        def refuse_listing(kind: str, key: str) -> None:
+            if kind == "list" and "/logs/" in key:
+                raise BucketError("slow down")
+
+        await cluster.create(QUIET)
+        await write_slowly(cluster, range(2))
+        copies = folder_copies(cluster.world)
+        merged_keys = set(filter(Name.of, cluster.bucket.objects))
+        await write_slowly(cluster, range(100, 106))
+        assert merged_keys - cluster.bucket.objects.keys()
+
+        start_from_copies(copies)
+        await wait_for_broker(cluster)
+        cluster.bucket.on_call = refuse_listing
+        await recover(cluster)
+        assert not cluster.problems(ProblemKind.BUCKET_DAMAGED)
+        cluster.bucket.on_call = lambda *_: None
+        assert await cluster.values() == numbered(range(2))
 
     run(scenario, retention_ms=1_000)

@@ -636,9 +636,10 @@ class BucketWorld:
         isolation_level: Any = "read_committed" if is_committed else "read_uncommitted"
         if self.random.random() < 0.2:
             settings = {"share.auto.offset.reset": "earliest", "share.isolation.level": isolation_level}
+            group_id = "after-recovery" if self.has_gone_back else "g"  # the first has finished the older records
             async with AsyncAdmin(**self.servers) as admin:
-                await admin.alter_configs([ConfigResource("GROUP", "g", dict(settings))])
-            async with AsyncShareConsumer(topic, group_id="g", **self.servers) as worker:
+                await admin.alter_configs([ConfigResource("GROUP", group_id, dict(settings))])
+            async with AsyncShareConsumer(topic, group_id=group_id, **self.servers) as worker:
                 while not set(wanted()) <= set(found):
                     with suppress(KafkaError):
                         if (job := await worker.poll(1_000)) is not None:
