@@ -34,7 +34,13 @@ from ..cluster.settings.node_config import (
     parse_text,
     without_process_roles,
 )
-from ..cluster.settings.node_network_keys import NodeNetworkConfig, node_network, open_network_remarks, open_to_nodes
+from ..cluster.settings.node_network_keys import (
+    NodeNetworkConfig,
+    check_protection,
+    node_network,
+    open_network_remarks,
+    open_to_nodes,
+)
 from ..cluster.settings.node_protection_keys import NODE_LISTENER_PREFIX
 from ..cluster.settings.setting import build, derived_from, key_of, keys_of, section, setting, view
 from ..cluster.settings.unknown_keys import FileConfig, declared_only
@@ -504,6 +510,9 @@ def _connections(
     network = node_network(values, NodeRole.BROKER, given.node_id, properties)
     with errors.about():
         check_nodes_listener(given.listeners, network)
+    if for_nodes := listeners.get(NODES_LISTENER) or listeners.get(GRPC_LISTENER):
+        with errors.about():
+            check_protection(values, network, NodeRole.BROKER, for_nodes.listen)
     for name in GRPC_LISTENERS:
         if name in listeners:
             with errors.about():

@@ -304,6 +304,8 @@ def _print_addresses(layout: ClusterLayout, folder: Path) -> None:
     print(f"  Kafka clients:  {layout.kafka_bootstrap_servers}")
     print(f"  Klamm clients:  {layout.bootstrap_servers}")
     print(f"Metrics:          {layout.metrics_urls[0]}{_other_metrics_ports(layout.http_ports[1:])}")
+    if layout.metrics_token_path is not None:
+        print(f"  Bearer token:   {shown_path(layout.metrics_token_path)}")
     if layout.registries:
         print(f"Schema registry:  {','.join(layout.registry_urls)}")
     if layout.bucket_url is not None:

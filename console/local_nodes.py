@@ -14,6 +14,7 @@ from urllib.error import HTTPError
 from urllib.parse import urlencode
 
 from ..deploy.machine.errors import DeployError
+from ..deploy.machine.layout import ClusterLayout
 from ..deploy.machine.node_process import NodeProcess
 from ..deploy.machine.standing_cluster import StandingCluster, lock
 from .watch.watcher import LocalNodes, Replicas
@@ -50,7 +51,7 @@ class FolderNodes(LocalNodes):
         brokers = [broker for broker in self._layout.brokers if broker.http_port is not None]
         names = urlencode([("name[]", name) for name in (_LOG_END, _LEADER)])
         urls = [f"http://{broker.at(broker.http_port or 0)}/metrics?{names}" for broker in brokers]
-        reports = await asyncio.gather(*(asyncio.to_thread(_replicas_at, url) for url in urls))
+        reports = await asyncio.gather(*(asyncio.to_thread(_replicas_at, url, self._layout) for url in urls))
         return {broker.node_id: report for broker, report in zip(brokers, reports, strict=True)}
 
     def act(self, action: str, node: str) -> str:
@@ -94,10 +95,11 @@ class FolderNodes(LocalNodes):
             node.popen.wait()
 
 
-def _replicas_at(url: str) -> Replicas:
+def _replicas_at(url: str, layout: ClusterLayout) -> Replicas:
     """Reads what one broker says in its metrics. Empty if it does not answer."""
     try:
-        with urllib.request.urlopen(url, timeout=_RESPONSE_S_MAX) as response:
+        request = urllib.request.Request(url, headers=layout.metrics_headers)
+        with urllib.request.urlopen(request, timeout=_RESPONSE_S_MAX) as response:
             lines = response.read().decode().splitlines()
     except HTTPError as error:
         error.close()  # it holds the connection

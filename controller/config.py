@@ -29,7 +29,7 @@ from ..cluster.settings.node_config import (
     parse_voters,
     without_process_roles,
 )
-from ..cluster.settings.node_network_keys import NodeNetworkConfig, node_network, open_network_remarks
+from ..cluster.settings.node_network_keys import NodeNetworkConfig, check_protection, node_network, open_network_remarks
 from ..cluster.settings.node_protection_keys import NODE_LISTENER_PREFIX
 from ..cluster.settings.setting import (
     build,
@@ -280,6 +280,9 @@ class ControllerConfig:
         given = view(cls, values)
         listen = errors.result(lambda: _place_in_quorum(given))
         network = errors.result(lambda: node_network(values, NodeRole.CONTROLLER, given.node_id, properties))
+        if listen is not None and network is not None:
+            with errors.about():
+                check_protection(values, network, NodeRole.CONTROLLER, listen)
         raft = errors.result(lambda: _raft_config(values))
         monitoring = errors.result(lambda: MonitoringConfig.from_values(values))
         errors.check()

@@ -230,6 +230,11 @@ class LocalCluster:
         return self._layout.metrics_urls
 
     @property
+    def metrics_headers(self) -> dict[str, str]:
+        """The headers for a request to one of `metrics_urls`: the token if the cluster checks ACLs, otherwise none."""
+        return self._layout.metrics_headers
+
+    @property
     def controller_addresses(self) -> tuple[str, ...]:
         """The addresses of all controllers."""
         return self._layout.controller_addresses

@@ -9,7 +9,8 @@ authority of the cluster has issued, and takes a node's id from its certificate 
 
 A file of Apache Kafka has stores and passwords for that instead, which name no node (`node_protection.py`).
 
-With none of these, whoever reaches the ports of the nodes can pose as one of them.
+With none of these, whoever reaches the ports of the nodes can pose as one of them. A node that checks ACLs
+refuses that, unless its file accepts the risk (cluster/settings/node_network_keys.py).
 """
 
 from __future__ import annotations

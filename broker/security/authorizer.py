@@ -161,7 +161,7 @@ class Authorizer:
                 len(image.access_rules.entries),
                 "its file lacks authorizer.class.name; set it as at the other nodes, or it cannot start again"
                 if self._authorization.lacks_line
-                else "authorizer.class.name is empty",
+                else "authorizer.class.name is none",
             )
 
     def log_denial(self, question: Question) -> None:

@@ -9,11 +9,14 @@ from itertools import filterfalse
 from typing import Final
 
 from ...proto.errors import KafkaConfigurationError
-from ..settings.node_config import ConfigValues
+from ..settings.node_config import ConfigValues, parse_bool
 from ..settings.setting import build, key_of, setting
 from .access_rules import AccessRules
 from .acls import USER_PREFIX, Operation, ResourceType
 
+AUTHORIZER: Final = "authorizer.class.name"
+NO_AUTHORIZER: Final = "none"
+"""Turns ACLs off on purpose. An empty value does not, because it may come from an unset variable."""
 STANDARD_AUTHORIZER: Final = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
 """Kafka's class name, so that its configuration files work unchanged."""
 _OF_ZOOKEEPER: Final = ("kafka.security.authorizer.AclAuthorizer", "kafka.security.auth.SimpleAclAuthorizer")
@@ -21,9 +24,14 @@ _OF_ZOOKEEPER: Final = ("kafka.security.authorizer.AclAuthorizer", "kafka.securi
 
 
 def _parse_authorizer(text: str) -> str:
-    if text not in ("", STANDARD_AUTHORIZER, *_OF_ZOOKEEPER):
-        raise ValueError(f"must be {STANDARD_AUTHORIZER}, or empty for none")
+    if names_authorizer(text) and text not in (STANDARD_AUTHORIZER, *_OF_ZOOKEEPER):
+        raise ValueError(f"must be {STANDARD_AUTHORIZER}, or {NO_AUTHORIZER}")
     return text
+
+
+def names_authorizer(text: str) -> bool:
+    """Returns True if this value of `authorizer.class.name` turns ACLs on."""
+    return text not in ("", NO_AUTHORIZER)
 
 
 def listed_users(text: str) -> tuple[str, ...]:
@@ -41,13 +49,13 @@ class Authorization:
     """One node's settings for access control. All brokers and controllers of a cluster should have the same."""
 
     enabled: bool = setting(
-        "authorizer.class.name",
+        AUTHORIZER,
         "",
         _parse_authorizer,
         f"Set it to {STANDARD_AUTHORIZER} to check access control lists (ACLs). Without it, every client may do "
-        "everything. While the cluster has ACLs, a node starts only if its file has this line; an empty value turns "
+        "everything. While the cluster has ACLs, a node does not start if the value is missing or empty; `none` turns "
         "them off. All brokers and controllers must have the same value.",
-        convert=bool,
+        convert=names_authorizer,
     )
     super_users: frozenset[str] = setting(
         "super.users",
@@ -63,13 +71,21 @@ class Authorization:
         "Whether everybody may use a resource that has no ACL. Once it has one, only the ACLs decide.",
         convert=lambda text: text == "true",  # as in Kafka, anything else is false
     )
+    allows_unauthenticated_nodes: bool = setting(
+        "allow.unauthenticated.nodes",
+        False,
+        parse_bool,
+        "Whether a node that checks ACLs accepts nodes from other machines without certificates, SSL or SASL. Anyone "
+        "who reaches its ports can then pose as a node, and get around the ACLs. It grants clients nothing. See "
+        "[security/index.md](../security/index.md#nodes-without-certificates).",
+    )
     lacks_line: bool = False
-    """True if the file has no `authorizer.class.name`, not even an empty one."""
+    """True if `authorizer.class.name` is missing or empty."""
 
     @classmethod
     def from_values(cls, values: ConfigValues) -> Authorization:
         """Returns the settings of a node's file."""
-        return build(cls, values, lacks_line=not values.is_given(key_of(cls, "enabled")))
+        return build(cls, values, lacks_line=not values[key_of(cls, "enabled")])
 
     def check_start(self, rules: AccessRules) -> None:
         """Refuses the start of a node that would ignore the cluster's ACLs although its file does not ask for that.
@@ -78,9 +94,9 @@ class Authorization:
         """
         if self.lacks_line and rules.entries:
             raise KafkaConfigurationError(
-                "the cluster has ACLs, but this node's settings lack authorizer.class.name, so it would let every "
-                f"client do everything. To check the ACLs, write authorizer.class.name={STANDARD_AUTHORIZER}. To "
-                "turn them off on purpose, write authorizer.class.name= with an empty value"
+                f"the cluster has ACLs, but this node's {AUTHORIZER} is missing or empty, so it would let every "
+                f"client do everything. To check the ACLs, write {AUTHORIZER}={STANDARD_AUTHORIZER}. To "
+                f"turn them off on purpose, write {AUTHORIZER}={NO_AUTHORIZER}"
             )
 
     def allows(
@@ -106,6 +122,9 @@ class Authorization:
         if not self.enabled or principal in self.super_users:
             return True
         return rules.allows_any(principal, host, operation, resource_type, without_entries=self.allows_without_entries)
+
+
+UNAUTHENTICATED_NODES: Final = key_of(Authorization, "allows_unauthenticated_nodes")
 
 
 def authorization_remarks(values: ConfigValues) -> Iterator[str]:

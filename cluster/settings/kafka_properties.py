@@ -19,6 +19,7 @@ from .added_listeners import LOOPBACK_HOST, AddedListeners
 from .config_errors import ConfigErrors
 from .jaas_keys import JAAS_FILE, read_jaas_file
 from .kafka_names import PROTOCOL_MAP, SECURITY_PROTOCOLS, TIMES
+from .misspelt_protection import refuse_misspelt_protection
 from .node_listeners import MECHANISM_KEYS, copy_protection, protect_nodes
 from .node_network_keys import KEY_STORE
 from .node_protection_keys import ENDPOINT_IDENTIFICATION, PROTOCOL, prefix_of
@@ -71,6 +72,7 @@ def from_kafka(properties: Mapping[str, str], roles: frozenset[str], errors: Con
     """
     collected = ConfigErrors() if errors is None else errors
     settings = with_provided_values(properties, collected)
+    refuse_misspelt_protection(settings, _named_listeners(settings), collected)
     if settings.get("broker.id") == "-1":  # Kafka's default
         del settings["broker.id"]
     written = {name: value for name, value in {**properties, **settings}.items() if name in _REMEMBERED}
@@ -173,6 +175,12 @@ def _is_reached_by_loopback(settings: Mapping[str, str]) -> bool:
 
 def _names(listeners: str) -> list[str]:
     return [part.partition("://")[0].strip().upper() for part in listeners.split(",") if part.strip()]
+
+
+def _named_listeners(settings: Mapping[str, str]) -> set[str]:
+    """Returns the listeners that the node has or calls, before they are renamed."""
+    controllers = _names(settings.get("controller.listener.names", ""))
+    return {*_names(settings.get("listeners", "")), *controllers, GRPC_LISTENER, KAFKA_LISTENER, CONTROLLER_LISTENER}
 
 
 def _translate_names(

@@ -15,7 +15,7 @@ from typing import Final
 from ...proto.errors import KafkaConfigurationError
 from ...transport.node_identity import NodeRole
 from ..security.acls import ANONYMOUS
-from ..security.authorization import listed_users
+from ..security.authorization import AUTHORIZER, listed_users, names_authorizer
 from ..security.jaas import LoginModule, modules_text, parse_modules, plain_module, plain_users
 from .jaas_keys import JAAS_CONFIG
 from .node_network_keys import KEY_STORE, SOCKET_DIR
@@ -121,7 +121,7 @@ def _denies_anonymous(properties: Mapping[str, str]) -> bool:
     """Returns True if ACLs keep those without a login from posing as a broker, even at an unprotected listener."""
     is_open = properties.get("allow.everyone.if.no.acl.found", "").lower() == "true"
     is_open = is_open or ANONYMOUS in listed_users(properties.get("super.users", ""))
-    return bool(properties.get("authorizer.class.name")) and not is_open
+    return names_authorizer(properties.get(AUTHORIZER, "")) and not is_open
 
 
 def copy_protection(properties: dict[str, str], from_role: NodeRole, to_role: NodeRole) -> None:

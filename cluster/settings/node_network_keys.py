@@ -12,7 +12,7 @@ from ...proto.identifiers import NODES_LISTENER
 from ...transport.node_identity import NodeRole, own_name
 from ...transport.node_network import SETUP_TIMEOUT_MS, NodeNetwork
 from ...transport.tls.certificates import Certificates, TlsFiles, TlsStores
-from ..security.authorization import Authorization
+from ..security.authorization import UNAUTHENTICATED_NODES, Authorization
 from .node_config import Address, ConfigValues, parse_int, parse_text
 from .node_protection_keys import NODE_LISTENER_PREFIX, node_protections
 from .setting import build, key_of, setting, view
@@ -135,6 +135,25 @@ def network_with_certificates(
 
     certificates = Certificates(TlsFiles((key_store,), (trust_store,), key_password), check=check)
     return NodeNetwork(certificates=certificates, cluster=clusters[0])
+
+
+def is_unprotected(network: NodeNetwork, role: NodeRole, listen: Address) -> bool:
+    """Returns True if other machines reach the address at which this role serves nodes, and nothing protects it."""
+    return not (listen.is_loopback or network.is_closed or role in network.protections)
+
+
+def check_protection(values: ConfigValues, network: NodeNetwork, role: NodeRole, listen: Address) -> None:
+    """Checks that nobody can get around this node's ACLs by posing as another node.
+
+    :raises KafkaConfigurationError: anybody who reaches `listen` could, and the file does not accept that
+    """
+    given = view(Authorization, values)
+    if given.enabled and not given.allows_unauthenticated_nodes and is_unprotected(network, role, listen):
+        raise KafkaConfigurationError(
+            f"this {role} checks ACLs, but whoever reaches {listen} could pose as a node and get around them. Give the "
+            f"nodes certificates (`klamm certs`, docs/security/index.md), or Kafka's SSL or SASL between nodes. To "
+            f"accept the risk, set {UNAUTHENTICATED_NODES.name}=true"
+        )
 
 
 def open_network_remarks(network: NodeNetwork, role: NodeRole, listen: Address) -> tuple[str, ...]:

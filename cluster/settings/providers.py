@@ -21,7 +21,6 @@ from .config_file import read_text
 from .node_config import parse_properties
 
 PROVIDERS: Final = "config.providers"
-_AUTHORIZER: Final = "authorizer.class.name"
 _PLACEHOLDER: Final = re.compile(r"\$\{(?P<provider>[^}:]*):(?:(?P<path>[^}:]*):)?(?P<key>[^}]*)\}")
 
 
@@ -46,11 +45,6 @@ def with_provided_values(properties: Mapping[str, str], errors: ConfigErrors) ->
             resolved[name] = _PLACEHOLDER.sub(replace, value).strip()
         except KafkaConfigurationError as error:
             errors.add(f"{name}: {error}", name)
-
-    # An empty value turns ACLs off, but a blank secret or variable is more likely a mistake than a decision.
-    if properties.get(_AUTHORIZER) and resolved.get(_AUTHORIZER) == "":
-        del resolved[_AUTHORIZER]
-        errors.remark(f"{_AUTHORIZER} counts as missing, because {properties[_AUTHORIZER]} is empty")
     return resolved
 
 

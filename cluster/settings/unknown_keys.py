@@ -2,7 +2,8 @@
 
     a setting of Kafka that Klamm lacks      ignored or refused, as `unsupported.py` says
     a setting of the other role              ignored: people give the same file to brokers and controllers
-    nearly the name of a security setting    ignored, as by Kafka, with a warning of its own
+    nearly the name of a security setting    ignored, as by Kafka, with a warning of its own; `misspelt_protection.py`
+                                             has refused those that would leave the node open
     anything else                            ignored, as by Kafka, with the nearest name
 
 With `config.strict.enable`, all but the first kind are refused.

@@ -1,7 +1,7 @@
 """`python -m klamm.deploy.image.before_stop SECONDS`: the preStop hook of a node's pod in Kubernetes.
 
 An upgrade stops a pod even while another one is away. This program delays that for as long as the cluster needs the
-node. It learns that from the metrics, which need no login. A node knows when it is needed because another is away.
+node. It learns that from metrics that need no token. A node knows when it is needed because another is away.
 But a damaged replica, or a controller without a vote, looks healthy from outside, so the other nodes are asked too.
 
 When the whole cluster stops, as in an uninstall, the first pod to go would make the others wait in vain. So each hook
@@ -19,10 +19,10 @@ from contextlib import closing, suppress
 from pathlib import Path
 from typing import Final
 
+from ...cluster.process.monitoring.metrics_access import NEEDED_METRICS, RECOVERY_METRICS
+
 NODE_PORT: Final = 9404
 HOOK_PORT: Final = 9089  # below all ports of the node, because those of its workers count upwards
-NEEDED_METRICS: Final = ("klamm_needed_replicas", "klamm_controller_needed")
-RECOVERY_METRICS: Final = ("klamm_replicas_under_repair", "klamm_controller_catching_up")
 _POLL_S: Final = 1.0
 _CONNECT_S: Final = 2.0  # DNS may still list a pod that has gone, and its address never answers
 _RESPONSE_S: Final = 10.0

@@ -33,7 +33,6 @@ from ...controller.config import QUORUM_ID, VOTERS
 from ...proto.errors import KafkaConfigurationError
 from ...proto.identifiers import GRPC_LISTENER, GRPC_LISTENERS, KAFKA_LISTENER, NODES_LISTENER
 from ..machine.properties import properties_text
-from ..machine.settings import AUTHORIZER
 from .first_topics import FirstTopic, take_first_topics
 from .other_images import command_refusals, translate_old_settings, unknown_image_refusals, with_apaches_names
 from .security_variables import Files, FirstUser, translate_security, without_security_variables
@@ -69,8 +68,8 @@ _OF_SERVICES: Final = re.compile(r"KAFKA_(.*_)?(SERVICE_HOST|SERVICE_PORT(_.*)?|
 _SERVICE_ADDRESS: Final = ("tcp://", "udp://")
 """The variables that Kubernetes sets in each container for a Service whose name begins with "kafka"."""
 _CONTINUATION: Final = re.compile(r"(\\\\)|\\\r?\n[ \t]*")
-_MEANT_EMPTY: Final = ("_SSL_ENDPOINT_IDENTIFICATION_ALGORITHM", "_LOG_CLEANUP_POLICY", "_AUTHORIZER_CLASS_NAME")
-"""An empty value turns off the check of host names, the deletion of old records, or the ACLs."""
+_MEANT_EMPTY: Final = ("_SSL_ENDPOINT_IDENTIFICATION_ALGORITHM", "_LOG_CLEANUP_POLICY")
+"""An empty value turns off the check of host names, or the deletion of old records."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,11 +108,7 @@ def node_settings(
     of_file = ConfigErrors()
     settings = parse_properties(mounted, of_file)
     remarks = list(of_file.take_remarks())
-    of_variables = named_settings(with_apaches_names(without_security_variables(environment)), remarks)
-    if settings.get(AUTHORIZER) and of_variables.get(AUTHORIZER) == "":  # a template may have left the variable empty
-        del of_variables[AUTHORIZER]
-        remarks.append(f"the empty variable for {AUTHORIZER} has no effect, because the mounted file turns ACLs on")
-    settings |= of_variables
+    settings |= named_settings(with_apaches_names(without_security_variables(environment)), remarks)
     unknown_image = unknown_image_refusals(settings, environment)
     translate_old_settings(settings, environment, read_secret)
     first_topics = take_first_topics(settings, environment)

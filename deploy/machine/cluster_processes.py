@@ -28,7 +28,7 @@ from .node_process import (
 )
 from .polling import monotonic
 from .quorum_formation import is_formed, mark_formed
-from .security_files import create_secrets, first_users
+from .security_files import create_metrics_token, create_secrets, first_users, metrics_token_path
 
 POLL_SECONDS: Final = 0.002
 
@@ -103,6 +103,8 @@ class ClusterProcesses:
         if self._layout.is_secure:
             create_secrets(self._layout.folder, self._layout.nodes[0].host)
             write_settings(self._layout)
+        if self._layout.metrics_token_path == metrics_token_path(self._layout.folder):
+            create_metrics_token(self._layout.folder)
         for spec in specs:
             spec.folder.mkdir(mode=0o700, parents=True, exist_ok=True)  # settings may have passwords
             spec.config_path.write_text(self._layout.config_text(spec), encoding="utf-8")

@@ -32,7 +32,7 @@ from . import security_files
 from .errors import ClusterStateError
 from .folder_trust import check_owner
 from .properties import properties_text
-from .settings import AUTHORIZER, BUCKET_ENABLE, BUCKET_URL, REHEARSAL_DIR
+from .settings import AUTHORIZER, BUCKET_ENABLE, BUCKET_URL, METRICS_TOKEN_FILE, NO_AUTHORIZER, REHEARSAL_DIR
 
 Role = Literal["controller", "broker", "registry"]
 CONTROLLER: Final = "controller"
@@ -229,6 +229,25 @@ class ClusterLayout:
         return tuple(f"http://{self.nodes[0].at(port)}/metrics" for port in self.http_ports)
 
     @property
+    def checks_acls(self) -> bool:
+        """True if the brokers have an authorizer."""
+        return self._authorizer(BROKER) not in ("", NO_AUTHORIZER)
+
+    @property
+    def metrics_token_path(self) -> Path | None:
+        """The file with the token that the metrics need, or None if they need none."""
+        if given := self.broker_config.get(METRICS_TOKEN_FILE) or self.controller_config.get(METRICS_TOKEN_FILE):
+            return Path(given)
+        has_authorizer = self.checks_acls or self._authorizer(CONTROLLER) not in ("", NO_AUTHORIZER)
+        return security_files.metrics_token_path(self.folder) if has_authorizer else None
+
+    @property
+    def metrics_headers(self) -> dict[str, str]:
+        """The headers for a request to one of `metrics_urls`, once the cluster has started."""
+        path = self.metrics_token_path
+        return {} if path is None else {"Authorization": f"Bearer {path.read_text(encoding='utf-8').strip()}"}
+
+    @property
     def controller_addresses(self) -> tuple[str, ...]:
         """The addresses of all controllers."""
         return tuple(node.address for node in self.controllers)
@@ -268,9 +287,16 @@ class ClusterLayout:
         if self.broker_config or self.controller_config:  # a misspelt setting would make a test check something else
             config.setdefault("config.strict.enable", "true")
         # Nobody can have forgotten the authorizer in these cases, so the node may start although there are ACLs.
-        if self.has_stored_settings or AUTHORIZER in {**self.broker_config, **self.controller_config}:
-            config.setdefault(AUTHORIZER, "")
+        if self.has_stored_settings or self._authorizer(BROKER) or self._authorizer(CONTROLLER):
+            config.setdefault(AUTHORIZER, NO_AUTHORIZER)
+        if self.metrics_token_path is not None:
+            config.setdefault(METRICS_TOKEN_FILE, str(self.metrics_token_path))
         return properties_text(config)
+
+    def _authorizer(self, role: Role) -> str:
+        """Returns a role's value of `authorizer.class.name`. As in a node's file, an empty one counts as missing."""
+        given = (self.broker_config if role == BROKER else self.controller_config).get(AUTHORIZER, "").strip()
+        return given or (security_files.PERMISSIONS[AUTHORIZER] if self.is_secure else "")
 
     def _registry_config(self, node: NodeSpec) -> dict[str, str]:
         return {
@@ -311,6 +337,9 @@ class ClusterLayout:
             if self.bucket_url is not None:
                 config[BUCKET_URL] = self.bucket_url
             config.update({**SMALL_CLUSTER_CONFIG, **self.broker_config})
+        config.pop(AUTHORIZER, None)
+        if authorizer := self._authorizer(node.role):
+            config[AUTHORIZER] = authorizer
         return config
 
 

@@ -5,6 +5,7 @@
     <folder>/security/admin/password  of the super user
     <folder>/security/app/password    of a user without any permission
     <folder>/security/app/*           the settings with which each client logs in (client_settings.py)
+    <folder>/security/metrics-token   for /metrics; every cluster that checks ACLs has it, even without logins
 
 Only the user who has started the cluster can read them.
 """
@@ -33,6 +34,7 @@ _FOLDER: Final = "security"
 _AUTHORITY: Final = "ca.pem"
 _BROKERS: Final = "brokers.pem"
 _PASSWORD: Final = "password"
+_METRICS_TOKEN: Final = "metrics-token"
 _PASSWORD_BYTES: Final = 18
 _HOSTS: Final = ("localhost", "127.0.0.1", "::1")
 
@@ -83,6 +85,22 @@ def read_password(folder: Path, user: str) -> str:
     return (user_folder(folder, user) / _PASSWORD).read_text(encoding="utf-8").strip()
 
 
+def metrics_token_path(folder: Path) -> Path:
+    """Returns the file with the token for the metrics of a cluster that checks ACLs."""
+    return folder / _FOLDER / _METRICS_TOKEN
+
+
+def create_metrics_token(folder: Path) -> None:
+    """Creates the token for the metrics, unless the cluster in this folder has one."""
+    if path_exists(metrics_token_path(folder)):
+        return
+    import secrets
+
+    (folder / _FOLDER).mkdir(mode=0o700, parents=True, exist_ok=True)
+    ignore_in_git(folder / _FOLDER)
+    write_private(metrics_token_path(folder), secrets.token_urlsafe(_PASSWORD_BYTES) + "\n")
+
+
 def create_secrets(folder: Path, host: str) -> None:
     """Creates certificates and passwords, unless the cluster in this folder has them.
 
@@ -120,11 +138,16 @@ def first_users(folder: Path) -> list[str]:
 
 def remove_secrets(folder: Path) -> None:
     """Removes the files of a cluster that is deleted, if it has any."""
-    if path_exists(folder / _FOLDER / _BROKERS):
+    has_token = path_exists(metrics_token_path(folder))
+    has_logins = path_exists(folder / _FOLDER / _BROKERS)
+    if has_token:
+        metrics_token_path(folder).unlink()
+    if has_logins:
         for user in (ADMIN, APP):
             shutil.rmtree(user_folder(folder, user), ignore_errors=True)
         authority_path(folder).unlink(missing_ok=True)
         (folder / _FOLDER / _BROKERS).unlink()
+    if has_token or has_logins:
         remove_git_ignore(folder / _FOLDER)
         if not any((folder / _FOLDER).iterdir()):
             (folder / _FOLDER).rmdir()

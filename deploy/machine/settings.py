@@ -35,11 +35,13 @@ OF_CONTROLLERS: Final = frozenset(
 OF_BOTH: Final = frozenset(
     {
         "allow.everyone.if.no.acl.found",
+        "allow.unauthenticated.nodes",
         "authorizer.class.name",
         "config.strict.enable",
         "delete.topic.enable",
         "metrics.dialect",
         "metrics.per.partition.enable",
+        "metrics.token.file",
         "remote.log.storage.system.enable",
         "socket.connection.setup.timeout.ms",
         "super.users",
@@ -69,6 +71,8 @@ OF_CLUSTER: Final = frozenset(
 )
 """These are set in the running cluster, as dynamic defaults."""
 AUTHORIZER: Final = "authorizer.class.name"
+NO_AUTHORIZER: Final = "none"
+METRICS_TOKEN_FILE: Final = "metrics.token.file"
 BUCKET_URL: Final = "remote.log.storage.url"
 REHEARSAL_DIR: Final = "remote.log.storage.rehearsal.dir"
 BUCKET_ENABLE: Final = "remote.log.storage.system.enable"

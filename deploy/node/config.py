@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from copy import deepcopy
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
@@ -13,6 +14,7 @@ from typing import Final
 from ...broker.config import BOOTSTRAP, BROKER_DEFINITION, BrokerConfig
 from ...broker.workers.settings import check_ports
 from ...cluster.process.monitoring.config import MonitoringConfig
+from ...cluster.security.authorization import UNAUTHENTICATED_NODES
 from ...cluster.settings.config_errors import ConfigErrors
 from ...cluster.settings.config_file import read_properties
 from ...cluster.settings.kafka_properties import from_kafka
@@ -29,6 +31,7 @@ from ...controller.config import CONTROLLER_DEFINITION, LISTENER_NAME, VOTERS, C
 from ...proto.errors import KafkaConfigurationError
 from ...proto.identifiers import BrokerId
 from ...transport.node_network import NodeNetwork
+from .single_node import SINGLE_NODE_REMARK, is_single_node_with_acls, needs_sockets, with_sockets
 
 _DEFINITION: Final = ConfigDefinition(
     {**CONTROLLER_DEFINITION.keys, **BROKER_DEFINITION.keys}.values(), prefixes=BROKER_DEFINITION.prefixes
@@ -93,6 +96,15 @@ class CombinedConfig:
         :raises KafkaConfigurationError: something in them is not valid; names all of it
         """
         errors = errors or ConfigErrors()
+        if is_single_node_with_acls(properties):
+            as_written = cls._from_properties({**properties, UNAUTHENTICATED_NODES.name: "true"}, deepcopy(errors))
+            if needs_sockets(as_written.controller, as_written.broker):
+                properties = with_sockets(properties, as_written.controller.metadata_log_dir)
+                errors.remark(SINGLE_NODE_REMARK)
+        return cls._from_properties(properties, errors)
+
+    @classmethod
+    def _from_properties(cls, properties: Mapping[str, str], errors: ConfigErrors) -> CombinedConfig:
         roles = frozenset({"broker", "controller"})
         translation = from_kafka(without_process_roles(properties, "klamm.deploy.node"), roles, errors)
         properties = declared_only(translation.properties, _DEFINITION, errors)

@@ -139,7 +139,8 @@ def failed_logins(cluster: LocalCluster, listener: str) -> float:
     """At all brokers, by their metrics."""
     pattern, found = rf'_failed_authentication_total{{listener="{listener}".*}} (\S+)', []
     for url in cluster.metrics_urls:
-        with urllib.request.urlopen(url, timeout=WAIT_S) as response:
+        request = urllib.request.Request(url, headers=cluster.metrics_headers)
+        with urllib.request.urlopen(request, timeout=WAIT_S) as response:
             found += re.findall(pattern, response.read().decode())
     assert len(found) == 3
     return sum(map(float, found))

@@ -58,6 +58,7 @@ def test_the_settings_for_a_bucket_are_valid() -> None:
 @pytest.mark.job("operations")
 @pytest.mark.skipif(shutil.which("promtool") is None, reason="Prometheus is not installed")
 def test_prometheus_accepts_its_settings_and_the_alerts(tmp_path: Path) -> None:
+    (tmp_path / "metrics-token").write_text("token\n")
     (tmp_path / "prometheus.yml").write_text(sample("prometheus-config"))
     checked = run_shell(sample("monitoring-files") + "promtool check config prometheus.yml", tmp_path)
     assert re.search(r"SUCCESS: [1-9]\d* rules found", checked)

@@ -70,6 +70,7 @@ class Drill:
     def __enter__(self) -> Self:
         with self._exits as exits:
             exits.enter_context(self.cluster)
+            self.prometheus.headers = self.cluster.metrics_headers
             self.client_settings = self.cluster.client_settings("klamm", "admin")
             self.admin = exits.enter_context(Admin(**self.client_settings))
             self.kit = Kit(self.cluster)

@@ -48,6 +48,7 @@ class Prometheus:
     def __init__(self, targets: Sequence[Target]) -> None:
         self._targets = targets
         self._history: list[Scrape] = []
+        self.headers: dict[str, str] = {}
 
     def scrape(self, minutes: int = 1) -> None:
         """Reads all targets, and pretends that nothing changes for this many minutes."""
@@ -62,7 +63,7 @@ class Prometheus:
         values = {}
         for target in self._targets:
             labels = {"job": target.job, "instance": target.instance, "kafka_cluster": "shop"}
-            page = _page(target.url)
+            page = _page(target.url, self.headers)
             values[_series("up", labels)] = float(page is not None)
             for sample in _samples_for_rules(page or ""):
                 is_unix_time = sample.name.endswith("_seconds") and sample.value > _UNIX_TIME_MIN
@@ -71,9 +72,11 @@ class Prometheus:
         return values
 
 
-def _page(url: str) -> str | None:
+def _page(url: str, headers: dict[str, str]) -> str | None:
     try:
-        with urllib.request.urlopen(url, timeout=_SCRAPE_TIMEOUT_S) as response:
+        with urllib.request.urlopen(
+            urllib.request.Request(url, headers=headers), timeout=_SCRAPE_TIMEOUT_S
+        ) as response:
             page: str = response.read().decode()
     except OSError:
         return None

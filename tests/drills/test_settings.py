@@ -29,7 +29,7 @@ def test_one_file_has_a_shorter_retention() -> None:
 
 def test_one_file_turns_off_the_authorizer() -> None:
     with Drill(brokers=2, secure=True) as drill:
-        drill.restart_with(2, {"authorizer.class.name": ""})
+        drill.restart_with(2, {"authorizer.class.name": "none"})
         drill.expect_problem("security_weakened", "critical", status="broker-2", page="checks no ACLs")
 
 

@@ -17,7 +17,8 @@ def metric(klamm: Kit, name: str) -> list[str]:
     """Returns the lines of this metric from all nodes."""
     lines = []
     for url in klamm.cluster.metrics_urls:
-        with urllib.request.urlopen(url, timeout=WAIT_S) as response:
+        request = urllib.request.Request(url, headers=klamm.cluster.metrics_headers)
+        with urllib.request.urlopen(request, timeout=WAIT_S) as response:
             lines += response.read().decode().splitlines()
     return [line for line in lines if line.startswith(name + "{")]
 

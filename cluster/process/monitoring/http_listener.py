@@ -4,8 +4,8 @@
     /healthz    200 while the event loop answers, whatever the cluster's state is
     /readyz     200 if the node serves clients, else 503 and what is missing
 
-It reads one request per connection and closes it. Anyone who reaches it can read the names of topics and groups, so by
-default only this machine does.
+It reads one request per connection and closes it. The metrics name topics and groups, so by default only this machine
+reaches it, and `metrics_access.py` may ask for a token.
 
 A new connection is always accepted. Otherwise idle ones could make the health checks fail and the node be restarted.
 """
@@ -26,6 +26,7 @@ from ...settings.node_config import Address
 from ..held_port import hold_port, release_port
 from ..time_slice import TimeSlice
 from .metrics import CONTENT_TYPE, Family, text_of
+from .metrics_access import OPEN_METRICS, MetricsAccess
 
 logger = logging.getLogger(__name__)
 
@@ -37,6 +38,7 @@ CONNECTIONS_MAX: Final = 32
 _CHUNK_BYTES: Final = 64 * 1024
 _PLAIN: Final = "text/plain; charset=utf-8"
 _HOST_HEADER: Final = re.compile(r"\r\nhost:[ \t]*(\[[^]]*\]|[^:\s]*)", re.IGNORECASE)
+_BEARER_HEADER: Final = re.compile(r"\r\nauthorization:[ \t]*bearer +([^\r]*)", re.IGNORECASE)
 _LOCAL_HOST: Final = re.compile(r"[^.]*|[0-9.]+|\[.*\]|.*\.(localhost|internal|local|svc|[^._]*_[^.]*)\.?")
 """Addresses, and names that no web site can own, such as those of services in Kubernetes and in a compose network."""
 
@@ -59,6 +61,7 @@ class _Page(NamedTuple):
     status: str
     content_type: str
     body: Iterable[str]
+    headers: str = ""
 
 
 @dataclass(slots=True, eq=False)
@@ -71,8 +74,9 @@ class _Connection:
 class HttpListener:
     """Lives on the event loop of the node."""
 
-    def __init__(self, node: Monitored) -> None:
+    def __init__(self, node: Monitored, access: MetricsAccess = OPEN_METRICS) -> None:
         self._node = node
+        self._access = access
         self._server: asyncio.Server | None = None
         self._connections: list[_Connection] = []  # the oldest first
         self._loopback_name: str | None = None  # None: other machines can connect, under any name
@@ -144,11 +148,11 @@ class HttpListener:
         if self._is_misdirected(head):
             page = _Page("421 Misdirected Request", _PLAIN, ["ask for localhost, or for the host in http.listener\n"])
         else:
-            page = self._page(method, path, parse_qs(query).get("name[]"))
+            page = self._page(method, path, parse_qs(query).get("name[]"), _bearer_token(head))
         is_chunked = version == "HTTP/1.1"  # shows the client whether the response is complete
         encoding = "Transfer-Encoding: chunked\r\n" if is_chunked else ""
         writer.write(
-            f"HTTP/1.1 {page.status}\r\nContent-Type: {page.content_type}\r\n{encoding}"
+            f"HTTP/1.1 {page.status}\r\nContent-Type: {page.content_type}\r\n{encoding}{page.headers}"
             "Cache-Control: no-store\r\nX-Content-Type-Options: nosniff\r\nConnection: close\r\n\r\n".encode()
         )
         if method == "HEAD":
@@ -161,9 +165,12 @@ class HttpListener:
             writer.write(b"0\r\n\r\n")
         await writer.drain()
 
-    def _page(self, method: str, path: str, names: list[str] | None) -> _Page:
+    def _page(self, method: str, path: str, names: list[str] | None, token: bytes) -> _Page:
         if method not in ("GET", "HEAD"):
             return _Page("405 Method Not Allowed", _PLAIN, ["only GET and HEAD\n"])
+        if path == "/metrics" and not self._access.allows(token, names):
+            advice = "send the token in this node's metrics.token.file, as Authorization: Bearer TOKEN\n"
+            return _Page("401 Unauthorized", _PLAIN, [advice], 'WWW-Authenticate: Bearer realm="metrics"\r\n')
         if path == "/metrics":
             wanted = (family for family in self._node.metrics() if names is None or family.name in names)
             return _Page("200 OK", CONTENT_TYPE, (piece for family in wanted for piece in text_of(family)))
@@ -174,6 +181,11 @@ class HttpListener:
             status = "200 OK" if missing is None else "503 Service Unavailable"
             return _Page(status, _PLAIN, [missing or "ready", "\n"])
         return _Page("404 Not Found", _PLAIN, ["there are /metrics, /healthz and /readyz\n"])
+
+
+def _bearer_token(head: str) -> bytes:
+    match = _BEARER_HEADER.search(head)
+    return b"" if match is None else match[1].encode("latin-1").strip()
 
 
 def is_foreign_host(host: str, *own_names: str) -> bool:

@@ -31,7 +31,7 @@ class Monitor:
         self._config = config
         self._node = node
         self._process = ProcessMetrics()
-        self._listener = HttpListener(self)
+        self._listener = HttpListener(self, config.access)
         self.address = ""
         """Where it listens, or empty."""
 
@@ -42,6 +42,8 @@ class Monitor:
         """
         if self._config.listen is None:
             return
+        if (reason := self._config.access.why_unreadable()) is not None:
+            logger.warning("metrics_refused reason=%s; see docs/operations/monitoring.md", reason)
         try:
             self.address = str(await self._listener.start(self._config.listen))
         except HttpListenerError as error:

@@ -255,7 +255,7 @@ OF_KLAMM: Final = (
     Hole("65-console-visit", "console/watch/watcher.py", "self.on_login_ended()", "pass"),
     without_check("66-broker", "cluster/security/authorization.py", "self.lacks_line and rules.entries"),
     Hole("66-controller", "controller/server.py", "self._raft.on_caught_up = self._check_authorizer", "pass"),
-    Hole("66-empty-variable", "deploy/image/environment.py", "del of_variables[AUTHORIZER]", "pass"),
+    Hole("66-empty-variable", "deploy/image/environment.py", "if value.strip() or name.endswith(_MEANT_EMPTY)", ""),
     Hole(
         "67-chart-settings",
         "deploy/helm/klamm/templates/_security.tpl",

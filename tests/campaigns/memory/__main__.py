@@ -200,8 +200,9 @@ def main() -> int:
         console_pid, console = _start_console(cluster, exits)
         login, registry = cluster.client_settings("klamm"), cluster.registry_url.partition("//")[2]
         metrics = urlsplit(cluster.metrics_urls[0]).netloc
+        authorization = cluster.metrics_headers["Authorization"]
         addresses = cluster.kafka_bootstrap_servers, cluster.bootstrap_servers, registry, console, metrics
-        target = Target(*addresses, login["ssl_cafile"], login["sasl_plain_password"])
+        target = Target(*addresses, login["ssl_cafile"], login["sasl_plain_password"], authorization)
         pids = {"broker": cluster.pid_of(1), "registry": cluster.pid_of("registry-1"), "console": console_pid}
         kafka = confluent_kafka.Producer(cluster.client_settings("confluent-kafka", "admin") | {"linger.ms": 0})
         exits.callback(kafka.close)

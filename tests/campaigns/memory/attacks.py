@@ -73,6 +73,7 @@ class Target:
     metrics: str
     ca_file: str
     password: str
+    metrics_authorization: str = ""
 
     @cached_property
     def _tls(self) -> ssl.SSLContext:
@@ -466,9 +467,10 @@ def slow_schemas(target: Target) -> None:
 
 
 def unread_metrics(target: Target) -> None:
+    request = f"GET /metrics HTTP/1.1\r\nAuthorization: {target.metrics_authorization}\r\n\r\n".encode()
     for attempt in _times(1_000):
         with attempt:
-            target.connect(target.metrics, has_tls=False).sendall(b"GET /metrics HTTP/1.1\r\n\r\n")
+            target.connect(target.metrics, has_tls=False).sendall(request)
 
 
 def slow_bodies(target: Target) -> None:

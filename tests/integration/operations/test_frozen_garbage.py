@@ -245,7 +245,8 @@ async def http_requests(clients: Clients, number: int) -> None:
     """The registry checks each new login over a connection of its own."""
 
     def status_of(url: str, login: str = "") -> int:
-        request = Request(url, headers={"Authorization": f"Basic {base64.b64encode(login.encode()).decode()}"})
+        basic = {"Authorization": f"Basic {base64.b64encode(login.encode()).decode()}"}
+        request = Request(url, headers=clients.cluster.metrics_headers if url.endswith("/metrics") else basic)
         try:
             with urlopen(request, context=clients.tls) as response:
                 response.read()

@@ -72,7 +72,9 @@ def trial(tmp_path_factory: pytest.TempPathFactory) -> tuple[Computer, dict[str,
         said["backup"] = me.shell(sample("backup"))
         said["restore all"] = me.shell(sample("restore"))
         said["restore"] = me.shell(sample("restore-topic"))
-        with urllib.request.urlopen(f"http://{me.prefix}2:9404/metrics", timeout=WAIT_S) as page:
+        headers = {"Authorization": f"Bearer {(me.folder / 'metrics-token').read_text().strip()}"}
+        request = urllib.request.Request(f"http://{me.prefix}2:9404/metrics", headers=headers)
+        with urllib.request.urlopen(request, timeout=WAIT_S) as page:
             said["metrics"] = page.read().decode()
         said["children"] = " ".join(str(child) for node in nodes for child in node.children())
         me.shell("kill $(cat node-*/pid)")

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import closing, contextmanager
 from dataclasses import replace
 from pathlib import Path
-from urllib.request import urlopen
+from urllib.request import Request, urlopen
 
 import pytest
 from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
@@ -153,7 +153,8 @@ def test_it_follows_all_that_nobody_has_changed_on_it(primary: Site, standby: Si
 def test_it_is_not_healthy_without_a_copier(primary: Site, standby: Site) -> None:
     standby.migrate("copy --once", primary)
     wait_for(lambda: not standby.is_healthy())
-    with urlopen(standby.cluster.metrics_urls[0], timeout=WAIT_S) as page:
+    request = Request(standby.cluster.metrics_urls[0], headers=standby.cluster.metrics_headers)
+    with urlopen(request, timeout=WAIT_S) as page:
         assert b'klamm_copy_lag_seconds{topic="orders"}' in page.read()
     standby.migrate("promote --force *")
     assert standby.is_healthy()

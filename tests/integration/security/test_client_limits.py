@@ -17,7 +17,9 @@ def test_unfinished_calls_close_their_connection_and_show_in_the_metrics() -> No
         try:
             attacks.unfinished_calls("/klamm.v1.Broker/Produce", 1, 6, 31 * attacks.MIB, target)
             closed = 'klamm_client_limit_actions_total{buffer="grpc_arriving",action="closed"} 1'
-            cluster.wait_until(lambda: closed in httpx.get(cluster.metrics_urls[0]).text)
+            cluster.wait_until(
+                lambda: closed in httpx.get(cluster.metrics_urls[0], headers=cluster.metrics_headers).text
+            )
         finally:
             attacks.close_all()
         with Producer(**cluster.client_settings("klamm", "admin")) as producer:

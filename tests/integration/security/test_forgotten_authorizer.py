@@ -24,14 +24,14 @@ def test_a_cluster_with_acls_starts_only_if_its_files_say_what_to_do_with_them(c
 
     with cluster_with(CHECKED) as cluster, Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
         admin.create_acls([ACL])
-    with pytest.raises(DeployError, match=LINE), cluster_with({"super.users": "User:ANONYMOUS"}):
+    with pytest.raises(DeployError, match=f"{LINE}=none"), cluster_with({LINE: "", "super.users": "User:ANONYMOUS"}):
         pass
     logs = [log for spec in cluster.layout.nodes if "the cluster has ACLs, but" in (log := spec.log_path.read_text())]
     assert logs
     for log in logs:
         assert "the cluster has ACLs, but" in log.splitlines()[-1]
         assert "every client may do everything" not in log
-    with cluster_with({LINE: ""}) as cluster:
+    with cluster_with({LINE: "none"}) as cluster:
         assert cluster.describe().healthy
     with cluster_with(CHECKED) as cluster, Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
         assert admin.describe_acls() == [ACL]

@@ -45,7 +45,8 @@ class Node:
         self.kafka_port = int(cluster.kafka_bootstrap_servers.rpartition(":")[2])
 
     def metric(self, name: str, **labels: str) -> float:
-        families = text_string_to_metric_families(httpx.get(self.cluster.metrics_urls[0]).text)
+        page = httpx.get(self.cluster.metrics_urls[0], headers=self.cluster.metrics_headers)
+        families = text_string_to_metric_families(page.text)
         samples = (sample for family in families for sample in family.samples)
         [value] = (sample.value for sample in samples if sample.name == name and sample.labels == labels)
         return value

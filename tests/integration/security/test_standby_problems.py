@@ -20,7 +20,7 @@ def test_a_standby_that_ignores_the_acls_is_reported(monkeypatch: pytest.MonkeyP
         standby = next(spec for spec in cluster.layout.controllers if spec.name != active)
         cluster.stop_node(standby.name)
         monkeypatch.setattr(
-            ClusterLayout, "config_text", lambda *given: f"{config_text(*given)}authorizer.class.name=\n"
+            ClusterLayout, "config_text", lambda *given: f"{config_text(*given)}authorizer.class.name=none\n"
         )
         cluster.start_node(standby.name)
 

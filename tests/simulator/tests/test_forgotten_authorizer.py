@@ -23,7 +23,7 @@ pytestmark = pytest.mark.job("security")
 
 LINE = "authorizer.class.name"
 CHECKED = {LINE: STANDARD_AUTHORIZER, "super.users": "User:ANONYMOUS"}
-TURNED_OFF = {LINE: ""}
+TURNED_OFF = {LINE: "none"}
 ACL = AccessControlEntry(
     ResourceType.TOPIC, PatternType.LITERAL, "orders", "User:shop", "*", Operation.READ, Permission.ALLOW
 )

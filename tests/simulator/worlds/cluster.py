@@ -340,6 +340,7 @@ class ClusterWorld:
                 f"controller.quorum.voters={voters}",
                 f"listeners=CONTROLLER://10.0.0.{node_id}:{CONTROLLER_PORT}",
                 "metadata.log.dir=/simulated/controller",
+                "allow.unauthenticated.nodes=true",  # the simulated network has no TLS
                 *(f"{key}={value}" for key, value in self.controller_settings.items()),
             )
         )
@@ -352,6 +353,7 @@ class ClusterWorld:
             "listeners": f"GRPC://{host}:{GRPC_PORT},KAFKA://{host}:{KAFKA_PORT}",
             "controller.quorum.bootstrap.servers": bootstrap,
             "log.dirs": "/simulated/broker",
+            "allow.unauthenticated.nodes": "true",
             "broker.stall.grace.ms": "0",  # it takes a real thread
             "log.retention.hours": "168",  # so that a wrong clock has something to delete
             **self.broker_properties,

@@ -202,7 +202,7 @@ OAUTH = SASL + (
         (TLS + "ssl.cipher.suites=TLS_RSA_WITH_AES_128_CBC_SHA", "not offered: TLS_RSA_WITH"),
         (TLS + "ssl.client.auth=requested", "no client is asked for a certificate"),
         (SASL + "listener.name.kafka.sasl.enabled.mechanism=hidden", "did you mean 'sasl.enabled.mechanisms'?"),
-        (SASL + "listener.name.kafka.plain.ssl.client.auth=none", "protects nothing: plain.ssl.client.auth"),
+        (SASL + "listener.name.kafka.plain.ssl.keystore.type=PEM", "protects nothing: plain.ssl.keystore.type"),
         (SASL + f"{FILE}=/missing\nlistener.name.kafka.plain.sasl.jaas.config={KERBEROS}", "/missing has no effect"),
         ("ssl.keystore.location=/k.pem", "has no effect, because of listener.security.protocol.map"),
         ("sasl.enabled.mechanisms=PLAIN", "has no effect, because of listener.security.protocol.map"),

@@ -66,7 +66,8 @@ def test_an_acknowledged_record_has_left_the_cache_of_each_drive(cluster: LocalC
 
 
 def test_metrics_are_complete(cluster: LocalCluster) -> None:
-    with urllib.request.urlopen(cluster.metrics_urls[0], timeout=WAIT_S) as response:
+    request = urllib.request.Request(cluster.metrics_urls[0], headers=cluster.metrics_headers)
+    with urllib.request.urlopen(request, timeout=WAIT_S) as response:
         lines = dict(line.rsplit(" ", 1) for line in response.read().decode().splitlines() if line)
     assert float(lines["process_resident_memory_bytes"]) > 1e6 and float(lines["process_open_fds"]) > 3
 

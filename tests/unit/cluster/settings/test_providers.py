@@ -85,9 +85,15 @@ def test_the_sample_of_the_documentation(tmp_path: Path, monkeypatch: pytest.Mon
 
 @pytest.mark.parametrize(
     ("value", "lacks_line"),
-    [("${env:EMPTY}", True), ("${dir:FOLDER:blank}", True), ("${file:FOLDER/empty:name}", True), ("", False)],
+    [
+        ("${env:EMPTY}", True),
+        ("${dir:FOLDER:blank}", True),
+        ("${file:FOLDER/empty:name}", True),
+        ("", True),
+        ("none", False),
+    ],
 )
-def test_only_the_file_itself_turns_acls_off(
+def test_only_the_value_none_turns_acls_off(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, value: str, lacks_line: bool
 ) -> None:
     monkeypatch.setenv("EMPTY", "")
@@ -98,4 +104,4 @@ def test_only_the_file_itself_turns_acls_off(
     config = CombinedConfig.from_properties(file | PROVIDERS)
     assert config.broker.authorization.lacks_line == lacks_line
     assert config.controller.authorization.lacks_line == lacks_line
-    assert any("authorizer.class.name" in remark for remark in config.remarks) == lacks_line
+    assert not config.broker.authorization.enabled

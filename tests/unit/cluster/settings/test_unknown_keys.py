@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import pytest
 from klamm.broker.config import BROKER_DEFINITION, BrokerConfig
+from klamm.cluster.settings.config_errors import ConfigErrors
 from klamm.cluster.settings.kafka_names import KAFKA_BROKER_SETTINGS
 from klamm.cluster.settings.kafka_properties import TRANSLATED
+from klamm.cluster.settings.misspelt_protection import refuse_misspelt_protection
 from klamm.cluster.settings.node_config import parse_properties
 from klamm.cluster.settings.unsupported import UNSUPPORTED, Ignored, Refused, unsupported
 from klamm.controller.config import CONTROLLER_DEFINITION, ControllerConfig
@@ -110,10 +112,6 @@ def test_a_setting_of_the_other_role_has_no_effect(role: Role, line: str) -> Non
 @pytest.mark.parametrize(
     ("written", "meant"),
     [
-        ("authorizer.class", "authorizer.class.name"),
-        ("authoriser.class.name", "authorizer.class.name"),
-        ("AUTHORIZER_CLASS_NAME", "authorizer.class.name"),
-        ("ssl.client.authentication", "ssl.client.auth"),
         ("sasl.enabled.mechanism", "sasl.enabled.mechanisms"),
         ("listener.security.protocol", "listener.security.protocol.map"),
         ("ssl.enabled.mechanisms", "sasl.enabled.mechanisms"),
@@ -123,6 +121,38 @@ def test_a_setting_of_the_other_role_has_no_effect(role: Role, line: str) -> Non
 def test_a_near_miss_of_a_security_setting_gets_a_warning(written: str, meant: str) -> None:
     line = f"unknown key {written!r} protects nothing; did you mean {meant!r}?"
     assert remarks(f"{written}=a") == (line,) and refusal(f"{written}=a\nconfig.strict.enable=true") == line
+
+
+@pytest.mark.parametrize("role", ROLES)
+@pytest.mark.parametrize(
+    ("written", "meant"),
+    [
+        ("authorizer.class", "authorizer.class.name"),
+        ("authoriser.class.name", "authorizer.class.name"),
+        ("AUTHORIZER_CLASS_NAME", "authorizer.class.name"),
+        ("ssl.client.authentication", "ssl.client.auth"),
+        ("listener.name.kafka.ssl.clients.auth", "listener.name.kafka.ssl.client.auth"),
+        ("listener.name.controller.ssl.client.aut", "listener.name.controller.ssl.client.auth"),
+        ("listeners.name.kafka.ssl.client.auth", "listener.name.kafka.ssl.client.auth"),
+    ],
+)
+def test_a_typo_that_would_leave_the_node_open_stops_its_start(role: Role, written: str, meant: str) -> None:
+    line = f"unknown key {written!r} would leave this node open; did you mean {meant!r}?"
+    assert refusal(f"{written}=a", role) == line
+    assert line in refusal(f"{written}=a\n{meant}=", role)
+
+
+def test_such_a_typo_beside_the_right_name_only_gets_a_warning() -> None:
+    (line,) = remarks("authorizer.class=a\nauthorizer.class.name=none")
+    assert "have no effect: authorizer.class (did you mean" in line
+
+
+def test_no_real_setting_is_taken_for_such_a_typo() -> None:
+    names = {*BROKER_DEFINITION.keys, *CONTROLLER_DEFINITION.keys, *KAFKA_BROKER_SETTINGS}
+    settings = {f"{prefix}{name}": "" for name in names for prefix in ("", "listener.name.kafka.")}
+    errors = ConfigErrors()
+    refuse_misspelt_protection(settings, ["KAFKA"], errors)
+    assert not errors.faulty
 
 
 def test_a_near_miss_beside_the_right_name_weakens_nothing() -> None:
@@ -143,7 +173,7 @@ def test_a_stray_line_is_counted_but_not_shown() -> None:
 def test_super_users_without_an_authorizer_get_a_warning() -> None:
     (line,) = remarks("super.users=User:admin")
     assert "restricts no client" in line
-    (line,) = remarks("super.users=User:admin\nauthorizer.class.name=")
+    (line,) = remarks("super.users=User:admin\nauthorizer.class.name=none")
     assert "every client may do everything" in line
 
 

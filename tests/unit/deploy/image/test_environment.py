@@ -11,6 +11,7 @@ from klamm.cluster.settings.node_config import parse_properties
 from klamm.controller.config import ControllerConfig
 from klamm.deploy.image.environment import NodeSettings, node_settings
 from klamm.deploy.node.config import CombinedConfig
+from klamm.proto.errors import KafkaConfigurationError
 
 HOST = {"HOSTNAME": "3f2a1b"}
 THREE_VOTERS = "1@kafka-1:9093,2@kafka-2:9093,3@kafka-3:9093"
@@ -62,8 +63,8 @@ def test_names_of_settings_are_translated_as_in_both_images() -> None:
 
 
 @pytest.mark.parametrize("variable", ["KAFKA_AUTHORIZER_CLASS_NAME", "KAFKA_CFG_AUTHORIZER_CLASS_NAME"])
-def test_an_empty_authorizer_turns_acls_off_on_purpose(variable: str) -> None:
-    for variables, lacks_line in (({variable: ""}, False), ({}, True)):
+def test_only_the_value_none_turns_acls_off(variable: str) -> None:
+    for variables, lacks_line in (({variable: "none"}, False), ({variable: ""}, True), ({}, True)):
         config = combined(node_settings(variables))
         for authorization in (config.broker.authorization, config.controller.authorization):
             assert (authorization.enabled, authorization.lacks_line) == (False, lacks_line)
@@ -245,9 +246,9 @@ def test_what_kubernetes_says_about_services_is_no_setting() -> None:
     assert node_settings(HOST | variables) == node_settings(HOST)
 
 
-def test_a_misspelt_variable_of_security_gets_a_warning() -> None:
-    remarks = combined(node_settings(HOST | {"KAFKA_AUTHORIZER_CLASS": "A"})).remarks
-    assert "did you mean 'authorizer.class.name'" in "".join(remarks)
+def test_a_misspelt_variable_of_the_authorizer_stops_the_start() -> None:
+    with pytest.raises(KafkaConfigurationError, match=r"did you mean 'authorizer\.class\.name'"):
+        combined(node_settings(HOST | {"KAFKA_AUTHORIZER_CLASS": "A"}))
 
 
 def test_secrets_come_from_files() -> None:

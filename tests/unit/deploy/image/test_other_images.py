@@ -44,8 +44,8 @@ def test_leftovers_in_a_file_for_apaches_image_have_no_effect() -> None:
     config = started(apaches | {"KAFKA_CFG_AUTO_CREATE_TOPICS_ENABLE": "false"})
     assert config.broker.auto_create_topics
     assert any("cfg.auto.create.topics.enable" in remark for remark in config.remarks)
-    remarks = started(apaches | {"KAFKA_CFG_AUTHORIZER_CLASS_NAME": "A"}).remarks
-    assert "did you mean 'authorizer.class.name'" in "".join(remarks)
+    with pytest.raises(KafkaConfigurationError, match=r"did you mean 'authorizer\.class\.name'"):
+        started(apaches | {"KAFKA_CFG_AUTHORIZER_CLASS_NAME": "A"})
 
 
 def test_the_data_are_on_the_volume_of_another_image_if_there_is_one() -> None:

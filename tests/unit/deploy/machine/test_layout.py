@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from klamm.cluster.security.authorization import STANDARD_AUTHORIZER
+from klamm.cluster.settings.node_config import parse_properties
 from klamm.controller.config import ControllerConfig
 from klamm.deploy.machine.layout import ClusterLayout, directory_of, lay_out, local_network
 from klamm.deploy.node.config import CombinedConfig
@@ -146,3 +149,34 @@ def test_the_socket_directory_of_every_process_fits_the_path_limit(length: int) 
     shared = local_network(folder).socket_dir
     assert shared is not None
     assert directory_of(shared, "controller-12") == shared / "controller-12"
+
+
+@pytest.mark.parametrize(
+    ("secure", "is_stored", "given", "written"),
+    [
+        (False, False, "", None),
+        (False, False, "none", "none"),
+        (False, True, "", "none"),  # an earlier `klamm up` may have stored the empty value
+        (True, False, "", STANDARD_AUTHORIZER),
+        (False, False, STANDARD_AUTHORIZER, STANDARD_AUTHORIZER),
+    ],
+)
+def test_an_empty_authorizer_counts_as_missing_and_acls_bring_a_token(tmp_path, secure, is_stored, given, written):
+    settings = {"authorizer.class.name": given}
+    layout = lay_out(
+        tmp_path,
+        host="127.0.0.1",
+        controller_ports=[1],
+        broker_ports=[2],
+        quorum_id="q",
+        broker_config=settings,
+        controller_config=settings,
+        secure=secure,
+    )
+    layout = replace(layout, has_stored_settings=is_stored)
+    for node in layout.nodes:
+        file = parse_properties(layout.config_text(node))
+        assert file.get("authorizer.class.name") == written
+        assert ("metrics.token.file" in file) == (written == STANDARD_AUTHORIZER)
+    if written != STANDARD_AUTHORIZER:
+        assert layout.metrics_headers == {}

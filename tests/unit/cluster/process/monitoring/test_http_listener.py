@@ -13,6 +13,7 @@ from klamm.cluster.process.monitoring import http_listener
 from klamm.cluster.process.monitoring.config import MonitoringConfig
 from klamm.cluster.process.monitoring.http_listener import CONNECTIONS_MAX, HttpListener, HttpListenerError
 from klamm.cluster.process.monitoring.metrics import Family, Kind, Sample, gauge, label
+from klamm.cluster.process.monitoring.metrics_access import OPEN_METRICS, MetricsAccess
 from klamm.cluster.process.monitoring.monitor import Monitor
 from klamm.cluster.process.scheduler import Scheduler
 from klamm.cluster.settings.node_config import Address
@@ -35,11 +36,11 @@ class Node:
         return self.missing
 
 
-def run(node: Node, test: Callable[[Address], Coroutine[Any, Any, None]]) -> None:
+def run(node: Node, test: Callable[[Address], Coroutine[Any, Any, None]], access: MetricsAccess = OPEN_METRICS) -> None:
     """Calls `test` with the address at which the node's pages are served."""
 
     async def main() -> None:
-        listener = HttpListener(node)
+        listener = HttpListener(node, access)
         async with asyncio.timeout(30):
             await test(await listener.start(ANYWHERE))
         await listener.stop()
@@ -188,3 +189,43 @@ def test_a_taken_port_stops_only_those_who_chose_it() -> None:
             await Monitor(MonitoringConfig(address, must_listen=True), Node()).start()
 
     run(Node(), test)
+
+
+async def status_with(address: Address, authorization: str, path: str = "/metrics") -> str:
+    head, _ = await ask(address, f"GET {path} HTTP/1.1\r\nauthorization: {authorization}\r\n\r\n".encode())
+    return head.split()[1]
+
+
+def test_with_acls_the_metrics_need_the_token_that_is_in_the_file_now(tmp_path):
+    file = tmp_path / "token"
+    file.write_text("first\n")
+
+    async def test(address: Address) -> None:
+        head, body = await ask(address, b"GET /metrics HTTP/1.1\r\n\r\n")
+        assert "401" in head and "WWW-Authenticate: Bearer" in head
+        assert "metrics.token.file" in body and "klamm_test" not in body
+        for wrong in ("Bearer firs", "Bearer ", "Basic first", "Bearer f\xefrst"):
+            assert await status_with(address, wrong) == "401"
+        assert await status_with(address, "Bearer first") == "200"
+        file.write_text("second")
+        assert await status_with(address, "Bearer first") == "401"
+        assert await status_with(address, "bearer second") == "200"
+
+    run(Node(), test, MetricsAccess(has_authorizer=True, token_file=file))
+
+
+@pytest.mark.parametrize("name", [None, "missing", "empty"])
+def test_without_a_usable_token_only_the_health_checks_answer(name, tmp_path):
+    (tmp_path / "empty").write_text("\n")
+    access = MetricsAccess(has_authorizer=True, token_file=name and tmp_path / name)
+    assert "metrics.token.file" in access.why_unreadable()
+
+    async def test(address: Address) -> None:
+        before_stop = "/metrics?name[]=klamm_needed_replicas"
+        for path in ("/healthz", "/readyz", before_stop):
+            assert await status_with(address, "", path) == "200"
+        for path in ("/metrics", "/metrics?name[]=", f"{before_stop}&name[]=size"):
+            assert await status_with(address, "Bearer ", path) == "401"
+            assert await status_with(address, "Bearer any", path) == "401"
+
+    run(Node(), test, access)

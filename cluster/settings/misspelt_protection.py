@@ -1,0 +1,45 @@
+"""Stops the start of a node if a typo would leave it open. Other near misses only get a warning (`unknown_keys.py`).
+
+This looks at the file before its listeners are translated, because that removes the settings of some of them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import Final
+
+from ..security.authorization import AUTHORIZER
+from .config_errors import ConfigErrors
+from .kafka_names import KAFKA_BROKER_SETTINGS
+from .nearest_name import nearest_name
+from .tls_keys import CLIENT_AUTH
+
+_OF_A_LISTENER: Final = "listener.name."
+
+
+def refuse_misspelt_protection(settings: dict[str, str], listeners: Collection[str], errors: ConfigErrors) -> None:
+    """Replaces a key by an error if it resembles the setting for ACLs or client certificates, and that is missing."""
+    prefixes = [f"{_OF_A_LISTENER}{listener.lower()}." for listener in listeners]
+    for name in list(settings):
+        meant = _meant_setting(name, prefixes)
+        if meant is not None and not settings.get(meant):
+            del settings[name]
+            errors.add(f"unknown key {name!r} would leave this node open; did you mean {meant!r}?", name)
+
+
+def _meant_setting(name: str, prefixes: Collection[str]) -> str | None:
+    # The name of a listener may have dots, and then one may begin like another.
+    prefix = max((prefix for prefix in prefixes if name.startswith(prefix)), key=len, default="")
+    if not prefix and name.startswith(_OF_A_LISTENER):  # nodes with different listeners may share a file
+        return None
+    if not prefix and name.endswith(f".{CLIENT_AUTH.name}"):
+        meant = nearest_name(name, [f"{prefix}{CLIENT_AUTH.name}" for prefix in prefixes])
+        if meant is not None:
+            return meant
+
+    own_name = name.removeprefix(prefix)
+    decisive = (CLIENT_AUTH.name,) if prefix else (CLIENT_AUTH.name, AUTHORIZER)
+    if own_name in KAFKA_BROKER_SETTINGS or nearest_name(own_name, decisive) is None:  # cheaper than the full search
+        return None
+    meant = nearest_name(own_name, KAFKA_BROKER_SETTINGS)
+    return f"{prefix}{meant}" if meant in decisive else None
