@@ -192,7 +192,7 @@ jobs:
         run: |
           sed -i "s|^  repository: klamm$|  repository: $IMAGE|" deploy/helm/klamm/values.yaml
           helm package deploy/helm/klamm --version "$VERSION" --app-version "$VERSION" --destination chart
-          helm template events chart/*.tgz | grep -F "image: $IMAGE:$VERSION"
+          helm template events chart/*.tgz --set security.open=true | grep -F "image: \"$IMAGE:$VERSION\""
       - id: digest
         run: echo "digest=$(cd chart && sh -c "$DIGEST")" >> "$GITHUB_OUTPUT"
       - uses: actions/upload-artifact@043fb46d1a93c77aae656e7c1c64a875d1fc6a0a # v7.0.1

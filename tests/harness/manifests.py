@@ -45,6 +45,7 @@ def _helm(action: list[str], values: Mapping[str, Any]) -> str:
     if shutil.which("helm") is None:
         pytest.skip("there is no helm")
     command = ["helm", *action, "events", str(DEPLOY / "helm" / "klamm"), f"--namespace={NAMESPACE}", "--values=-"]
+    values = {**values, "security": values.get("security") or {"open": True}}  # the chart needs a choice
     made = subprocess.run(command, input=json.dumps(values), capture_output=True, text=True, check=False)
     if made.returncode:
         raise ValueError(made.stderr)

@@ -9,7 +9,7 @@ controllers: null
 
 image:
   repository: klamm
-  # By default the appVersion of the chart.
+  # By default the appVersion of the chart. Put a tag such as "1.10" in quotes.
   tag: ""
   pullPolicy: IfNotPresent
 imagePullSecrets: []
@@ -17,13 +17,16 @@ imagePullSecrets: []
 # The name of the cluster. Nodes refuse messages from another one.
 clusterId: klamm
 
+# The chart needs one of these two values.
 security:
   # A secret with the key `password`. It turns on TLS, logins and ACLs at all ports for clients, and a new cluster gets
   # the super user admin with that password. docs/operations/kubernetes.md has the steps, also for a running cluster.
-  # Without it, every pod can read and delete everything.
   adminSecretName: ""
+  # Confirms that you want a cluster without that secret, in which every pod can read and delete everything.
+  # It does not replace `allowInsecure`.
+  open: false
 # Confirms that you want `external` without TLS, logins or ACLs, or that an upgrade may turn them off.
-# Without `security`, the nodes then start although the cluster has ACLs, and ignore them.
+# Without `security.adminSecretName`, the nodes then start although the cluster has ACLs, and ignore them.
 allowInsecure: false
 
 # Settings of the nodes, by the names in docs/reference/configuration.md. They go into a ConfigMap, so passwords and
@@ -124,6 +127,9 @@ monitoringFrom:
 
 # Whether the Prometheus operator collects the metrics.
 serviceMonitor: false
+# With ACLs, the metrics need a token. By default, the chart creates the secret RELEASE-metrics with the key `token`.
+# To choose the token yourself, as you should under Argo CD, name a secret with that key.
+metricsSecretName: ""
 
 # Whether two nodes may share a machine: then its loss can stop the cluster.
 allowSharedMachines: false
@@ -136,6 +142,12 @@ podSecurityContext:
   seccompProfile:
     type: RuntimeDefault
 
+# Annotations for the service account of the nodes, such as the role of a workload identity for the bucket.
+serviceAccount:
+  annotations: {}
+
+# These four apply to the pods of the nodes and of the registry.
+podLabels: {}
 podAnnotations: {}
 nodeSelector: {}
 tolerations: []

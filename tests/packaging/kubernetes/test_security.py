@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import base64
+
 import pytest
 from harness.samples import sample
 from kubernetes.namespace import CHART, ON_ONE_MACHINE, TEST_VALUES, Namespace
@@ -22,6 +24,13 @@ login = base64.b64encode(f"admin:{password}".encode()).decode()
 for headers in ({}, {"Authorization": f"Basic {login}"}):
     connection = http.client.HTTPSConnection("events-registry", 8081, context=context, timeout=60)
     connection.request("GET", "/subjects", headers=headers)
+    print(connection.getresponse().status)
+"""
+PRINT_METRICS_STATUS = """
+import http.client, sys
+for headers in ({}, {"Authorization": f"Bearer {sys.stdin.read().strip()}"}):
+    connection = http.client.HTTPConnection("127.0.0.1", 9404, timeout=60)
+    connection.request("GET", "/metrics", headers=headers)
     print(connection.getresponse().status)
 """
 
@@ -45,7 +54,12 @@ def test_a_secure_cluster_serves_only_users_with_permissions(namespace: Namespac
 
     assert "allowInsecure=true" in namespace.upgrade("security.adminSecretName=", exit_code=1)
 
-    namespace.run(sample("helm-secure-registry"))
+    token = base64.b64decode(namespace.get("secret/events-metrics")["data"]["token"]).decode()
+    namespace.run(sample("helm-secure-registry"))  # this upgrade must keep the token
+    namespace.run_in("events-0", "cat > /dev/shm/metrics.py", typed=PRINT_METRICS_STATUS)
+    assert namespace.run_in("events-0", "python /dev/shm/metrics.py", typed=token).split() == ["401", "200"]
+    assert base64.b64decode(namespace.get("secret/events-metrics")["data"]["token"]).decode() == token
+
     namespace.run_in("events-0", "wait-for-port --host events-registry --timeout 60 8081")
     namespace.run_in("events-0", "cat > /dev/shm/status.py", typed=PRINT_REGISTRY_STATUS)
     authority = (namespace.folder / "certs" / "ca.pem").read_text()
@@ -53,7 +67,7 @@ def test_a_secure_cluster_serves_only_users_with_permissions(namespace: Namespac
 
 
 def test_a_running_cluster_becomes_secure(namespace: Namespace) -> None:
-    namespace.run(f"helm install events {CHART} {TEST_VALUES}")
+    namespace.run(f"helm install events {CHART} {TEST_VALUES} --set security.open=true")
     namespace.wait_until_healthy()
     namespace.run_in("events-0", "echo hello | klamm produce orders --create-topic")
 

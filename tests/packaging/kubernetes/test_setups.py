@@ -124,9 +124,8 @@ def test_a_cluster_that_has_lost_all_volumes_is_restored_from_its_bucket(namespa
 def test_a_corrected_install_starts_and_asks_outsiders_for_a_password(namespace: Namespace) -> None:
     addresses = ",".join(f"events-{node}-external:9094" for node in range(3))
     external = f"--set 'external.type=LoadBalancer,external.addresses={{{addresses}}}'"
-    namespace.run(
-        f"helm install events {CHART} {TEST_VALUES} {external} --set allowSharedMachines=false,allowInsecure=true"
-    )
+    values = "--set allowSharedMachines=false,security.open=true,allowInsecure=true"
+    namespace.run(f"helm install events {CHART} {TEST_VALUES} {external} {values}")
     eventually(lambda: [pod["status"]["phase"] for pod in namespace.pods().values()].count("Running") == 1)
 
     namespace.upgrade("allowSharedMachines=true")
@@ -136,7 +135,7 @@ def test_a_corrected_install_starts_and_asks_outsiders_for_a_password(namespace:
 
 
 def test_an_upgrade_stops_no_second_node_while_one_is_away(namespace: Namespace) -> None:
-    namespace.run(f"helm install events {CHART} {TEST_VALUES}")
+    namespace.run(f"helm install events {CHART} {TEST_VALUES} --set security.open=true")
     namespace.wait_until_healthy()
     namespace.run_in("events-1", WRITE)
     needed_pod = namespace.pods()["events-2"]["metadata"]["uid"]

@@ -2,9 +2,39 @@
 {{- .Release.Name | trunc 40 | trimSuffix "-" -}}
 {{- end }}
 
+{{- /* A value as a quoted string. Its argument is a list of the value's name, and the value. */}}
+{{- define "klamm.text" -}}
+{{- if kindIs "float64" (last .) -}}
+{{- /* Helm has already read 1.10 as 1.1, so the text is lost. */ -}}
+{{- fail (printf "%s is a number, which Helm may have changed; put it in quotes" (first .)) -}}
+{{- end -}}
+{{- last . | toString | quote -}}
+{{- end }}
+
+{{- /* Labels or annotations as YAML, in which every value is a string. Its argument is like that of klamm.text. */}}
+{{- define "klamm.texts" -}}
+{{- $lines := list -}}
+{{- range $key, $value := last . -}}
+{{- if not (kindIs "invalid" $value) -}}
+{{- $text := include "klamm.text" (list (printf "%s: %s" (first $) $key) $value) -}}
+{{- $lines = append $lines (printf "%s: %s" (quote $key) $text) -}}
+{{- end -}}
+{{- end -}}
+{{- join "\n" $lines -}}
+{{- end }}
+
+{{- define "klamm.podLabels" -}}
+{{- range $key := list "app.kubernetes.io/name" "app.kubernetes.io/instance" "klamm/own-machine" -}}
+{{- if hasKey $.Values.podLabels $key -}}
+{{- fail (printf "podLabels: take out %s, because the chart finds its pods by that label" $key) -}}
+{{- end -}}
+{{- end -}}
+{{- include "klamm.texts" (list "podLabels" .Values.podLabels) -}}
+{{- end }}
+
 {{- define "klamm.selector" -}}
 app.kubernetes.io/name: klamm
-app.kubernetes.io/instance: {{ .Release.Name }}
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 
 {{- define "klamm.labels" -}}
@@ -16,7 +46,7 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- /* Another name, so that nothing which selects nodes selects the registry. */}}
 {{- define "klamm.registrySelector" -}}
 app.kubernetes.io/name: klamm-registry
-app.kubernetes.io/instance: {{ .Release.Name }}
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 
 {{- define "klamm.registryLabels" -}}
@@ -129,9 +159,19 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- end -}}
 {{- if (.Values.security).adminSecretName -}}
 {{- include "klamm.addSecurity" $own -}}
-{{- else if and (include "klamm.allowsInsecure" .) (not (hasKey $own "authorizer.class.name")) -}}
+{{- else if and (include "klamm.allowsInsecure" .) (not (get $own "authorizer.class.name")) -}}
 {{- /* Without this line, the nodes of a cluster that has ACLs refuse to start. */ -}}
-{{- $_ := set $own "authorizer.class.name" "" -}}
+{{- $_ := set $own "authorizer.class.name" "none" -}}
+{{- end -}}
+{{- if hasKey $own "metrics.token.file" -}}
+{{- fail "settings: the chart sets metrics.token.file; to choose the token, set metricsSecretName" -}}
+{{- end -}}
+{{- $needsToken := or .Values.metricsSecretName (not (has (get $own "authorizer.class.name") (list "" "none"))) -}}
+{{- range .Values.extraEnv -}}
+{{- if regexMatch "(?i)^KAFKA_(CFG_)?AUTHORIZER_CLASS_NAME$" .name }}{{ $needsToken = true }}{{ end -}}
+{{- end -}}
+{{- if $needsToken -}}
+{{- $_ := set $own "metrics.token.file" "/etc/kafka/metrics/token" -}}
 {{- end -}}
 {{- if .Values.external.type -}}
 {{- $protocol := include "klamm.externalProtocol" . -}}
@@ -164,8 +204,9 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- end }}
 
 {{- define "klamm.image" -}}
-image: {{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
-imagePullPolicy: {{ .Values.image.pullPolicy }}
+{{- $tag := include "klamm.text" (list "image.tag" (.Values.image.tag | default .Chart.AppVersion)) | trimAll "\"" -}}
+image: {{ printf "%v:%s" .Values.image.repository $tag | quote }}
+imagePullPolicy: {{ .Values.image.pullPolicy | quote }}
 {{- end }}
 
 {{- /* Its argument is the resources of the container. */}}

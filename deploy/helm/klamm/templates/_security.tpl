@@ -24,6 +24,9 @@
 {{- $_ := set . "listener.name.grpc.ssl.keystore.location" "/etc/kafka/node/node.pem" -}}
 {{- end -}}
 
+{{- if eq (get . "authorizer.class.name") "none" -}}
+{{- fail "settings: take out authorizer.class.name, because security.adminSecretName turns ACLs on" -}}
+{{- end -}}
 {{- $authorizer := get . "authorizer.class.name" | default "org.apache.kafka.metadata.authorizer.StandardAuthorizer" -}}
 {{- $_ := set . "authorizer.class.name" $authorizer -}}
 {{- $superUsers := get . "super.users" | splitList ";" | compact -}}
@@ -88,6 +91,17 @@ the variable {{ $variable }} replaces a setting that protects the cluster from c
 {{- else if and .Values.external.type (include "klamm.externalOpening" .) -}}
 {{- fail (printf "%s, or accept that with allowInsecure=true" (include "klamm.externalOpening" .)) -}}
 {{- end -}}
+{{- if not (or $secret (eq (toString (.Values.security).open) "true")) -}}
+{{- fail "set security.adminSecretName to turn on TLS, logins and ACLs, as docs/operations/kubernetes.md shows. For a cluster in which every pod can read and delete everything, set security.open=true" -}}
+{{- end -}}
+{{- end }}
+
+{{- /* The name of the secret with the token for the metrics. It is empty if they need none. */}}
+{{- define "klamm.metricsSecret" -}}
+{{- if hasKey (include "klamm.settings" . | fromYaml) "metrics.token.file" -}}
+{{- $name := .Values.metricsSecretName | default (printf "%s-metrics" (include "klamm.name" .)) -}}
+{{- include "klamm.text" (list "metricsSecretName" $name) | trimAll "\"" -}}
+{{- end -}}
 {{- end }}
 
 {{- /* The volume for /etc/kafka/admin. Kubernetes updates it when the password in the secret changes. */}}
@@ -99,7 +113,7 @@ the variable {{ $variable }} replaces a setting that protects the cluster from c
       - configMap:
           name: {{ include "klamm.name" . }}-client
       - secret:
-          name: {{ (.Values.security).adminSecretName }}
+          name: {{ include "klamm.text" (list "security.adminSecretName" .Values.security.adminSecretName) }}
           items:
             - key: password
               path: password
@@ -109,7 +123,7 @@ the variable {{ $variable }} replaces a setting that protects the cluster from c
 {{- define "klamm.authorityVolume" -}}
 - name: authority
   secret:
-    secretName: {{ .Values.certificates.secretName | default (printf "%s-authority" (include "klamm.name" .)) }}
+    secretName: {{ .Values.certificates.secretName | default (printf "%s-authority" (include "klamm.name" .)) | quote }}
     items:
       - key: ca.pem
         path: ca.pem

@@ -6,6 +6,9 @@ kind: ServiceAccount
 metadata:
   name: {{ $name }}-nodes
   labels: {{- include "klamm.labels" . | nindent 4 }}
+  {{- with (.Values.serviceAccount).annotations }}
+  annotations: {{- include "klamm.texts" (list "serviceAccount.annotations" .) | nindent 4 }}
+  {{- end }}
 automountServiceAccountToken: false
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -39,4 +42,4 @@ roleRef:
 subjects:
   - kind: ServiceAccount
     name: {{ $name }}-nodes
-    namespace: {{ .Release.Namespace }}
+    namespace: {{ .Release.Namespace | quote }}

@@ -2,7 +2,7 @@
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
-  name: {{ include "klamm.name" . }}
+  name: {{ include "klamm.name" . | quote }}
   labels: {{- include "klamm.labels" . | nindent 4 }}
 spec:
   podSelector:

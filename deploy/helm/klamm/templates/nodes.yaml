@@ -8,7 +8,7 @@
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: {{ $name }}
+  name: {{ $name | quote }}
   labels: {{- include "klamm.labels" . | nindent 4 }}
 spec:
   maxUnavailable: 1
@@ -19,14 +19,14 @@ spec:
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: {{ $name }}
+  name: {{ $name | quote }}
   labels: {{- include "klamm.labels" . | nindent 4 }}
   annotations:
     # The next upgrade compares this, because Kubernetes rewrites a size such as 1024Gi in the volume template.
     klamm/storage-size: {{ .Values.storage.size | quote }}
 spec:
   serviceName: {{ $name }}-nodes
-  replicas: {{ .Values.nodes }}
+  replicas: {{ int .Values.nodes }}
   # All at once, because a controller needs the others to become ready.
   podManagementPolicy: Parallel
   minReadySeconds: {{ int .Values.minReadySeconds }}
@@ -39,11 +39,16 @@ spec:
         # Only pods with this label avoid each other, so old pods do not keep out new ones that may share a machine.
         klamm/own-machine: "true"
         {{- end }}
+        {{- if .Values.podLabels }}{{ include "klamm.podLabels" . | nindent 8 }}{{ end }}
       annotations:
         kubectl.kubernetes.io/default-container: klamm
         # The nodes restart, one after the other, when their settings change.
         klamm/settings: {{ printf "%s %v" (include "klamm.settings" .) (omit .Values.external "annotations") | sha256sum | trunc 16 | quote }}
-        {{- with .Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
+        {{- with (.Values.serviceAccount).annotations }}
+        # A pod gets its workload identity only when it is created.
+        klamm/account: {{ toYaml . | sha256sum | trunc 16 | quote }}
+        {{- end }}
+        {{- with .Values.podAnnotations }}{{ include "klamm.texts" (list "podAnnotations" .) | nindent 8 }}{{ end }}
     spec:
       serviceAccountName: {{ $name }}-nodes
       automountServiceAccountToken: false
@@ -54,7 +59,7 @@ spec:
       imagePullSecrets: {{- toYaml . | nindent 8 }}
       {{- end }}
       {{- with .Values.nodeSelector }}
-      nodeSelector: {{- toYaml . | nindent 8 }}
+      nodeSelector: {{- include "klamm.texts" (list "nodeSelector" .) | nindent 8 }}
       {{- end }}
       {{- with .Values.tolerations }}
       tolerations: {{- toYaml . | nindent 8 }}
@@ -94,10 +99,10 @@ spec:
             - --secret={{ $name }}-authority
             - --service={{ $name }}-nodes
             - --bootstrap-service={{ $name }}
-            - --domain={{ .Values.clusterDomain }}
+            - {{ printf "--domain=%v" .Values.clusterDomain | quote }}
             {{- if .Values.external.type }}
             {{- range $node, $address := .Values.external.addresses }}
-            - --also={{ $node }}@{{ regexReplaceAll ":[0-9]+$" $address "" }}
+            - {{ printf "--also=%d@%s" $node (regexReplaceAll ":[0-9]+$" $address "") | quote }}
             {{- end }}
             {{- end }}
             {{- end }}
@@ -210,6 +215,11 @@ spec:
               mountPath: /etc/kafka/admin
               readOnly: true
             {{- end }}
+            {{- if include "klamm.metricsSecret" . }}
+            - name: metrics
+              mountPath: /etc/kafka/metrics
+              readOnly: true
+            {{- end }}
             {{- if .Values.extraSecretName }}
             - name: secrets
               mountPath: /etc/kafka/secrets
@@ -255,16 +265,22 @@ spec:
           configMap:
             name: {{ $name }}-settings
         {{- if $isSecure }}{{ include "klamm.adminVolume" . | nindent 8 }}{{ end }}
+        {{- with include "klamm.metricsSecret" . }}
+        - name: metrics
+          secret:
+            secretName: {{ quote . }}
+            defaultMode: 0440
+        {{- end }}
         {{- with .Values.extraSecretName }}
         - name: secrets
           secret:
-            secretName: {{ . }}
+            secretName: {{ include "klamm.text" (list "extraSecretName" .) }}
             defaultMode: 0440
         {{- end }}
         {{- if $ownSecret }}
         - name: all-certificates
           secret:
-            secretName: {{ $ownSecret }}
+            secretName: {{ include "klamm.text" (list "certificates.secretName" $ownSecret) }}
             defaultMode: 0440
         {{- end }}
         - name: certificate
@@ -292,8 +308,8 @@ spec:
       spec:
         accessModes: [ReadWriteOnce]
         {{- with .Values.storage.className }}
-        storageClassName: {{ . }}
+        storageClassName: {{ include "klamm.text" (list "storage.className" .) }}
         {{- end }}
         resources:
           requests:
-            storage: {{ .Values.storage.size }}
+            storage: {{ .Values.storage.size | quote }}

@@ -14,22 +14,26 @@
 apiVersion: apps/v1
 kind: Deployment
 metadata:
-  name: {{ $name }}
+  name: {{ $name | quote }}
   labels: {{- include "klamm.registryLabels" . | nindent 4 }}
 spec:
-  replicas: {{ .Values.registry.replicas }}
+  replicas: {{ int .Values.registry.replicas }}
   selector:
     matchLabels: {{- include "klamm.registrySelector" . | nindent 6 }}
   template:
     metadata:
       labels: {{- include "klamm.registrySelector" . | nindent 8 }}
+        {{- if .Values.podLabels }}{{ include "klamm.podLabels" . | nindent 8 }}{{ end }}
       {{- with .Values.podAnnotations }}
-      annotations: {{- toYaml . | nindent 8 }}
+      annotations: {{- include "klamm.texts" (list "podAnnotations" .) | nindent 8 }}
       {{- end }}
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      {{- range $key := list "imagePullSecrets" "nodeSelector" "tolerations" }}
+      {{- with .Values.nodeSelector }}
+      nodeSelector: {{- include "klamm.texts" (list "nodeSelector" .) | nindent 8 }}
+      {{- end }}
+      {{- range $key := list "imagePullSecrets" "tolerations" }}
       {{- with get $.Values $key }}
       {{ $key }}: {{- toYaml . | nindent 8 }}
       {{- end }}
@@ -77,7 +81,7 @@ spec:
             - name: SCHEMA_REGISTRY_KAFKASTORE_SASL_PLAIN_{{ upper $key }}
               valueFrom:
                 secretKeyRef:
-                  name: {{ $secret }}
+                  name: {{ quote $secret }}
                   key: {{ $key }}
             {{- end }}
             {{- end }}
@@ -119,14 +123,14 @@ spec:
         {{- if $isSecure }}{{ include "klamm.authorityVolume" . | nindent 8 }}{{ end }}
         - name: secrets
           secret:
-            secretName: {{ $secret }}
+            secretName: {{ include "klamm.text" (list "registry.secretName" $secret) }}
             defaultMode: 0440
       {{- end }}
 ---
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ $name }}
+  name: {{ $name | quote }}
   labels: {{- include "klamm.registryLabels" . | nindent 4 }}
 spec:
   selector: {{- include "klamm.registrySelector" . | nindent 4 }}
@@ -140,7 +144,7 @@ spec:
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: {{ $name }}
+  name: {{ $name | quote }}
   labels: {{- include "klamm.registryLabels" . | nindent 4 }}
 spec:
   maxUnavailable: 1
@@ -152,7 +156,7 @@ spec:
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
-  name: {{ $name }}
+  name: {{ $name | quote }}
   labels: {{- include "klamm.registryLabels" . | nindent 4 }}
 spec:
   podSelector:
@@ -172,7 +176,7 @@ spec:
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
-  name: {{ $name }}
+  name: {{ $name | quote }}
   labels: {{- include "klamm.registryLabels" . | nindent 4 }}
 spec:
   selector:

@@ -4,13 +4,19 @@
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
-  name: {{ include "klamm.name" . }}
+  name: {{ include "klamm.name" . | quote }}
   labels: {{- include "klamm.labels" . | nindent 4 }}
 spec:
   selector:
     matchLabels: {{- include "klamm.selector" . | nindent 6 }}
   endpoints:
     - port: http # only the service with a name for each pod has it
+      {{- with include "klamm.metricsSecret" . }}
+      authorization:
+        credentials:
+          name: {{ quote . }}
+          key: token
+      {{- end }}
       relabelings:
         - sourceLabels: [__meta_kubernetes_pod_name]
           targetLabel: kubernetes_pod_name
@@ -19,7 +25,7 @@ spec:
         - targetLabel: job # the sample alerts find dead nodes by it
           replacement: kafka
         - targetLabel: strimzi_io_cluster
-          replacement: {{ .Release.Name }}
+          replacement: {{ .Release.Name | quote }}
         - targetLabel: kafka_cluster
-          replacement: {{ .Release.Name }}
+          replacement: {{ .Release.Name | quote }}
 {{- end }}

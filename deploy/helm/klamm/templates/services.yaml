@@ -3,7 +3,7 @@
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ $name }}
+  name: {{ $name | quote }}
   labels: {{- include "klamm.labels" . | nindent 4 }}
 spec:
   selector: {{- include "klamm.selector" . | nindent 4 }}
@@ -43,10 +43,10 @@ metadata:
   name: {{ $name }}-{{ $node }}-external
   labels: {{- include "klamm.labels" $ | nindent 4 }}
   {{- with $.Values.external.annotations }}
-  annotations: {{- toYaml . | nindent 4 }}
+  annotations: {{- include "klamm.texts" (list "external.annotations" .) | nindent 4 }}
   {{- end }}
 spec:
-  type: {{ $.Values.external.type }}
+  type: {{ $.Values.external.type | quote }}
   # Clients must reach this very node, also while it is not ready yet.
   publishNotReadyAddresses: true
   selector:

@@ -16,7 +16,10 @@ spec:
   activeDeadlineSeconds: 240
   automountServiceAccountToken: false
   enableServiceLinks: false
-  {{- range $key := list "imagePullSecrets" "nodeSelector" "tolerations" }}
+  {{- with .Values.nodeSelector }}
+  nodeSelector: {{- include "klamm.texts" (list "nodeSelector" .) | nindent 4 }}
+  {{- end }}
+  {{- range $key := list "imagePullSecrets" "tolerations" }}
   {{- with get $.Values $key }}
   {{ $key }}: {{- toYaml . | nindent 4 }}
   {{- end }}
@@ -67,7 +70,7 @@ spec:
   volumes:
     - name: secrets
       secret:
-        secretName: {{ $secret }}
+        secretName: {{ include "klamm.text" (list "testSecretName" $secret) }}
         defaultMode: 0440
   {{- else if $isSecure }}
       volumeMounts:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 from collections.abc import Callable
 from functools import cache
 from pathlib import Path
@@ -144,7 +145,12 @@ def test_a_secure_chart_takes_the_settings_of_the_security_guides() -> None:
 
 
 @pytest.mark.parametrize(
-    "settings", [{"listener.security.protocol.map": "GRPC: plaintext"}, {"sasl.enabled.mechanisms": "OAUTHBEARER"}]
+    "settings",
+    [
+        {"listener.security.protocol.map": "GRPC: plaintext"},
+        {"sasl.enabled.mechanisms": "OAUTHBEARER"},
+        {"authorizer.class.name": "none"},
+    ],
 )
 def test_settings_can_neither_open_a_secure_chart_nor_lock_out_its_administrator(settings: dict[str, str]) -> None:
     with pytest.raises(ValueError, match="settings: "):
@@ -212,7 +218,9 @@ def test_a_setting_cannot_hide_from_the_checks_behind_another_spelling(name: str
     ("values", "authorizer"),
     [
         ({}, None),
-        ({"allowInsecure": True}, ""),
+        ({"settings": {"authorizer.class.name": ""}}, ""),
+        ({"allowInsecure": True}, "none"),
+        ({"allowInsecure": True, "settings": {"authorizer.class.name": ""}}, "none"),
         ({"allowInsecure": True, "security": SECURITY}, STANDARD_AUTHORIZER),
         ({"allowInsecure": True, "settings": {"authorizer.class.name": STANDARD_AUTHORIZER}}, STANDARD_AUTHORIZER),
     ],
@@ -232,6 +240,7 @@ def test_clients_outside_may_log_in_with_certificates() -> None:
 
 def test_the_notes_warn_of_a_cluster_without_logins() -> None:
     assert "DELETE EVERYTHING" in chart_notes()
+    assert "DELETE EVERYTHING" in chart_notes(allowInsecure=True)
     assert "DELETE EVERYTHING" not in chart_notes(security=SECURITY)
 
 
@@ -415,3 +424,78 @@ def test_the_platform_can_choose_the_user_and_group_of_all_pods() -> None:
 def test_the_volume_template_has_the_fields_that_argo_cd_compares(make: Callable[[], list[Manifest]]) -> None:
     (claim,) = the_one(make(), "StatefulSet")["spec"]["volumeClaimTemplates"]
     assert (claim["apiVersion"], claim["kind"]) == ("v1", "PersistentVolumeClaim")
+
+
+@pytest.mark.parametrize("more", [{}, {"allowInsecure": True}])
+@pytest.mark.parametrize("is_open", [False, "false", None])
+def test_the_chart_needs_a_secret_or_the_wish_for_an_open_cluster(is_open, more):
+    with pytest.raises(ValueError, match=r"security\.adminSecretName.*security\.open=true"):
+        chart_manifests(security={"open": is_open}, **more)
+
+
+def test_the_secret_secures_a_cluster_that_was_open():
+    assert "DELETE EVERYTHING" not in chart_notes(security=SECURITY | {"open": True})
+
+
+@pytest.mark.parametrize(
+    ("values", "secret"),
+    [
+        ({"security": SECURITY}, "events-metrics"),
+        ({"settings": {"authorizer.class.name": STANDARD_AUTHORIZER}}, "events-metrics"),
+        ({"extraEnv": [{"name": "KAFKA_AUTHORIZER_CLASS_NAME", "value": STANDARD_AUTHORIZER}]}, "events-metrics"),
+        ({"security": SECURITY, "metricsSecretName": "our-token"}, "our-token"),
+    ],
+)
+def test_with_acls_the_nodes_and_prometheus_get_the_same_token(values, secret, start):
+    manifests = chart_manifests(serviceMonitor=True, **values)
+    (endpoint,) = the_one(manifests, "ServiceMonitor")["spec"]["endpoints"]
+    assert endpoint["authorization"] == {"credentials": {"name": secret, "key": "token"}}
+
+    pod = pod_of(manifests)
+    (volume,) = (volume["name"] for volume in pod["volumes"] if volume.get("secret", {}).get("secretName") == secret)
+    (mount,) = (mount for mount in pod["containers"][0]["volumeMounts"] if mount["name"] == volume)
+    assert start(manifests, "events-0").monitoring.token_file == f"{mount['mountPath']}/token"
+
+    tokens = {made["metadata"]["name"]: made["data"]["token"] for made in manifests if made["kind"] == "Secret"}
+    assert list(tokens) == ([] if "metricsSecretName" in values else [secret])
+    assert all(len(base64.b64decode(token)) == 32 for token in tokens.values())
+
+
+def test_the_metrics_of_an_open_cluster_need_no_token():
+    assert "metrics" not in str(chart_manifests(serviceMonitor=True, allowInsecure=True))
+
+
+def test_the_pods_can_get_a_workload_identity():
+    annotations = {"eks.amazonaws.com/role-arn": "arn:aws:iam::1:role/klamm"}
+    manifests = chart_manifests(
+        podLabels={"azure.workload.identity/use": True},
+        serviceAccount={"annotations": annotations},
+        registry={"enabled": True},
+    )
+    assert the_one(manifests, "ServiceAccount")["metadata"]["annotations"] == annotations
+    for kind in ("StatefulSet", "Deployment"):
+        spec = the_one(manifests, kind)["spec"]
+        assert spec["template"]["metadata"]["labels"]["azure.workload.identity/use"] == "true"
+        assert "azure.workload.identity/use" not in spec["selector"]["matchLabels"]
+    with pytest.raises(ValueError, match="podLabels: take out"):
+        chart_manifests(podLabels={"app.kubernetes.io/name": "ours"})
+
+
+def test_text_that_looks_like_yaml_stays_text():
+    manifests = chart_manifests(
+        image={"tag": "1.10"},
+        extraSecretName="007",
+        storage={"className": "no"},
+        podAnnotations={"note": 'a: "b" # c\nd'},
+    )
+    spec = the_one(manifests, "StatefulSet")["spec"]
+    assert pod_of(manifests)["containers"][0]["image"] == "klamm:1.10"
+    assert [volume["secret"]["secretName"] for volume in pod_of(manifests)["volumes"] if "secret" in volume] == ["007"]
+    assert spec["volumeClaimTemplates"][0]["spec"]["storageClassName"] == "no"
+    assert spec["template"]["metadata"]["annotations"]["note"] == 'a: "b" # c\nd'
+
+
+@pytest.mark.parametrize("values", [{"image": {"tag": 1.10}}, {"podLabels": {"version": 1.10}}])
+def test_a_number_that_has_lost_its_digits_is_refused(values):
+    with pytest.raises(ValueError, match="put it in quotes"):
+        chart_manifests(**values)
