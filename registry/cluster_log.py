@@ -187,7 +187,7 @@ class ClusterLog:
             )
         is_pinned = any(entry.name == "flush.messages" and entry.source == "TOPIC" for entry in entries)
         if settings["flush.messages"] == "1" and not is_pinned:
-            # The brokers' default is enough for now, but somebody may change it.
+            # Set on the topic, because somebody may change the brokers' default.
             with suppress(TopicAuthorizationFailedError):
                 await self._admin.alter_configs([ConfigResource("TOPIC", name, _FLUSHED)])
         elif settings["flush.messages"] != "1":
