@@ -55,6 +55,8 @@ _IN_MEMORY: Final = {
 _CONVERSION_ERRORS: Final = (pa.ArrowInvalid, pa.ArrowTypeError, OverflowError)
 _LEFTOVERS: Final = {UNKNOWN: "binary", EXTRA.name: "string"}
 """The columns in which a scan keeps the fields that have no column, with the families of their types."""
+_UNNAMED_INDEX: Final = "__index_level_"
+"""Begins the name of the column in which pyarrow has a level of a pandas index that has no name."""
 _PRODUCER: Final[dict[str, Any]] = {
     **FOR_ANY_RECORD,
     "linger_ms": 100,
@@ -104,7 +106,7 @@ def write(
     :raises InvalidSchemaError: the format has no type for a column, the subject has another format or a rule that
         writers must apply, or the topic's newest records have schemas and no registry is known
     :raises TypeError: `frame` is not a table
-    :raises ValueError: another argument is not valid
+    :raises ValueError: a pandas index has no name and is not made of integers, or another argument is not valid
     :raises KafkaError: the topic would refuse a record, its retention would delete one at once, or one was not
         acknowledged. A note on each error says which rows were written.
     """
@@ -193,6 +195,17 @@ def _with_index_as_columns(frame: Any) -> Any:
         is_copy = name in frame and list(frame[name]) == list(frame.index.get_level_values(name))
         frame = frame.reset_index(name, drop=is_copy)
     return frame
+
+
+def _check_unnamed_index(schema: pa.Schema) -> None:
+    """Raises a `ValueError` if an index that is not written may be more than the numbers of the rows."""
+    for column in schema:
+        may_be_left_out = pa.types.is_integer(column.type) or pa.types.is_null(column.type)
+        if column.name.startswith(_UNNAMED_INDEX) and not may_be_left_out:
+            raise ValueError(
+                f"the frame has an index of {column.type} without a name. To write it, name it with "
+                'frame.rename_axis("NAME"). To leave it out, use frame.reset_index(drop=True)'
+            )
 
 
 def _refuse_json_beside_schemas(topic: str, arguments: ConnectionArguments) -> None:
@@ -378,8 +391,9 @@ class _Records:
                 raise ValueError(
                     f"{self._own[name]} must be of the type {wanted}; to write it as a field, change prefix"
                 )
+        _check_unnamed_index(schema)
         self._fields = [
-            name for name in schema.names if name not in self._own.values() and not name.startswith("__index_level_")
+            name for name in schema.names if name not in self._own.values() and not name.startswith(_UNNAMED_INDEX)
         ]
         self._key = self._own.get("key") if key is None else key
         key_columns = [self._key] if isinstance(self._key, str) else self._key or []

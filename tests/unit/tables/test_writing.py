@@ -6,6 +6,7 @@ from datetime import date, datetime
 from decimal import Decimal
 from typing import Any
 
+import pandas as pd
 import pyarrow as pa
 import pytest
 from klamm.client.errors import InvalidTopicError
@@ -41,3 +42,17 @@ def test_only_midnight_is_a_date() -> None:
 def test_a_slice_of_maps_with_fields_that_are_always_null() -> None:
     maps = pa.array([[("a", None)], [("b", None)]], pa.map_(pa.string(), pa.struct({"x": pa.null()})))
     assert lists_of(maps[1:], "a", is_map=True).to_pylist() == [[{"key": "b", "value": None}]]
+
+
+@pytest.mark.parametrize(
+    "index",
+    [
+        pd.Index(["ann"]),
+        pd.date_range("2030-01-01", periods=1),
+        pd.Index([0.5]),
+        pd.MultiIndex.from_tuples([(1, "ann")], names=["id", None]),
+    ],
+)
+def test_an_index_without_a_name_is_refused_unless_it_has_integers(index: pd.Index) -> None:
+    with pytest.raises(ValueError, match="rename_axis"):
+        write("orders", pd.DataFrame({"a": [1]}, index), registry_url="")
