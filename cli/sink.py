@@ -41,7 +41,9 @@ def sink(
     every: Annotated[str, _option("The time between commits.", metavar="DURATION")] = "60s",
     exit_at_end: Annotated[bool, _option("Stop at the last record that exists now.", "--exit-at-end", "-e")] = False,
     upkeep: Annotated[bool, _option("Merge small files, expire snapshots, and delete unused files.")] = True,
-    skip_missing: Annotated[bool, _option("Go on if records were deleted unread.", "--skip-missing")] = False,
+    skip_missing: Annotated[
+        bool, _option("Go on if records or tombstones were deleted unread.", "--skip-missing")
+    ] = False,
     columns: Annotated[str | None, _option("Only these fields of the values.", metavar="NAME,...")] = None,
     schema: Annotated[
         str | None, _option("For values without a schema id: a .avsc, .proto or .json file.", metavar="FILE")

@@ -9,6 +9,7 @@ from typing import Final
 
 import pyarrow as pa
 
+from .formats.casts import type_suffix
 from .formats.json_shape import FIELDS_MAX
 from .formats.json_types import EXTRA, is_json_text
 from .formats.json_values import parse
@@ -17,7 +18,7 @@ from .sources import source_of
 logger = logging.getLogger(__name__)
 
 _SPLIT: Final = (
-    "The field %r of %s has several types, so its values are spread over the columns %s. Query them together. "
+    "The field %r of %s has several types, so no column has its name. Its values are in %s. Query them together. "
     "If a database has changed the type, a new snapshot into a new topic gives one column again."
 )
 _WITHOUT_FIELDS: Final = (
@@ -60,8 +61,8 @@ class ColumnWarnings:
         for column in columns:
             by_source[source_of(column)].append(column)
         for source, siblings in by_source.items():
-            names = sorted({outer + column.name for column in siblings})
-            if len(names) > 1:
+            names = sorted({outer + _split_name(column) for column in siblings})
+            if len({column.name for column in siblings}) > 1:
                 self.warn(_SPLIT, outer + source, self._topic, " and ".join(map(repr, names)))
             self.check_types([inner for column in siblings for inner in _fields_in(column.type)], f"{outer}{source}.")
 
@@ -111,6 +112,11 @@ class ColumnWarnings:
         is_first = warning not in self._logged
         self._logged.add(warning)
         return is_first
+
+
+def _split_name(column: pa.Field) -> str:
+    """Returns the name of a column once its field has several. A table's column loses that name in the next commit."""
+    return str(column.name + type_suffix(column.type) if column.name == source_of(column) else column.name)
 
 
 def _fields_in(arrow_type: pa.DataType) -> list[pa.Field]:

@@ -19,7 +19,7 @@ from .formats.plain_json import PlainJson, infer
 from .formats.times_of_day import check_times
 from .framing import Group, SchemaGroup, by_connect_schema, by_message, by_schema
 from .subject import Subject
-from .versions import Column, Version
+from .versions import Column, Version, with_split_fields_renamed
 from .writers import ConnectSchema, Reader, Writer, messages_of
 
 if TYPE_CHECKING:
@@ -82,7 +82,7 @@ class Contents:
         self._choices: Choices = {}
         self.union = Column(pa.field("", pa.struct([])))
         self._learn(sample)
-        self.type = self.union.field().type
+        self.type = self._columns_of(self.union)
 
     def __getstate__(self) -> dict[str, Any]:
         return vars(self) | {"_readers": {}}
@@ -246,8 +246,15 @@ class Contents:
 
     def _add(self, union: Column, writer: Writer, suffix: str, *, renames: bool = False) -> None:
         if writer not in union.sources:
-            version = Version(writer, suffix, writer.message, renames, is_chosen=not writer.is_registered)
+            fills_older = renames and self._part == "value"  # a default must not change what a stored key is
+            version = Version(
+                writer, suffix, writer.message, renames, is_chosen=not writer.is_registered, fills_older=fills_older
+            )
             union.add(pa.field("", self._type_of(writer)), version)
+
+    def _columns_of(self, union: Column) -> pa.StructType:
+        united = union.field().type
+        return with_split_fields_renamed(united) if self._part == "value" else united
 
     def _type_of(self, writer: Writer) -> pa.StructType:
         """Returns a writer's columns. A key, or a value without fields, is a single column."""
@@ -329,7 +336,7 @@ class Contents:
             self._add(trial, writer, "")
         except InvalidSchemaError as error:
             return f"has a schema that cannot be used: {error}"
-        if trial.field().type == self.type:
+        if self._columns_of(trial) == self.type:
             self.union = trial
             return writer
         if self.subject.versions and writer.schema not in self.subject.versions.values():

@@ -6,7 +6,7 @@ without a docstring are those of the SDK's `Consumer` and `Producer`.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import AbstractContextManager
 from typing import Protocol
 
@@ -48,6 +48,9 @@ class RecordSource(RangeConsumer, Protocol):
 
         :raises KafkaError: it does not exist
         """
+
+    def removal_marks(self, partitions: Collection[TopicPartition]) -> dict[TopicPartition, int] | None:
+        """Returns the offsets from which compaction has removed no tombstone, or None if the protocol does not tell."""
 
     def subscribe(self, topics: Sequence[str], listener: ConsumerRebalanceListener) -> None: ...
 

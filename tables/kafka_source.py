@@ -342,6 +342,9 @@ class KafkaSource(AbstractContextManager["KafkaSource"]):
         except errors.TopicAuthorizationFailedError:
             return ()  # a scan needs only Read
 
+    def removal_marks(self, partitions: Collection[TopicPartition]) -> None:
+        return None
+
     def _checked(self, partitions: list[Any]) -> dict[TopicPartition, int]:
         """Returns the offsets in a result of confluent-kafka, or raises the first error in it."""
         for partition in partitions:

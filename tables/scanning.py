@@ -14,7 +14,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from ..client.operations.reading import offsets_of_range, partitions_of
-from ..client.operations.record_range import END, RecordRange, parse_offset_range
+from ..client.operations.record_range import END, START, RecordRange, parse_offset_range
 from ..proto.errors import OffsetOutOfRangeError
 from ..proto.restores import Restore, common_end
 from .changes.latest import Latest, Records
@@ -25,10 +25,11 @@ from .contents import JSON_OBJECT
 from .decoding import NO_REGISTRY, Decoder, OnError, seem_to_name_schemas
 from .formats.json_types import EXTRA
 from .interfaces import RecordSource
+from .pandas_types import with_nullable_integers
 from .progress import progress_bar
 from .raw import RAW
 from .selection import checked_names, columns_named
-from .source import Ranges, length_of, read_ranges
+from .source import Ranges, length_of, read_ranges, within
 from .sources import source_of
 
 _SAMPLE_BYTES_MAX: Final = 64 << 20  # at each end
@@ -64,7 +65,8 @@ def scan(
         print(orders.group_by("item").len())
 
     :param topic: the name of the topic
-    :param offset: as for `klamm consume --offset`, such as "-100" or "@-1h". It ends at the records that exist now
+    :param offset: as for `klamm consume --offset`, such as "-100" or "@-1h". It ends at the records that exist now.
+        A range of time has each record whose timestamp lies in it
     :param partitions: their numbers; None for all
     :param columns: only these columns, such as ["price", "_offset"]. Other fields of JSON are then not decoded
     :param latest: only the last record of each key, and none for a key that was deleted
@@ -82,6 +84,7 @@ def scan(
         describes each one.
     :raises RegistryError: the registry does not answer
     :raises ValueError: an argument is not valid
+    :raises OffsetOutOfRangeError: the range starts at an offset that was deleted
     :raises KafkaError: the brokers do not answer, or the topic or a partition does not exist
     """
     wanted = offset if isinstance(offset, RecordRange) else parse_offset_range(str(offset), time.time_ns() // 10**6)
@@ -97,22 +100,41 @@ def scan(
         restores = source.topic_restores(topic)
         starts, ends = offsets_of_range(source, names, wanted._replace(end=wanted.end or END))
         topic_ends = source.end_offsets(partitions_of(source, [topic], ())) if latest else {}
-    ends = ends or starts
-    chosen = [partition for partition in names if partitions is None or partition.partition in partitions]
-    ranges = {partition: (starts[partition], max(starts[partition], ends[partition])) for partition in chosen}
+        ends = ends or starts
+        chosen = [partition for partition in names if partitions is None or partition.partition in partitions]
+        ranges = {partition: (starts[partition], max(starts[partition], ends[partition])) for partition in chosen}
+        if wanted.end is not None and wanted.end.is_time:
+            ranges = _with_late_records(source, topic, ranges, wanted.times, progress)
 
     registry = None if raw else link.registry()
-    sample = pa.RecordBatch.from_pylist([], RAW) if raw else _sample(link, ranges, sample_size)
+    sample = pa.RecordBatch.from_pylist([], RAW) if raw else _sample(link, ranges, wanted.times, sample_size)
     if registry is None and schema is None and seem_to_name_schemas(sample):
         logging.getLogger(__name__).warning(NO_REGISTRY, topic)
     decoder = Decoder(topic, registry, schema=schema, prefix=prefix, timezone=timezone, sample=sample)
     has_envelopes = latest and are_envelopes(decoder, sample)
     reader = ChangeReader(decoder, has_envelopes=has_envelopes, unwrap=unwrap and not has_text_rows(decoder))
-    rows = _Rows(reader, on_error, names_of_columns, {name.partition: end for name, end in topic_ends.items()})
-    return Scan(topic, ranges, link, rows, topic_id, restores, ranges if latest else None, progress)
+    log_starts = {name.partition: starts[name] for name in chosen if wanted.start == START}
+    log_ends = {name.partition: end for name, end in topic_ends.items()}
+    rows = _Rows(reader, on_error, names_of_columns, log_starts, log_ends)
+    return Scan(topic, ranges, wanted.times, link, rows, topic_id, restores, ranges if latest else None, progress)
 
 
-def _sample(link: Connection, ranges: Ranges, size: int) -> pa.RecordBatch:
+def _with_late_records(source: RecordSource, topic: str, ranges: Ranges, times: range | None, progress: bool) -> Ranges:
+    """Extends ranges that end at the first later record to the last record of these times.
+
+    Timestamps need not rise, so this reads the rest of each partition. The sample and the parts of a split then come
+    from where the records are, and reading the scan again does not repeat the search.
+    """
+    rest = {name: (ranges[name][1], end) for name, end in source.end_offsets(ranges).items()}
+    ends = {name.partition: end for name, (_, end) in ranges.items()}
+    with progress_bar(topic, length_of(rest), progress) as advance:
+        for raw in within(times, read_ranges(source, rest, advance)):
+            last_offsets = pa.table(raw).group_by("_partition").aggregate([("_offset", "max")])
+            ends |= {last["_partition"]: last["_offset_max"] + 1 for last in last_offsets.to_pylist()}
+    return {name: (start, ends[name.partition]) for name, (start, _) in ranges.items()}
+
+
+def _sample(link: Connection, ranges: Ranges, times: range | None, size: int) -> pa.RecordBatch:
     """Reads both ends of each range, and the rest too if that is a small amount of JSON.
 
     Not every offset has a value, so it reads more until it finds one.
@@ -127,8 +149,8 @@ def _sample(link: Connection, ranges: Ranges, size: int) -> pa.RecordBatch:
                 head_end = min(start + length, end)
                 heads[partition] = (start, head_end)
                 tails[partition] = (max(head_end, end - length), end)
-            first = list(_read_limited(source, heads))
-            last = list(_read_limited(source, tails))
+            first = list(_read_limited(source, heads, times))
+            last = list(_read_limited(source, tails, times))
             table = pa.Table.from_batches([*first, *last], RAW)
             has_value = table["_value"].null_count < len(table)
             has_read_all = length_of(heads) + length_of(tails) == length_of(ranges)
@@ -136,7 +158,7 @@ def _sample(link: Connection, ranges: Ranges, size: int) -> pa.RecordBatch:
                 break
             length *= 8
         if not has_read_all and _is_small_json(table, length_of(ranges), size):
-            first += _read_limited(source, {name: (heads[name][1], tails[name][0]) for name in ranges})
+            first += _read_limited(source, {name: (heads[name][1], tails[name][0]) for name in ranges}, times)
     return pa.concat_batches([pa.RecordBatch.from_pylist([], RAW), *first, *last])
 
 
@@ -146,10 +168,10 @@ def _is_small_json(ends: pa.Table, range_length: int, sample_size: int) -> bool:
     return bool(is_small and pc.any(pc.match_substring_regex(ends["_value"], JSON_OBJECT)).as_py())
 
 
-def _read_limited(source: RecordSource, ranges: Ranges) -> Iterator[pa.RecordBatch]:
+def _read_limited(source: RecordSource, ranges: Ranges, times: range | None) -> Iterator[pa.RecordBatch]:
     """Reads ranges up to a limit in bytes, because a thousand large records need not fit into memory."""
     size_bytes = 0
-    for raw in read_ranges(source, ranges):
+    for raw in within(times, read_ranges(source, ranges)):
         yield raw
         size_bytes += raw.nbytes
         if size_bytes > _SAMPLE_BYTES_MAX:
@@ -161,7 +183,8 @@ class Scan:
     """The result of `scan`. It holds no records and no connection, so it can be read many times, and pickled.
 
     Reading raises `InvalidRecordError` for a bad record, or with `latest` if a database's primary key has changed.
-    It raises `OffsetOutOfRangeError` if records were deleted since, or lost in a restore.
+    It raises `OffsetOutOfRangeError` if records were deleted since, or lost in a restore. With `latest`, it also does
+    if retention has deleted the start of a database's snapshot.
 
     Example:
 
@@ -176,6 +199,8 @@ class Scan:
     topic: str
     ranges: Ranges
     """For each partition, the first offset and the one after the last."""
+    _times: range | None
+    """For a range of time, the timestamps of the records that are kept."""
     _connection: Connection
     _rows: _Rows
     _topic_id: str
@@ -227,7 +252,7 @@ class Scan:
         with self._connection.source() as source, progress_bar(self.topic, total, self._shows_progress) as advance:
 
             def read(ranges: Ranges) -> Iterator[pa.RecordBatch]:
-                for raw in read_ranges(source, ranges, advance):
+                for raw in within(self._times, read_ranges(source, ranges, advance)):
                     yield from rows.slices(raw)
 
             self._check_restores(source)  # or it could wait for offsets that no longer exist
@@ -252,17 +277,26 @@ class Scan:
 class _Rows:
     """Turns records into the rows of a scan, with the options that `scan` describes.
 
+    :param log_starts: the first offsets of the partitions, if the scan begins with their oldest records
     :param ends: with `latest`, the end offsets of all partitions of the topic
     :raises ValueError: one of `columns` does not exist
     """
 
     def __init__(
-        self, reader: ChangeReader, on_error: OnError, columns: list[str] | None, ends: dict[int, int]
+        self,
+        reader: ChangeReader,
+        on_error: OnError,
+        columns: list[str] | None,
+        log_starts: dict[int, int],
+        ends: dict[int, int],
     ) -> None:
         self._reader = reader
+        self._log_starts = log_starts
         self._ends = ends
         self._on_error: OnError = on_error
-        self.schema = reader.schema if columns is None else self._schema_with(columns)
+        schema = reader.schema if columns is None else self._schema_with(columns)
+        never_null = [f"{reader.decoder.prefix}{name}" for name in ("partition", "offset")]
+        self.schema = with_nullable_integers(schema, never_null)
         chosen_names = set(self.schema.names)
         fields = [field for field in reader.fields if field.name in chosen_names]
         if columns is not None and EXTRA.name not in columns:
@@ -294,7 +328,7 @@ class _Rows:
 
     def of(self, batches: Iterator[pa.RecordBatch], read_all: Records | None) -> Iterator[pa.RecordBatch]:
         """Yields the rows of records. With `read_all`, only of those that are the last of their key there."""
-        latest = None if read_all is None else Latest(self._reader, read_all, self._ends)
+        latest = None if read_all is None else Latest(self._reader, read_all, self._ends, self._log_starts)
         for raw in batches:
             if latest is None:
                 decoded = self._reader.decoder.decode(raw, self._on_error)
@@ -302,6 +336,6 @@ class _Rows:
                 rows = pa.table(decoded.rows)
             else:
                 rows = latest.rows_in(raw, self._on_error)
-            rows = rows.select(self.schema.names)
+            rows = rows.select(self.schema.names).replace_schema_metadata(self.schema.metadata)
             self._warnings.check_extra(rows, is_limited=self._reader.decoder.value.is_limited)
             yield from filter(len, rows.to_batches())

@@ -14,6 +14,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from ..client import Admin, ConfigResource, ConfigResourceType, ConsumerRebalanceListener
+from ..client.admin.records import removal_marks
 from ..client.arguments import CommonArguments
 from ..client.batch_consumer import BatchConsumer
 from ..client.consume.collector import without_collector
@@ -24,7 +25,7 @@ from ..client.strategies.assignors import AssignableMember, PartitionCounts
 from ..client.strategies.sticky_assignor import StickyPartitionAssignor
 from ..client.structs import ConsumerRecord, OffsetAndMetadata, OffsetAndTimestamp, Partition
 from ..proto.build_info import IS_COMPILED
-from ..proto.errors import KafkaTimeoutError, OffsetOutOfRangeError
+from ..proto.errors import KafkaTimeoutError, NotLeaderOrFollowerError, OffsetOutOfRangeError
 from ..proto.identifiers import TopicPartition
 from ..proto.restores import Restore
 from .interfaces import RecordSource
@@ -74,6 +75,13 @@ class Source(AbstractContextManager["Source"]):
     def topic_restores(self, topic: str) -> tuple[Restore, ...]:
         with Admin(**self._admin_arguments) as admin:
             return admin.describe_topics([topic])[0].restores
+
+    def removal_marks(self, partitions: Collection[TopicPartition]) -> Offsets:
+        with Admin(**self._admin_arguments) as admin:
+            marks = admin._thread.run(removal_marks(admin._admin, partitions))
+        if missing := set(partitions) - marks.keys():
+            raise NotLeaderOrFollowerError(f"{min(missing)} has just moved to another broker")
+        return marks
 
     def topics(self) -> set[str]:
         return self._consumer.topics()
@@ -200,6 +208,18 @@ def read_ranges(
             raise KafkaTimeoutError(
                 f"the brokers sent nothing of {partition} from offset {offset} to {ends[partition]}"
             )
+
+
+def within(times: range | None, batches: Iterable[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
+    """Yields the records whose timestamps are among these milliseconds, or all for None. No batch is empty."""
+    for batch in batches:
+        if times is None:
+            yield batch
+            continue
+        times_ms = batch["_timestamp"].cast(pa.int64())
+        is_within = pc.and_(pc.greater_equal(times_ms, times.start), pc.less_equal(times_ms, times.stop - 1))
+        if is_within.true_count:
+            yield batch.filter(is_within)
 
 
 def _cut_at(batch: pa.RecordBatch, partition: TopicPartition, end: int) -> pa.RecordBatch:

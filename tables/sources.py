@@ -27,6 +27,11 @@ def source_of(column: pa.Field) -> str:
     return str(column.name)
 
 
+def note_of(column: pa.Field) -> str:
+    """Returns the comment of a column whose name is not that of its field."""
+    return str(column.metadata[_COMMENT].decode())
+
+
 def with_source(column: pa.Field, source: str) -> pa.Field:
     """Returns the column with a note of its field, or without one if the field has the column's name."""
     metadata = {key: value for key, value in (column.metadata or {}).items() if key != _COMMENT}

@@ -6,7 +6,7 @@ only type. So a query that was written for one version also finds the values of 
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Hashable
 from typing import Final, NamedTuple
 
@@ -14,15 +14,15 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from ..schemas.schema import InvalidRecordError
-from .formats import ALIASES, BRANCH, NUMBER, RECORD
-from .formats.casts import family
+from .formats import ALIASES, BRANCH, DEFAULT, DEFAULT_FOR, NUMBER, RECORD
+from .formats.casts import family, type_suffix
 from .sources import source_of, with_source
 
 _DIGITS_MAX: Final = 38  # polars and DuckDB refuse decimal256
-_LEFTOVERS: Final = ("_extra", "_unknown")
+LEFTOVERS: Final = ("_extra", "_unknown")
 """The columns for what a schema does not name. They come last."""
-_IDENTITY: Final = (NUMBER, ALIASES, RECORD, BRANCH)
-"""The metadata by which a field is found in another version."""
+_OF_ONE_VERSION: Final = (NUMBER, ALIASES, RECORD, BRANCH, DEFAULT, DEFAULT_FOR)
+"""The metadata that relates a field to other versions, and is no part of its type."""
 
 
 class Version(NamedTuple):
@@ -37,6 +37,8 @@ class Version(NamedTuple):
     """It is newer than all versions before it, so its names replace theirs."""
     is_chosen: bool = False
     """A record has chosen it, so it must not change how the records of other versions are read."""
+    fills_older: bool = False
+    """The defaults of its fields apply to the versions before it that lack them."""
 
 
 class Column:
@@ -51,8 +53,12 @@ class Column:
         self.children = [Column(item) for item in _items(field.type)]
         self.sources: dict[Hashable, str] = {}
         """The field's name in each version, by the version's key."""
-        self._numbers: set[tuple[str, bytes | None]] = set()
-        """Each Protobuf message that has the field, with the field's number there."""
+        self._numbers: dict[str, bytes] = {}
+        """The field's newest number in each Protobuf message that has it."""
+        self._defaults: dict[Hashable, tuple[Hashable, pa.Array]] = {}
+        """For a version that lacks the field: the key of a later version, and the default there."""
+        self._record_names: dict[Hashable, set[str]] = {}
+        """For each version of this struct, the names of its Avro record."""
         self._is_branch = _is_branch(field)
         self._records: set[str] = set()
         """The names of the Avro records whose fields are children of this column."""
@@ -85,7 +91,7 @@ class Column:
         """Adds a version of this field, which must fit."""
         self.sources[version.key] = field.name
         if number := (field.metadata or {}).get(NUMBER):
-            self._numbers.add((version.message, number))
+            self._numbers[version.message] = number
         if pa.types.is_struct(field.type):
             self._add_struct(field.type, version)
         elif not self.children:
@@ -130,20 +136,44 @@ class Column:
                 child.name = field.name
                 child._suffix = ""
             child.add(field, version)
+            if version.fills_older and DEFAULT in (field.metadata or {}):
+                self._fill_older(child, field, version.key)
+        self._record_names[version.key] = _record_names(pa.struct(fields))
+        self._forget_reused_numbers(version)
 
         taken_names = set()
         for child in self.children:  # the older column keeps its name
             while child._full_name in taken_names:
                 child._suffix += f"_{version.suffix}"
             taken_names.add(child._full_name)
-        self.children.sort(key=lambda child: child.name in _LEFTOVERS)
+        self.children.sort(key=lambda child: child.name in LEFTOVERS)
+
+    def _fill_older(self, column: Column, field: pa.Field, key: Hashable) -> None:
+        """Gives a field's default to the earlier versions of its record that lack the field."""
+        names = field.metadata[DEFAULT_FOR].decode().split(",")
+        lacking = {older for older, record_names in self._record_names.items() if not record_names.isdisjoint(names)}
+        for child in self.children:
+            if child.name == column.name:  # with another type, the field is in another column
+                lacking -= child.sources.keys()
+        if lacking:
+            batch = pa.ipc.read_record_batch(pa.py_buffer(field.metadata[DEFAULT]), pa.schema({"": field.type}))
+            column._defaults |= dict.fromkeys(lacking, (key, batch[0]))
+
+    def _forget_reused_numbers(self, version: Version) -> None:
+        """Takes a Protobuf number from a dropped field if this version has given it to a field of another name."""
+        present = [child for child in self.children if version.key in child.sources]
+        owners = {child._numbers.get(version.message): child.name for child in present}
+        for child in self.children:
+            if owners.get(child._numbers.get(version.message), child.name) != child.name:
+                child._numbers.pop(version.message, None)
 
     def _match(self, fields: list[pa.Field], version: Version) -> dict[str, Column]:
         """Claims for each field the column that it continues, if any, and returns these by the fields' names."""
         index = _ColumnIndex(self.children, version.message)
         matches: dict[str, Column] = {}
-        # A number is the best sign that two fields are the same. All fields try one sign before any tries the next.
-        for find_columns in (index.by_number, index.by_name, index.by_alias, index.by_former_name):
+        # The name comes first, so that no value appears under the name of another field. All fields try one sign before
+        # any tries the next.
+        for find_columns in (index.by_name, index.by_number, index.by_alias, index.by_former_name):
             for field in fields:
                 if field.name in matches:
                     continue
@@ -196,8 +226,9 @@ class Column:
         if key in self._wrapped:
             structs = pa.StructArray.from_arrays([structs], [self._wrapped[key]])
         by_key = {key: structs}
+        branches = {}
         for name in self._flattened.get(key, ()):
-            branch = structs.field(name)
+            branch = branches[key, name] = structs.field(name)
             # Unlike `field`, `flatten` gives null in the rows of the other branches.
             by_key[key, name] = pa.StructArray.from_arrays(branch.flatten(), fields=branch.type)
 
@@ -208,6 +239,10 @@ class Column:
                 for own_key, values in by_key.items()
                 if own_key in child.sources
             ]
+            for own_key in by_key.keys() & child._defaults.keys():
+                later_key, default = child._defaults[own_key]
+                default = child.convert(default, later_key, field.type, f"{path}.{child.name}")
+                pieces.append(default.take(pc.if_else(branches.get(own_key, structs).is_valid(), 0, None)))
             if len(pieces) > 1:
                 arrays.append(pc.coalesce(*pieces))
             else:
@@ -238,14 +273,15 @@ class _ColumnIndex:
         self._by_former_name: dict[str, list[Column]] = defaultdict(list)
         for column in columns:
             self._by_name[column.name].append(column)
-            for number in column._numbers:
+            for number in column._numbers.items():
                 self._by_number[number].append(column)
             for name in set(column.sources.values()):
                 self._by_former_name[name].append(column)
 
     def by_number(self, field: pa.Field) -> list[Column]:
         number = (field.metadata or {}).get(NUMBER)
-        return self._by_number[self._message, number]
+        namesakes = self._by_former_name[field.name]  # if the name was another field's, it must not get these values
+        return [column for column in self._by_number[self._message, number] if not namesakes or column in namesakes]
 
     def by_name(self, field: pa.Field) -> list[Column]:
         return self._by_name[field.name]
@@ -257,6 +293,30 @@ class _ColumnIndex:
         if NUMBER in (field.metadata or {}):  # in Protobuf, a new field may take the name that another has given up
             return []
         return self._by_former_name[field.name]
+
+
+def with_split_fields_renamed(arrow_type: pa.DataType) -> pa.DataType:
+    """Returns a united type in which no column has the name of a field with several, as its query would miss values.
+
+    Such a column gets its type as a suffix.
+    """
+    items = [item.with_type(with_split_fields_renamed(item.type)) for item in _items(arrow_type)]
+    if items:
+        return pa.map_(*items) if pa.types.is_map(arrow_type) else pa.list_(*items)
+    if not pa.types.is_struct(arrow_type):
+        return arrow_type
+    counts = Counter(map(source_of, arrow_type))
+    taken_names = {name.lower() for name in arrow_type.names}
+    columns = []
+    for column in arrow_type:
+        name = column.name
+        source = source_of(column)
+        if name == source and counts[source] > 1 and source not in LEFTOVERS:
+            while name.lower() in taken_names:
+                name += type_suffix(column.type)
+            taken_names.add(name.lower())
+        columns.append(with_source(column.with_name(name).with_type(with_split_fields_renamed(column.type)), source))
+    return pa.struct(columns)
 
 
 def _items(arrow_type: pa.DataType) -> list[pa.Field]:
@@ -284,7 +344,7 @@ def _record_names(struct: pa.StructType) -> set[str]:
 
 def _markers(field: pa.Field) -> dict[bytes, bytes]:
     """Returns the metadata that belongs to the type, such as the sign that a string is JSON text."""
-    return {name: value for name, value in (field.metadata or {}).items() if name not in _IDENTITY}
+    return {name: value for name, value in (field.metadata or {}).items() if name not in _OF_ONE_VERSION}
 
 
 def widened(first: pa.DataType, second: pa.DataType) -> pa.DataType | None:

@@ -8,9 +8,11 @@ from collections.abc import Callable, Iterator, Mapping
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from ...proto.errors import OffsetOutOfRangeError
 from ...schemas.schema import InvalidRecordError
 from ..column_warnings import ColumnWarnings
 from ..decoding import OnError
+from .deleted_start import DeletedStart
 from .facts import FACTS, last_in_each_partition, overwritten, surviving, warn_of_doubtful, warn_of_overwritten
 from .history import history_of, warn_of_changes
 from .key_fields import changed_key_problem
@@ -27,16 +29,24 @@ class Latest:
 
     :param read_all: reads the whole range. It is called a second time if a last record has a placeholder.
     :param ends: the end offsets of all partitions of the topic, also of those that are not in the range
+    :param log_starts: the first offsets of the partitions, if the range begins with their oldest records
     :raises InvalidRecordError: the primary key of a database's table has changed within the range
+    :raises OffsetOutOfRangeError: the start of that table's snapshot was deleted
     """
 
-    def __init__(self, reader: ChangeReader, read_all: Records, ends: Mapping[int, int]) -> None:
+    def __init__(
+        self, reader: ChangeReader, read_all: Records, ends: Mapping[int, int], log_starts: Mapping[int, int]
+    ) -> None:
         self._reader = reader
         self._warnings = ColumnWarnings(reader.decoder.topic)
         self._key_fields: list[str] = []
         self._old_keys: dict[bytes, set[bytes]] = defaultdict(set)
         self._snapshots = Snapshots()
-        last = self._surviving_facts(self._last_facts(read_all), ends)
+        self._deleted_start = DeletedStart(reader.decoder.topic, log_starts)
+        facts = self._last_facts(read_all)
+        if reader.has_envelopes and (problem := self._deleted_start.problem()):
+            raise OffsetOutOfRangeError(f'{problem}, or ask only for recent changes, as with offset="@-1d:end"')
+        last = self._surviving_facts(facts, ends)
         offset_lists = last.group_by("partition").aggregate([("offset", "list")])
         self._offsets = {number.as_py(): offsets.values for number, offsets in zip(*offset_lists.columns, strict=True)}
         unfilled = last.filter(last["has_placeholder"])
@@ -55,6 +65,7 @@ class Latest:
     def _observe_snapshots(self, rows: pa.Table, facts: pa.Table) -> None:
         problems = rows[f"{self._reader.decoder.prefix}error"]
         good_facts = facts if problems.null_count == len(problems) else facts.filter(problems.is_null())
+        self._deleted_start.observe(good_facts)
         if not self._snapshots.observe(good_facts):
             self._warnings.warn_of_second_snapshot()
 

@@ -20,7 +20,7 @@ import pyarrow.compute as pc
 
 from .facts import Mark, offset_for_each, server_of
 
-_STARTS: Final = frozenset({Mark.FIRST, Mark.FIRST_IN_DATA_COLLECTION})
+STARTS: Final = frozenset({Mark.FIRST, Mark.FIRST_IN_DATA_COLLECTION})
 _ENDS: Final = frozenset({Mark.LAST, Mark.LAST_IN_DATA_COLLECTION})
 _SHOWS_MORE_ROWS: Final = frozenset({Mark.TRUE, Mark.FIRST_IN_DATA_COLLECTION})
 """If the first table of a snapshot has one row, that is marked only as `first`, although the table is complete."""
@@ -68,14 +68,14 @@ class _Snapshot:
 
     @property
     def has_start(self) -> bool:
-        return not _STARTS.isdisjoint(self.marks)
+        return not STARTS.isdisjoint(self.marks)
 
     @property
     def is_unfinished(self) -> bool:
         return self.has_start and _ENDS.isdisjoint(self.marks) and not _SHOWS_MORE_ROWS.isdisjoint(self.marks)
 
     def add(self, mark: int, place: Place) -> None:
-        if mark in _STARTS and not self.has_start:
+        if mark in STARTS and not self.has_start:
             self.place = place
         if mark not in self.marks:
             self.marks.append(mark)
@@ -127,7 +127,7 @@ class Snapshots:
         records = records.sort_by([("partition", "ascending"), ("offset", "ascending")])
         for event in _first_of_each_kind(records).to_pylist():
             if not self._note(event):  # to later decisions, these records are missing
-                return _STARTS.isdisjoint(pc.unique(facts["mark"]).to_pylist())
+                return STARTS.isdisjoint(pc.unique(facts["mark"]).to_pylist())
         start = 0
         for count in pc.value_counts(records["partition"]).to_pylist():
             self._advance(count["values"], records.slice(start, count["counts"]))
@@ -139,7 +139,7 @@ class Snapshots:
         place = _place_of(event)
         has_room = len(self._snapshots) + len(self._streamed) < _NOTES_MAX
         # Without a position, a row cannot be assigned to its snapshot. It then counts as any other event.
-        if event["mark"] == Mark.STREAMED or (place.position is None and event["mark"] not in _STARTS):
+        if event["mark"] == Mark.STREAMED or (place.position is None and event["mark"] not in STARTS):
             stream = (server_of(event["source"]), place.partition)
             if stream not in self._streamed and not has_room:
                 return False
@@ -251,7 +251,7 @@ def _place_of(record: dict[str, Any]) -> Place:
 def _first_of_each_kind(records: pa.Table) -> pa.Table:
     """Returns those of the sorted records that can tell something new, which are a few of each batch."""
     is_streamed = pc.equal(records["mark"], pa.scalar(Mark.STREAMED.value, pa.int32()))
-    is_start = pc.is_in(records["mark"], pa.array(_STARTS, pa.int32()))
+    is_start = pc.is_in(records["mark"], pa.array(STARTS, pa.int32()))
     row_numbers = pa.arange(0, len(records))
     nothing = pa.scalar(None, pa.int64())
     kinds = pa.table(

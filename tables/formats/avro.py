@@ -22,12 +22,12 @@ import pyarrow.compute as pc
 
 from ...proto.records.scan import write_varint
 from ...schemas.avro.bare_bytes import is_bare
-from ...schemas.avro.model import NO_DEFAULT, Type
+from ...schemas.avro.model import NO_DEFAULT, Field, Type
 from ...schemas.avro.parser import parse
 from ...schemas.avro.records import EMPTY_ITEMS_MAX, AvroCodec
 from ...schemas.avro.scalars import expectation, json_of, notation, raw_of, shown
 from ...schemas.schema import InvalidRecordError, InvalidSchemaError, Schema, SchemaType
-from . import ALIASES, BRANCH, RECORD, BadRecordsError, Columns
+from . import ALIASES, BRANCH, DEFAULT, DEFAULT_FOR, RECORD, BadRecordsError, Columns
 from .avro_bytes import BareBytes
 from .avro_reader import Blocks, Branches, Cursor, Longs, Node, Spans, Texts
 from .binary import are_utf8, content_and_offsets
@@ -187,7 +187,10 @@ def _avro_column(schema: Type, path: str, outer: tuple[Type, ...], depth: int, b
             children = [inner(field.type, f"{path}.{name}") for name, field in schema.fields.items()]
             pairs = zip(schema.fields.values(), children, strict=True)
             owner = {RECORD: f"{schema.name},{schema.branch_name}"}
-            fields = [_field(field.name, child.type, field.aliases, owner) for field, child in pairs]
+            fields = [
+                _field(field.name, child.type, field.aliases, owner | _default_of(schema, field, child))
+                for field, child in pairs
+            ]
             return new_column(pa.struct(fields) if fields else pa.bool_(), children)  # Parquet has no empty struct
         case "union":
             children = [inner(member, path) for member in schema.members]
@@ -213,8 +216,24 @@ def _scalar_type(schema: Type) -> pa.DataType:
     return _TIMES.get((schema.kind, schema.logical_type), plain)
 
 
-def _field(name: str, arrow_type: pa.DataType, aliases: Sequence[str], metadata: dict[bytes, str]) -> pa.Field:
+def _field(name: str, arrow_type: pa.DataType, aliases: Sequence[str], metadata: dict[bytes, Any]) -> pa.Field:
     return pa.field(name, arrow_type, metadata=metadata | {ALIASES: ",".join(aliases)} if aliases else metadata)
+
+
+def _default_of(record: Type, field: Field, column: _Column) -> dict[bytes, Any]:
+    """Returns the metadata for a field's default, or none if its column cannot hold that."""
+    if field.default is NO_DEFAULT or field.default is None:
+        return {}
+    try:
+        default = column.decode(pa.array([_encoded_default(field, column.path)], pa.binary()))
+    except InvalidRecordError:
+        return {}
+    names = [record.name, *(alias.rpartition(".")[2] for alias in record.aliases)]
+    return {DEFAULT: pa.record_batch([default], [""]).serialize().to_pybytes(), DEFAULT_FOR: ",".join(names)}
+
+
+def _encoded_default(field: Field, path: str) -> bytes:
+    return AvroCodec(Type("record", path, fields={field.name: field})).encode({})
 
 
 def _branch_field(branch: _Column, union: Type) -> pa.Field:
@@ -366,8 +385,7 @@ def _encode_records(column: _Column, values: pa.Array) -> list[bytes]:
         if name in given or field.default is NO_DEFAULT:
             parts.append(child.encode(given.get(name, pa.nulls(len(values)))))
         else:
-            default = AvroCodec(Type("record", column.path, fields={name: field})).encode({})
-            parts.append([default] * len(values))
+            parts.append([_encoded_default(field, column.path)] * len(values))
     return list(map(b"".join, zip(*parts, strict=True)))
 
 

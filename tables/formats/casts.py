@@ -12,6 +12,7 @@ import pyarrow.compute as pc
 from ...schemas.schema import InvalidRecordError
 
 LISTS: Final = (pa.ListType, pa.LargeListType, pa.FixedSizeListType, pa.ListViewType, pa.LargeListViewType)
+_ICEBERG_WORDS: Final = {"int32": "int", "int64": "long"}
 
 
 def unpacked(values: pa.Array, wanted: pa.DataType) -> pa.Array:
@@ -106,6 +107,12 @@ def family(kind: pa.DataType) -> str:
 def type_name(kind: pa.DataType) -> str:
     """Returns a word such as "double", "list" or "timestamp"."""
     return re.split(r"\W|128|256", str(kind).removeprefix("large_"))[0]
+
+
+def type_suffix(kind: pa.DataType) -> str:
+    """Returns a suffix such as "_double" or "_long", for a column that gives up the name of its field."""
+    name = type_name(kind)
+    return f"_{_ICEBERG_WORDS.get(name, name)}"
 
 
 def cast(values: pa.Array, kind: pa.DataType, path: str) -> pa.Array:

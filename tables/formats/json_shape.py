@@ -1,15 +1,17 @@
 """The columns of JSON that has no schema. They are learned from records, and a column never changes what it means.
 
-* A value goes into each column of its field that holds it. If none does, the field gets another one, such as
-  `price_double` beside `price`.
+* A field has one kind of values: the table's, or else the commonest. A value of another kind makes its record bad.
+* A value goes into each column of its field that holds it. Only numbers can need several, as when a table's column of
+  integers gets a fraction.
 * Null, `[]` and `{}` show no type, so they get no column. They are called blank.
-* What cannot have a column goes into `_extra`: a list of mixed types, a name that differs from another only by case,
-  and all fields beyond the limits.
+* A field that cannot have a column goes into `_extra`: a list of mixed types, a name that differs from another only by
+  case, and all fields beyond the limits.
 """
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from decimal import Decimal
 from typing import Any, Final
@@ -28,6 +30,9 @@ _NESTED_FIELDS_MAX: Final = 250
 """For one object within the record. One with more has names that are data, such as ids."""
 _BLANKS_MAX: Final = 500
 _NUMBER_TYPES: Final = (pa.int64(), pa.decimal128(38, 0), pa.float64())
+
+Kind = tuple[int, type]
+"""The levels of lists around the leaves of a value, and their type. All numbers have the type `Decimal`."""
 
 
 @dataclass(eq=False)
@@ -60,6 +65,11 @@ class Column:
     def is_numeric(self) -> bool:
         return isinstance(self.leaf, Part) and self.leaf.kind in NUMBERS
 
+    def is_continued_by(self, wanted: Column) -> bool:
+        """Returns True if the numbers that this column cannot hold get the wanted one, and are not bad."""
+        are_numbers = self.is_numeric and wanted.is_numeric and self.depth == wanted.depth
+        return are_numbers and (self.is_new or pa.types.is_integer(self.leaf.type))
+
     def field(self) -> pa.Field:
         arrow_type = self.leaf.type
         for _ in range(self.depth):
@@ -88,6 +98,10 @@ class Fields:
         """Returns the columns of a field into which its value goes."""
         return [column for column in self.by_source.get(source, ()) if column.holds(depth, leaves)]
 
+    def has_column_for(self, source: str) -> bool:
+        """Returns True if the field has a column, even one that JSON cannot fill."""
+        return self._sources.get(source.lower()) == source
+
     def may_have(self, source: str) -> bool:
         """Returns True if a field with this name can have a column. DuckDB and Spark ignore the case of names."""
         is_usable = bool(source) and not BAD_NAME.search(source) and (self.level > 0 or source != EXTRA.name)
@@ -113,10 +127,16 @@ class Shape:
     :param known: the columns of a table, whose types are kept
     :param timezone: for the texts without a zone in a known column of times
     :param inferred_count: how many of the known fields were inferred, at most. Only those count towards the limit.
+    :param kinds: by their paths, the kinds of some new fields. Any other gets the kind of its first value.
     """
 
-    def __init__(self, known: pa.StructType, timezone: str | None, inferred_count: int) -> None:
+    def __init__(
+        self, known: pa.StructType, timezone: str | None, inferred_count: int, kinds: Mapping[str, Kind]
+    ) -> None:
         self._timezone = timezone
+        self._kinds = kinds
+        self.has_mixed_kinds = False
+        """A new field has had values of several kinds."""
         self.field_count = 0
         self._blank_count = 0
         self._allowance = 0
@@ -132,15 +152,6 @@ class Shape:
         """Adds the columns that a parsed record needs."""
         self._allowance = (FIELDS_MAX - self.field_count) // 2
         self._learn_members(self.root, record)
-
-    def lacks_type(self, fields: Fields, source: str, value: Any) -> bool:
-        """Returns True if a field has a column, and would have got one for this value too had it been learned."""
-        if self.is_limited or not fields.by_source.get(source) or not fields.may_have(source):
-            return False
-        trial = Shape(pa.struct([]), self._timezone, inferred_count=0)
-        trial.root = Fields(fields.path, fields.level)
-        trial.learn({source: value})
-        return bool(trial.root.columns)
 
     def _learn_members(self, fields: Fields, members: dict[str, Any]) -> None:
         for source, value in members.items():
@@ -168,11 +179,18 @@ class Shape:
     def _make_room(self, fields: Fields, source: str, depth: int, leaves: list[Any]) -> None:
         """Widens or adds a column for a value that none holds, if it can have one."""
         level = fields.level + depth + 1
-        leaf = _leaf_for(leaves, f"{fields.path}.{source}", level)
+        path = f"{fields.path}.{source}"
+        leaf = _leaf_for(leaves, path, level)
         if leaf is None or level >= DEPTH_MAX or not fields.may_have(source):
+            return
+        if path in self._kinds and self._kinds[path] != _kind_of(depth, leaves):
             return
         column = Column(source, source, depth, leaf, is_new=True)
         if self._widen(fields, column):
+            return
+        siblings = fields.by_source.get(source, [])
+        if fields.has_column_for(source) and not any(sibling.is_continued_by(column) for sibling in siblings):
+            self.has_mixed_kinds |= any(sibling.is_new for sibling in siblings)
             return
         if self._allowance <= 0 or (fields.level > 0 and len(fields.columns) >= _NESTED_FIELDS_MAX):
             self.is_limited = True
@@ -244,6 +262,31 @@ def leaves_of(value: Any) -> tuple[int, list[Any]]:
         depth += 1
         leaves = [item for items in leaves for item in items if item is not None]
     return depth, leaves
+
+
+def commonest_kinds(records: Iterable[dict[str, Any]]) -> dict[str, Kind]:
+    """Returns the commonest kind of each field by its path, and the first of those that are equally common."""
+    counts = Counter(pair for record in records for pair in _kinds_in(record, "$", level=0))
+    kinds: dict[str, Kind] = {}
+    for (path, kind), _ in counts.most_common():
+        kinds.setdefault(path, kind)
+    return kinds
+
+
+def _kinds_in(members: dict[str, Any], outer: str, level: int) -> Iterator[tuple[str, Kind]]:
+    for source, value in members.items():
+        depth, leaves = leaves_of(value)
+        if level + depth + 1 < DEPTH_MAX and (kind := _kind_of(depth, leaves)) and (leaves != [{}]):
+            yield f"{outer}.{source}", kind
+            for leaf in leaves:
+                if type(leaf) is dict:
+                    yield from _kinds_in(leaf, f"{outer}.{source}", level + depth + 1)
+
+
+def _kind_of(depth: int, leaves: list[Any]) -> Kind | None:
+    """Returns None for a value without leaves, or with several types of them."""
+    types = {Decimal if type(leaf) is int else type(leaf) for leaf in leaves}
+    return (depth, types.pop()) if len(types) == 1 else None
 
 
 def is_blank(value: Any) -> bool:

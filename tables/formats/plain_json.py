@@ -2,58 +2,75 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from contextlib import suppress
+from decimal import Decimal
 from typing import Any, Final
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from ...schemas.schema import InvalidRecordError
-from .casts import map_items
+from .casts import map_items, type_name
 from .json_reader import JsonReader, are_usual
-from .json_shape import FIELDS_MAX, Column, Fields, Shape, is_blank, leaves_of
+from .json_shape import FIELDS_MAX, Column, Fields, Shape, commonest_kinds, is_blank, leaves_of
 from .json_types import BAD_NAME, EXTRA, Part
 from .json_values import Place, add_extra, array_of, converted, dump, parse
 
 ENVELOPE_FIELDS: Final = frozenset({"before", "after", "source", "op"})
 """A value with these fields is an event of Debezium, which calls it an envelope."""
 _FIRST_EXAMPLES: Final = 8
+_COUNTED_MAX: Final = 10_000
+"""This many records decide which kind of values a field has, if it has several."""
 
 
 def infer(
     data: pa.BinaryArray, known: pa.StructType, timezone: str | None, inferred_count: int = FIELDS_MAX
 ) -> PlainJson:
-    """Returns a reader that has a place for every member of those records that are JSON objects.
+    """Returns a reader that has columns for the fields of those records that are JSON objects.
 
-    :param known: the columns of a table. They keep their types, and only what they cannot hold is inferred.
+    :param known: the columns of a table. They keep their types.
     :param inferred_count: the `inferred_count` of the reader that last added to the table
     """
-    shape = Shape(known, timezone, inferred_count)
+    shape = _learned(Shape(known, timezone, inferred_count, {}), data)
+    if shape.has_mixed_kinds:  # a stray value must not decide by coming first
+        count = min(len(data), _COUNTED_MAX)
+        counted = data.take(pc.divide(pc.multiply(pa.arange(0, count), len(data)), count))
+        shape = _learned(Shape(known, timezone, inferred_count, commonest_kinds(_objects_in(counted))), data)
+    return PlainJson(shape)
+
+
+def _learned(shape: Shape, data: pa.BinaryArray) -> Shape:
     while True:
         widenings = shape.widenings
         _learn(shape, data)
         if shape.widenings == widenings:  # otherwise an integer that fitted before may be too large for a double
-            return PlainJson(shape)
+            return shape
 
 
 def _learn(shape: Shape, data: pa.BinaryArray) -> None:
     """Learns from a growing number of examples, and skips the records that fit what was learned so far."""
     count = _FIRST_EXAMPLES
     while len(data):
-        for record in data[:count].to_pylist():
-            with suppress(InvalidRecordError, RecursionError):
-                value = parse(record)
-                if isinstance(value, dict):
-                    _learn_record(shape, value)
+        for record in _objects_in(data[:count]):
+            with suppress(RecursionError):
+                shape.learn(record)
         data = data[count:]
         data = data.filter(pc.invert(are_usual(data, _fast_object(shape.root))))
         count *= 8
 
 
-def _learn_record(shape: Shape, record: dict[str, Any]) -> None:
-    shape.learn(record)
-    if record.keys() >= ENVELOPE_FIELDS:  # both have the columns of one table, and a sample may have no `before`
-        shape.learn({"before": record["after"], "after": record["before"]})
+def _objects_in(data: pa.BinaryArray) -> Iterator[dict[str, Any]]:
+    """Yields the records that are JSON objects, and after an envelope its rows in each other's place."""
+    for text in data.to_pylist():
+        try:
+            record = parse(text)
+        except (InvalidRecordError, RecursionError):
+            continue
+        if isinstance(record, dict):
+            yield record
+            if record.keys() >= ENVELOPE_FIELDS:  # both have the columns of one table, and a sample may lack `before`
+                yield {"before": record["after"], "after": record["before"]}
 
 
 class PlainJson(JsonReader):
@@ -64,7 +81,7 @@ class PlainJson(JsonReader):
 
     def __init__(self, shape: Shape) -> None:
         super().__init__(_fast_object(shape.root))
-        self._shape = shape
+        self._fields = shape.root
         self._exact_root = _exact_object(shape.root)
         self.type = pa.struct([*shape.root.type, EXTRA])
         self.blank_names = frozenset(shape.root.blanks)
@@ -75,7 +92,7 @@ class PlainJson(JsonReader):
         if not isinstance(value, dict):
             raise InvalidRecordError("$ is not a JSON object")
         extra: dict[Any, Any] = {}
-        row = _placed(self._shape, value, self._shape.root, (), extra)
+        row = _placed(value, self._fields, (), extra)
         if extra and self._selected is not None and EXTRA.name not in self._selected:
             raise InvalidRecordError(f"{_first_path(extra, value)} goes into {EXTRA.name}; add that to the columns")
         return row, dump(extra) if extra else None
@@ -85,7 +102,7 @@ class PlainJson(JsonReader):
         return self._with_extras(columns, pa.array([extra for _, extra in rows], pa.string()))
 
     def _from_fast(self, values: pa.Array) -> pa.Array:
-        return self._with_extras(_columns_in(values, self._shape.root), pa.nulls(len(values), pa.string()))
+        return self._with_extras(_columns_in(values, self._fields), pa.nulls(len(values), pa.string()))
 
     def _with_extras(self, columns: list[pa.Array], extras: pa.Array) -> pa.Array:
         return pa.StructArray.from_arrays([*columns, extras], fields=self.type)
@@ -109,28 +126,36 @@ def _path_of(place: Place) -> str:
 # --- with Python's parser --------------------------------------------------------------------------------------------
 
 
-def _placed(
-    shape: Shape, members: dict[str, Any], fields: Fields, place: Place, extra: dict[Any, Any]
-) -> dict[str, Any]:
+def _placed(members: dict[str, Any], fields: Fields, place: Place, extra: dict[Any, Any]) -> dict[str, Any]:
     """Returns the value of each column by its name, and adds the members that have no column to `extra`."""
     row = {}
     for source, value in members.items():
         columns = fields.holding(source, *leaves_of(value))
         for column in columns:
-            row[column.name] = _placed_value(shape, value, column.leaf, (*place, source), extra)
+            row[column.name] = _placed_value(value, column.leaf, (*place, source), extra)
         if not columns and not is_blank(value):
-            if shape.lacks_type(fields, source, value):
-                path = _path_of((*place, source))
-                raise InvalidRecordError(f"{path} has another type than its column; infer from a larger sample_size")
+            if fields.has_column_for(source):
+                raise InvalidRecordError(f"{_path_of((*place, source))} {_misfit(fields, source, value)}")
             add_extra(extra, (*place, source), value)
     return row
 
 
-def _placed_value(shape: Shape, value: Any, leaf: Part | Fields, place: Place, extra: dict[Any, Any]) -> Any:
+def _misfit(fields: Fields, source: str, value: Any) -> str:
+    """Says why no column of a field holds its value."""
+    columns = fields.by_source.get(source)
+    if not columns:
+        return "has a column of a type that JSON lacks"
+    kind = columns[0].field().type
+    problem = f"has another type than its column of {type_name(kind)}"
+    may_widen = columns[0].is_new and kind == pa.int64() and type(value) in (int, Decimal)
+    return f"{problem}; infer from a larger sample_size" if may_widen else problem
+
+
+def _placed_value(value: Any, leaf: Part | Fields, place: Place, extra: dict[Any, Any]) -> Any:
     if type(value) is list:
-        return [_placed_value(shape, item, leaf, (*place, index), extra) for index, item in enumerate(value)]
+        return [_placed_value(item, leaf, (*place, index), extra) for index, item in enumerate(value)]
     if isinstance(leaf, Fields):
-        return None if value is None else _placed(shape, value, leaf, place, extra)
+        return None if value is None else _placed(value, leaf, place, extra)
     return converted(value, leaf)
 
 

@@ -32,8 +32,9 @@ from pyiceberg.table.update import (
 )
 from pyiceberg.table.update.schema import UpdateSchema
 
+from ..sources import note_of
 from .catalog import file_id
-from .columns import arrow_columns, conformed, fitted
+from .columns import arrow_columns, conformed, fitted, split_columns
 from .key_bounds import bounds_properties, may_have_any
 from .library_names import (
     OpenTransaction,
@@ -125,14 +126,34 @@ class Change(OpenTransaction):
             positions[task.file.file_path] = pa.chunked_array(chunks, pa.int64()).unique()
         return positions
 
-    def with_columns_for(self, rows: pa.Table) -> pa.Table:
-        """Stages the columns that the rows need, and returns the rows with all columns of the table."""
+    def with_columns_for(self, rows: pa.Table, own_names: Collection[str]) -> pa.Table:
+        """Stages the columns that the rows need, and returns the rows with all columns of the table.
+
+        :param own_names: the columns that are not for fields of the values
+        """
         try:
             placed = fitted(rows, arrow_columns(self.table_metadata.schema()))
+            if self.rename_split_columns(placed.schema, own_names):
+                placed = fitted(rows, arrow_columns(self.table_metadata.schema()))
         except pa.ArrowInvalid as error:
             raise CommitFailedException(f"another writer has added a column with another type: {error}") from None
         _KeepingRequired(self).union_by_name(placed.schema).commit()
         return conformed(placed, arrow_columns(self.table_metadata.schema()))
+
+    def rename_split_columns(self, placed: pa.Schema, own_names: Collection[str]) -> bool:
+        """Stages new names for the `split_columns`, and returns True if there are any. No file has to change."""
+        schema = self.table_metadata.schema()
+        renamed = [
+            (path, column)
+            for path, column in split_columns(arrow_columns(schema), placed)
+            if path[0] not in own_names and not schema.find_field(".".join(path)).required  # that has no nulls
+        ]
+        if renamed:
+            with self.update_schema() as update:
+                for path, column in renamed:
+                    update.update_column(path, doc=note_of(column))
+                    update.rename_column(path, column.name)
+        return bool(renamed)
 
     def can_replace_column(self, name: str) -> bool:
         """Returns True if neither the partitions nor the order nor a constraint of the table refer to the column."""

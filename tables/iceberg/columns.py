@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import uuid
-from collections import defaultdict
-from collections.abc import Callable, Iterable
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from typing import Any, Final
 
@@ -13,10 +13,10 @@ import pyarrow.compute as pc
 from pyiceberg.io.pyarrow import schema_to_pyarrow
 from pyiceberg.schema import Schema, make_compatible_name
 
-from ..formats.casts import LISTS, has_repeated_keys, lists_of, type_name
+from ..formats.casts import LISTS, has_repeated_keys, lists_of, type_name, type_suffix
 from ..formats.json_types import TEXT, is_json_text
 from ..sources import source_of, with_source
-from ..versions import widened, widened_exactly
+from ..versions import LEFTOVERS, widened, widened_exactly
 
 _MICROSECONDS: Final = range(-62_135_596_800 * 10**6, 253_402_300_800 * 10**6)
 """The years 1 to 9999. pyiceberg computes a file's statistics with Python's datetime, which has no others."""
@@ -94,6 +94,47 @@ def fitted(rows: pa.Table, columns: pa.Schema) -> pa.Table:
     return pa.table(arrays, pa.schema(fields))
 
 
+def split_columns(
+    columns: Iterable[pa.Field], placed: Iterable[pa.Field], outer: tuple[str, ...] = ()
+) -> Iterator[tuple[tuple[str, ...], pa.Field]]:
+    """Yields the path of each column, at any depth, that has the name of a field with several columns.
+
+    A query of such a column would miss values, so it comes with a new name that has its type as a suffix.
+
+    :param placed: the columns of fitted rows, some of which may be new
+    """
+    columns = list(columns)
+    placed_by_name = {field.name: field for field in placed}
+    all_columns = placed_by_name | {column.name: column for column in columns}
+    counts = Counter(map(source_of, all_columns.values()))
+    spellings = set(map(_spelling, all_columns))
+    for column in columns:
+        path = (*outer, column.name)
+        source = source_of(column)
+        if counts[source] > 1 and column.name == _column_name(source) and source not in LEFTOVERS:
+            name = column.name
+            while _spelling(name) in spellings:
+                name += type_suffix(column.type)
+            spellings.add(_spelling(name))
+            yield path, with_source(column.with_name(name), source)
+        steps, inner_columns = _struct_in(column.type)
+        _, inner_placed = _struct_in(placed_by_name.get(column.name, column).type)
+        yield from split_columns(inner_columns, inner_placed, (*path, *steps))
+
+
+def _struct_in(kind: pa.DataType, steps: tuple[str, ...] = ()) -> tuple[tuple[str, ...], list[pa.Field]]:
+    """Returns Iceberg's names for the lists and maps around a struct, and its fields. A scalar has none."""
+    if pa.types.is_map(kind):
+        return _struct_in(kind.item_type, (*steps, "value"))
+    if isinstance(kind, LISTS):
+        return _struct_in(kind.value_type, (*steps, "element"))
+    return steps, list(kind) if pa.types.is_struct(kind) else []
+
+
+def _column_name(field_name: str) -> str:
+    return field_name.replace(".", "_")  # in Iceberg, dots are for nested fields
+
+
 def wider_columns(rows: pa.Table, columns: pa.Schema) -> dict[str, pa.DataType]:
     """Returns the columns that could hold their field with a type to which Iceberg cannot widen them, and that type."""
     wider_types = {}
@@ -101,9 +142,10 @@ def wider_columns(rows: pa.Table, columns: pa.Schema) -> dict[str, pa.DataType]:
     placed = fitted(fields.empty_table(), columns).schema
     for field in placed:
         source = source_of(field)
-        is_second = field.name not in columns.names and source in columns.names and source in fields.names
+        is_second = field.name not in columns.names and source in columns.names
         if is_second and field.type != columns.field(source).type:
-            own_type = fitted(fields.empty_table().select([source]), pa.schema([])).field(0).type
+            first_name = next(other.name for other in fields if source_of(other) == source)
+            own_type = fitted(fields.empty_table().select([first_name]), pa.schema([])).field(0).type
             if own_type == field.type and (wider_type := widened_exactly(columns.field(source).type, field.type)):
                 wider_types[source] = wider_type
             elif _needs_doubles(columns.field(source), field, rows):
@@ -200,7 +242,9 @@ def _fitted_fields(
         candidates = [column for column in by_source[source] if has_text.get(column.name, is_text) == is_text]
         name = _place(values, sorted(candidates, key=lambda column: column.name != field.name), placed)
         if name is None:
-            name = field.name.replace(".", "_")  # in Iceberg, dots are for nested fields
+            name = _column_name(field.name)
+            if by_source[source] and name == _column_name(source):  # the earlier rows are in other columns
+                name += f"_{type_name(values.type)}"
             while not name or _spelling(name) in spellings or (name != field.name and name in field_names):
                 name += f"_{type_name(values.type)}"
             spellings.add(_spelling(name))

@@ -8,7 +8,7 @@ from __future__ import annotations
 import json
 import os
 import re
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
@@ -28,7 +28,7 @@ from ..selection import columns_named
 from ..sources import FIELD_SUFFIX, source_of, with_source
 from . import SinkError
 from .change import DAY_PARTITION
-from .columns import lacks_required, storable
+from .columns import lacks_required, split_columns, storable
 from .table import SinkTable
 from .upsert import UpsertTable
 
@@ -134,6 +134,14 @@ class RowMaker:
             reader.select([*self._options.columns, EXTRA.name])
         return reader
 
+    def facts_of(self, raw: pa.RecordBatch, table: SinkTable) -> Iterator[pa.Table]:
+        """Yields the facts of records, in portions that fit into memory. The table does not change."""
+        reader = self.reader_for(raw, table)
+        while len(raw):
+            count = reader.decoder.count_within_limit(raw)
+            yield reader.read(raw[:count]).facts
+            raw = raw[count:]
+
     def _has_envelopes(self, raw: pa.RecordBatch, table: SinkTable) -> bool:
         if _HAS_ENVELOPES in table.properties:
             return table.properties[_HAS_ENVELOPES] == "true"
@@ -165,14 +173,16 @@ class RowMaker:
         """Decodes the records. An upsert's table may get wider columns for them.
 
         :param changes: from `reader.read`, if the caller has them
-        :raises SinkError: they are events of a database's table that has no key, or whose key has changed
+        :raises SinkError: they are events of a database's table that has no key, or whose key or types have changed
         """
         facts = None
+        layouts = []
         properties = _properties(reader, table.properties)
         if isinstance(table, UpsertTable):
             decoded, facts, lost_times = changes or reader.read(raw)
             properties |= self._check_keys(reader.key_fields(raw, decoded), reader, table)
-            properties |= self._check_envelopes(reader.layouts(raw, facts), reader, table)
+            layouts = reader.layouts(raw, facts)
+            properties |= self._check_envelopes(layouts, reader, table)
         else:
             batch, _, lost_in_fields = reader.decoder.decode(raw, "keep")
             decoded = pa.table(batch)
@@ -182,7 +192,6 @@ class RowMaker:
             table.widen_for(named)
         rows = storable(named, raw["_value"], table.own_name, table.columns())
 
-        self._warnings.check_types([*table.value_columns(), *table.value_columns(rows.schema)])
         if reader.decoder.value.has_values_without_fields:
             self._warnings.warn_of_values_without_fields()
         self._warnings.check_extra(named, is_limited=reader.decoder.value.is_limited)
@@ -208,7 +217,19 @@ class RowMaker:
         rejected = _undecoded(raw, rows, problems, table).filter(is_rejected)
         if len(rejected):
             rows = rows.filter(pc.invert(is_rejected))
+        rows = _without_unused_second_columns(rows, table)
+        if layouts:
+            self._refuse_new_types(rows, table)
+        self._warnings.check_types([*table.value_columns(), *table.value_columns(rows.schema)])
         return Rows(rows, facts, rejected, len(problems) - problems.null_count, lost_times.total(), properties)
+
+    def _refuse_new_types(self, rows: pa.Table, table: SinkTable) -> None:
+        """Raises a `SinkError` if a database's column has got another type. Its unchanged rows are not sent again."""
+        for path, _ in split_columns(table.value_columns(), rows.schema):
+            raise SinkError(
+                f"the column {'.'.join(path)!r} of {self._topic} has got a type that {table.name} cannot give its "
+                "earlier rows; take a new snapshot into a new topic, or leave the column out with --columns (columns=)"
+            )
 
     def _check_keys(self, key_fields: list[str], reader: ChangeReader, table: SinkTable) -> dict[str, str]:
         """Returns the property for the keys' fields. Topics without envelopes may mix keys, and get only a warning.
@@ -269,6 +290,20 @@ class RowMaker:
             pc.if_else(lacks_key, "an upsert needs a key", None),
             pc.if_else(pc.and_(has_row, is_incomplete), _LACKS_REQUIRED, None),
         )
+
+
+def has_had_fields(table: SinkTable) -> bool:
+    """Returns True if the table has committed a record whose value has fields."""
+    return _HAS_ENVELOPES in table.properties
+
+
+def _without_unused_second_columns(rows: pa.Table, table: SinkTable) -> pa.Table:
+    """Drops each further column for a field that has no value yet, so that the first one keeps its name."""
+    columns = table.value_columns()
+    names = {column.name for column in columns}
+    sources = set(map(source_of, columns))
+    second_names = [field.name for field in rows.schema if field.name not in names and source_of(field) in sources]
+    return rows.drop_columns([name for name in second_names if rows[name].null_count == len(rows)])
 
 
 def _first_values(raw: pa.RecordBatch) -> pa.RecordBatch:

@@ -34,18 +34,21 @@ from ...proto.restores import RESTORES
 from ...schemas.registry_client import RegistryError
 from ...schemas.schema import InvalidSchemaError
 from ...transport.backoff import Backoff
+from ..changes.deleted_start import DeletedStart
 from ..changes.snapshots import is_within
+from ..column_warnings import ColumnWarnings
 from ..connection import Connection, ConnectionArguments
 from ..selection import checked_names
-from ..source import length_of
+from ..source import length_of, read_ranges
 from . import SinkError
 from .catalog import NAMESPACE, may_pass, open_catalog
 from .held import HeldRows
 from .metrics import Progress
 from .pending import COMMIT_BYTES, Part, Pending
-from .rows import RowMaker, RowOptions, Rows
+from .rows import RowMaker, RowOptions, Rows, has_had_fields
 from .table import TableSettings
 from .tables import SinkTables
+from .tombstones import BEGINNING, Beginning, has_all_offsets
 from .upsert import UpsertTable
 from .waiting import without_waiting
 
@@ -95,7 +98,8 @@ def sink(
     :param every_s: the time between commits, in seconds. It also commits when it holds about 32 MB of rows.
     :param until_end: read all partitions without joining the group, and return when the table has all that exists now
     :param upkeep: merge small files, expire old snapshots, and delete unused files
-    :param skip_missing: go on with a warning if records were deleted before they were read
+    :param skip_missing: go on with a warning if records were deleted before they were read. For an upsert, that
+        includes tombstones, and the start of a database's snapshot.
     :param columns: only these fields of the values. The table always has `_offset` and the like.
     :param schema: for values without a schema id: an Arrow schema (of JSON), an Avro schema, or a Protobuf class
     :param raw: keep keys and values as bytes. It excludes `schema` and `columns`.
@@ -107,8 +111,8 @@ def sink(
     :param stop: when it is set, the sink commits what it has read, and returns
     :param arguments: keyword arguments, such as `bootstrap_servers` and `registry_url`. `ConnectionArguments` describes
         each one.
-    :raises SinkError: records or the registry are missing, a database's primary key has changed, or the table is from
-        another topic or cannot be written
+    :raises SinkError: records or the registry are missing, a database's primary key or a column's type has changed, or
+        the table is from another topic or cannot be written
     :raises KafkaConfigurationError: names the argument that is not valid
     :raises KafkaError: the topic cannot be read
     """
@@ -173,6 +177,7 @@ class Sink(ConsumerRebalanceListener):
         self._every_s = every_s
         self._upkeep = upkeep
         self._skip_missing = skip_missing
+        self._warnings = ColumnWarnings(self._topic)
 
         # The held rows and then the pending records are exactly those from `_begun` to `_reached`, which have the same
         # partitions.
@@ -199,17 +204,17 @@ class Sink(ConsumerRebalanceListener):
             self._restores = settings.get(RESTORES, "")
             is_compacted = "compact" in settings["cleanup.policy"]
             self._upsert = is_compacted if upsert is None else upsert
+            self._tombstone_retention_ms = int(settings["delete.retention.ms"])
             self._retrying(lambda: self._open(catalog, names), _FEW_ATTEMPTS)
             if self._upsert and is_compacted:
-                retention_ms = int(settings["delete.retention.ms"])
-                self._retrying(lambda: self._warn_of_expired_deletes(names, retention_ms), _FEW_ATTEMPTS)
+                self._retrying(lambda: self._warn_of_expired_deletes(names), _FEW_ATTEMPTS)
         # With a part of the UUID, sinks of tables that have the same name in two catalogs are in two groups.
         group = f"klamm-sink-{self._progress.table}-{self._table.iceberg.metadata.table_uuid.hex[-8:]}"
         logger.info("Writing %s to %s, in the group %s", self._topic, self._table.iceberg.location(), group)
         with self._connection.source(group_id=group, exclusive=self._upsert) as self._source:
             if until_end:
                 ends = self._source.end_offsets(names)
-                self._ends_for_snapshots = {name.partition: end for name, end in ends.items()}
+                self._ends_for_snapshots = _by_number(ends)
                 self._source.assign(names)
             else:
                 ends = None
@@ -246,17 +251,63 @@ class Sink(ConsumerRebalanceListener):
         self._open_tables()
         self._row_maker.check_registry(self._table)
         if not self._table.offsets():  # from now on, no record of any partition can be deleted unnoticed
-            starts = self._source.beginning_offsets(names)
-            offsets = {name.partition: offset for name, offset in starts.items()}
-            self._table.commit(None, {}, offsets)
+            self._table.commit(None, {}, _by_number(self._source.beginning_offsets(names)))
         if self._table.has_new_restore():
             self._table.follow_restore()
+        if self._upsert and self._table.is_empty():
+            self._store_beginning(names)
+        self._table.rename_split_columns()
 
-    def _warn_of_expired_deletes(self, names: list[TopicPartition], retention_ms: int) -> None:
-        """Warns if unread tombstones may have expired. It cannot be sure, because compaction leaves no trace."""
+    def _store_beginning(self, names: list[TopicPartition]) -> None:
+        if marks := self._source.removal_marks(names):
+            beginning = Beginning(_now_ms(), _by_number(marks), _by_number(self._source.end_offsets(names)))
+            self._table.set_property(BEGINNING, beginning.dump())
+
+    def _check_tombstones(self) -> None:
+        """Raises a `SinkError` if compaction has removed a tombstone that may delete a row of the table."""
+        offsets = self._held.reached or self._begun
+        if not (self._upsert and offsets):
+            return
+        beginning = Beginning.of(self._table.properties)
+        for name, mark in sorted((self._source.removal_marks(self._names(offsets)) or {}).items()):
+            offset = offsets[name.partition]
+            harmless_mark = beginning.harmless_mark(name.partition, _now_ms(), self._tombstone_retention_ms)
+            if mark > max(offset, harmless_mark) and not has_all_offsets(
+                self._pending.records(), name.partition, offset, mark
+            ):
+                self._refuse_missing(
+                    f"compaction has removed tombstones of {name} before they reached {self._table.name}, which would "
+                    "keep their rows. Copy the topic into a new table, and raise its delete.retention.ms above the "
+                    "sink's longest pause"
+                )
+
+    def _check_start_of_snapshot(self) -> None:
+        """Raises a `SinkError` if Debezium's events lack rows. It reads the topic if its oldest ones were deleted."""
+        names = self._names(self._partitions())
+        starts = self._source.beginning_offsets(names)
+        if not any(starts.values()):
+            return
+        ranges = {name: (starts[name], end) for name, end in self._source.end_offsets(names).items()}
+        deleted_start = DeletedStart(self._topic, _by_number(starts))
+        with self._connection.source() as source:
+            for raw in read_ranges(source, ranges):
+                for facts in self._row_maker.facts_of(raw, self._table):
+                    deleted_start.observe(facts)
+        if problem := deleted_start.problem():
+            self._refuse_missing(problem)
+
+    def _refuse_missing(self, problem: str) -> None:
+        if not self._skip_missing:
+            raise SinkError(f"{problem}; to go on without them, use --skip-missing (skip_missing=True)")
+        self._warnings.warn("Going on although %s", problem)
+
+    def _warn_of_expired_deletes(self, names: list[TopicPartition]) -> None:
+        """Warns if unread tombstones may have expired, and the brokers cannot say so, as over Kafka's protocol."""
+        if self._source.removal_marks(names) is not None:
+            return
         stored = self._table.offsets()
         pause_ms = _now_ms() - self._table.iceberg.metadata.last_updated_ms
-        if pause_ms <= retention_ms or not any(stored.values()):
+        if pause_ms <= self._tombstone_retention_ms or not any(stored.values()):
             return
         ends = self._source.end_offsets(names)
         if any(stored.get(name.partition, 0) < end for name, end in ends.items()):
@@ -378,15 +429,15 @@ class Sink(ConsumerRebalanceListener):
                     f"the table is at offset {offset} of {name}, which ends at {ends[name]}; choose another table"
                 )
             if offset < starts[name]:
-                missing = f"offsets {offset} to {starts[name] - 1} of {name} were deleted before they reached the table"
-                if not self._skip_missing:
-                    raise SinkError(f"{missing}; to go on without them, use --skip-missing (skip_missing=True)")
-                logger.warning("Going on although %s", missing)
+                self._refuse_missing(
+                    f"offsets {offset} to {starts[name] - 1} of {name} were deleted before they reached the table"
+                )
             reached[name.partition] = max(offset, starts[name])
             self._source.seek(name, reached[name.partition])
         self._begun = begun
         self._reached = reached
-        self._ends = {name.partition: end for name, end in ends.items()}
+        self._ends = _by_number(ends)
+        self._check_tombstones()
         self._source.resume(*names)
         self._must_rewind = False
         self._report(stored)
@@ -398,6 +449,7 @@ class Sink(ConsumerRebalanceListener):
         """
         self._check_topic()
         if self._reached != self._begun:
+            self._check_tombstones()
             self._commit_pending(may_hold)
             if self._held:
                 return
@@ -421,7 +473,7 @@ class Sink(ConsumerRebalanceListener):
             return
         if not any(is_within(start, self._ends_for_snapshots) for start in starts):
             ends = self._source.end_offsets(self._names(self._partitions()))
-            self._ends_for_snapshots = {name.partition: end for name, end in ends.items()}
+            self._ends_for_snapshots = _by_number(ends)
         if all(stored.get(partition, 0) >= end for partition, end in self._ends_for_snapshots.items()):
             table.decide_snapshots(self._ends_for_snapshots)
 
@@ -491,6 +543,8 @@ class Sink(ConsumerRebalanceListener):
         part = self._pending.within_limit(pending, reader.decoder, self._held.reached or self._begun)
         changes = None
         if self._upsert:
+            if reader.has_envelopes and not has_had_fields(self._table):
+                self._check_start_of_snapshot()
             changes = reader.read(part.raw)
             unfilled = changes.facts.filter(reader.has_placeholder(changes.rows))
             ready = without_waiting(part, unfilled, _now_ms(), self._has_read)
@@ -536,6 +590,10 @@ class Sink(ConsumerRebalanceListener):
 
     def _names(self, partitions: Iterable[int]) -> list[TopicPartition]:
         return [TopicPartition(self._topic, partition) for partition in partitions]
+
+
+def _by_number(offsets: Mapping[TopicPartition, int]) -> dict[int, int]:
+    return {name.partition: offset for name, offset in offsets.items()}
 
 
 def _now_ms() -> int:

@@ -223,7 +223,7 @@ class SinkTable:
         written: dict[object, list[DataFile]] = {}
 
         def stage(change: Change, _: Mapping[int, int]) -> Staged:
-            placed = change.with_columns_for(rows)
+            placed = change.with_columns_for(rows, self.own_names)
             # Another attempt can use the same files, unless their columns have got other ids.
             metadata = change.table_metadata
             layout = (metadata.schema().model_dump_json(), metadata.default_spec_id)
@@ -284,6 +284,23 @@ class SinkTable:
     def value_columns(self, columns: pa.Schema | None = None) -> list[pa.Field]:
         """Returns the columns that are for fields of the values, by default of the whole table."""
         return [column for column in columns or self.columns() if source_of(column) not in self.own_names]
+
+    def is_empty(self) -> bool:
+        """Returns True if the table, as it was last loaded, has no data file."""
+        return not Change(self.iceberg).files()
+
+    def set_property(self, name: str, value: str) -> None:
+        """Commits a property, without a snapshot."""
+
+        def prepare(change: Change) -> bool:
+            change.set_properties({name: value})
+            return True
+
+        commit(self.iceberg, prepare)
+
+    def rename_split_columns(self) -> None:
+        """Takes a field's name from its column if the table has further columns for that field."""
+        commit(self.iceberg, lambda change: change.rename_split_columns(pa.schema([]), self.own_names))
 
     def maintain(self) -> bool:
         """Merges small files, expires snapshots and deletes unused files, after every 20 snapshots.

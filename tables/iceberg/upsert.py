@@ -80,7 +80,7 @@ class UpsertTable(SinkTable):
         self._warnings = ColumnWarnings(settings.topic)
         self.lost_values = 0
         """How many placeholders in its commits have become null."""
-        if "klamm.mode" not in self.properties and Change(self.iceberg).files():
+        if "klamm.mode" not in self.properties and not self.is_empty():
             raise SinkError(f"{self.name} has rows whose keys an upsert cannot know; begin with an empty table")
 
     def upsert(
@@ -102,7 +102,8 @@ class UpsertTable(SinkTable):
 
         def stage(change: Change, offsets: Mapping[int, int]) -> Staged:
             nonlocal plan
-            plan = _Plan(self, change, change.with_columns_for(rows), facts, self._deleted_keys(False), offsets)
+            placed = change.with_columns_for(rows, self.own_names)
+            plan = _Plan(self, change, placed, facts, self._deleted_keys(False), offsets)
             deletes = plan.deletes_to_keep(keeps_all=partition_count > 1)
             if len(deletes) and (deleted_keys := self._deleted_keys(True)):  # first, so that a crash cannot lose them
                 deleted_keys.commit(deletes, {}, {})

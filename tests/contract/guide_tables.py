@@ -192,13 +192,6 @@ def published_tables(version: int) -> list[Table]:
         ),
         Table("truncated_part", _PARTITIONED, "truncate {0}_low", frozenset({"partitions"}), frozenset({WHOLE_ROWS})),
         Table(
-            "parent",
-            f"{_PLAIN}; create table child () inherits ({{0}}); insert into child values (8, 80), (9, 90)",
-            f"{_WRITES}; update child set count = 0 where id = 8; delete from child where id = 9",
-            risks=frozenset({"inheritance"}),
-            losses=frozenset({WHOLE_ROWS}),
-        ),
-        Table(
             "index_later",
             _PLAIN,
             f"""
@@ -223,6 +216,7 @@ def refused_tables(version: int) -> list[Table]:
             "create table {0} (id integer, count integer, key integer generated always as (id) stored primary key)",
             _WRITES,
         ),
+        Table("parent", f"{_PLAIN}; create table child () inherits ({{0}})", _WRITES),
         Table("no_identity", f"{_PLAIN}; alter table {{0}} replica identity nothing", _WRITES),
         Table(
             "full_identity",

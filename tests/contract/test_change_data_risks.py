@@ -41,9 +41,28 @@ def server(request: pytest.FixtureRequest) -> Iterator[Postgres]:
         ("alter publication dbz_publication drop table only orders", "not published"),
         ("alter table orders drop id", "primary key"),
         (f"{DROP_KEY}, add primary key (id) deferrable", "primary key"),
+        ("create table child () inherits (orders)", "inheritance"),
     ],
 )
 def test_the_query_finds_what_a_migration_has_broken(server: Postgres, migration: str, risk: str | None) -> None:
     rows = server.query("shop", f"begin; {migration}; {sample('cdc-risks')} rollback")
     findings = [row for row in rows if len(row) == 3]  # psql also prints the name of each command
     assert [found for _, found, _ in findings] == ([risk] if risk else [])
+
+
+@pytest.mark.parametrize(
+    ("definition", "refusal"),
+    [
+        ("(id integer primary key)", ""),
+        ("(id integer primary key) partition by list (id); create table part partition of items default", ""),
+        ("(id integer primary key); create table child () inherits (items)", "inherit"),
+        ("(id integer primary key deferrable)", "primary key"),
+        ("(id integer primary key); alter table items replica identity full", "REPLICA IDENTITY"),
+    ],
+)
+def test_the_procedure_refuses_a_table_that_the_query_would_list(
+    server: Postgres, definition: str, refusal: str
+) -> None:
+    error = server.error_of("shop", f"begin; create table items {definition}; call publish_table('items'); rollback")
+    assert refusal in error
+    assert bool(error) == bool(refusal)

@@ -58,8 +58,6 @@ ALTERATIONS: Final = {
     "added": Alteration("alter table {table} add rating int default 5", ("rating",)),
     "dropped": Alteration("alter table {table} drop item", ("item",)),
     "renamed": Alteration("alter table {table} rename column item to article", ("item", "article")),
-    "to_text": Alteration("alter table {table} modify amount varchar(10)", ("amount",)),
-    "to_datetime": Alteration("alter table {table} modify day datetime", ("day",)),
     "required": Alteration("alter table {table} modify paid boolean not null", ("paid",)),
     "long_time": Alteration("update {table} set spent = if(id = 4, '25:30', '-1:00'), item = 'late'", ("spent",)),
 }
@@ -67,7 +65,11 @@ NEW_KEYS: Final = {
     "wider_key": Alteration("alter table {table} drop primary key, add primary key (id, tenant)"),
     "renamed_key": Alteration("alter table {table} rename column id to number"),
 }
-TABLES: Final = ALTERATIONS | NEW_KEYS
+NEW_TYPES: Final = {
+    "to_text": Alteration("alter table {table} modify amount varchar(10)", ("amount",)),
+    "to_datetime": Alteration("alter table {table} modify day datetime", ("day",)),
+}
+TABLES: Final = ALTERATIONS | NEW_KEYS | NEW_TYPES
 
 
 @dataclass(frozen=True)
@@ -149,6 +151,16 @@ def test_a_column_is_equal_or_a_warning_names_it(
         assert repr(name) not in caplog.text
     for name in differing:
         assert repr(name) in caplog.text
+
+
+@pytest.mark.parametrize("table", NEW_TYPES)
+def test_another_type_splits_the_column_of_a_scan_and_stops_the_sink(shop: Shop, table: str) -> None:
+    (name,) = NEW_TYPES[table].differing
+    names = shop.scan(table).column_names
+    assert name not in names
+    assert sum(other.startswith(f"{name}_") for other in names) == 2
+    with pytest.raises(SinkError, match=repr(name)):
+        shop.sink(table)
 
 
 @pytest.mark.parametrize("table", NEW_KEYS)

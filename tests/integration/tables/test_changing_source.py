@@ -156,19 +156,35 @@ def test_a_fraction_rounds_no_integer(tmp_path: Path, first_count: int, caplog: 
     lake = SinkLake(tmp_path, upsert=True)
     lake.commit(*records[:first_count])
     lake.commit(*records[first_count:])
-    assert lake.read("n", "n_double") == [(1, None), (2**53 + 1, None), (None, 0.5)]
+    assert lake.read("n_long", "n_double") == [(1, None), (2**53 + 1, None), (None, 0.5)]
     assert "n_double" in caplog.text
 
 
-def test_a_second_column_is_reported(copy: Copy, caplog: pytest.LogCaptureFixture) -> None:
-    copy([event("c", [ID, TENANT], 1, 7)], [event("u", [ID, field("tenant", "string")], 1, "7")])
+TENANT_TO_TEXT = [event("c", [ID, TENANT], 1, 7), event("u", [ID, field("tenant", "string")], 1, "7")]
+
+
+def test_a_second_column_is_reported_and_none_has_the_fields_name(copy: Copy, caplog: pytest.LogCaptureFixture) -> None:
+    columns = copy(TENANT_TO_TEXT)
+    assert [name for name in columns if name.startswith("tenant")] == ["tenant_int", "tenant_v2"]
     (warning,) = caplog.messages
     assert "'tenant'" in warning
 
 
+def test_an_incompatible_type_in_the_database_stops_an_upsert_but_a_stray_record_does_not(tmp_path: Path) -> None:
+    old, new = TENANT_TO_TEXT
+    lake = SinkLake(tmp_path, upsert=True)
+    lake.commit(old)
+    lake.commit(event("no operation", [ID, field("tenant", "string")], 1, "7"))
+    assert (lake.field_names(), lake.bad_count) == (["id", "tenant"], 1)
+    with pytest.raises(SinkError, match=r"'tenant'.*new snapshot"):
+        lake.commit(new)
+    assert lake.read("tenant") == [(7,)]
+    SinkLake(tmp_path, upsert=True, columns=["id"]).commit(new)
+
+
 def test_a_second_column_within_a_list_is_reported(copy: Copy, caplog: pytest.LogCaptureFixture) -> None:
-    copy([Record({"items": [{"code": 1}]}, b"1")], [Record({"items": [{"code": "a"}]}, b"2")])
-    assert "items.code_string" in caplog.text
+    copy([Record({"items": [{"code": 2**53 + 1}]}, b"1")], [Record({"items": [{"code": 0.5}]}, b"2")])
+    assert "items.code_double" in caplog.text
 
 
 @pytest.mark.parametrize(("scales", "is_reported"), [((4, 2), True), ((2, 4), False), ((4, 2, 4), True)])

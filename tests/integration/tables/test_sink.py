@@ -175,12 +175,14 @@ def test_missing_records_and_a_new_topic_stop_the_sink(topic: Topic, through: st
         topic.sink(**options)
 
 
-def test_an_upsert_warns_if_unread_deletes_may_have_expired(topic: Topic, caplog: pytest.LogCaptureFixture) -> None:
-    def warns_after(hours: int) -> bool:
+def test_an_upsert_over_kafkas_protocol_warns_if_deletes_may_have_expired(
+    topic: Topic, caplog: pytest.LogCaptureFixture
+) -> None:
+    def warns_after(hours: int, *, through_kafka: bool = True) -> bool:
         caplog.clear()
         later_ms = int((time.time() + 3600 * hours) * 1000)
         with patch("klamm.tables.iceberg.sink._now_ms", return_value=later_ms):
-            topic.sink()
+            topic.sink(**{"kafka": topic.kafka} if through_kafka else {})
         return "delete.retention.ms" in caplog.text
 
     topic.create("compact")  # it keeps tombstones for 24 hours
@@ -193,6 +195,9 @@ def test_an_upsert_warns_if_unread_deletes_may_have_expired(topic: Topic, caplog
 
     topic.send(None, key=b"a")
     assert warns_after(hours=25)
+
+    topic.send(None, key=b"b")
+    assert not warns_after(hours=25, through_kafka=False), "the broker says that it has removed none"
 
 
 def test_bad_records_of_a_compacted_topic_leave_their_key_alone(topic: Topic) -> None:

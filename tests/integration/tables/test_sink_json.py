@@ -19,6 +19,8 @@ from harness.sink_lake import SinkLake
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from klamm.tables.iceberg import SinkError
+from klamm.tables.sources import source_of
+from pyiceberg.types import StringType
 
 
 @settings(max_examples=40, deadline=None)
@@ -30,9 +32,14 @@ def test_a_record_gives_its_own_values_wherever_commits_and_restarts_fall(commit
             lake.commit(*records)
         columns = lake.open().main.value_columns()
         rows = lake.table().scan().to_arrow().sort_by("_offset").to_pylist()
-    assert lake.bad_count == 0
     for row, record in zip(rows, (record for records in commits for record in records), strict=True):
-        assert same_json(record_of(row, columns), without_blanks(record))
+        if row["_error"]:
+            assert "has another type than its column" in row["_error"]
+            assert json.loads(row["_value"]) == record
+        else:
+            assert same_json(record_of(row, columns), without_blanks(record))
+    sources = [source_of(column) for column in columns]
+    assert all(sources.count(column.name) <= 1 for column in columns)
 
 
 def test_a_text_after_nulls_stays_as_it_is(tmp_path: Path) -> None:
@@ -47,7 +54,45 @@ def test_from_the_first_fraction_on_one_column_has_all_prices(tmp_path: Path) ->
     lake = SinkLake(tmp_path)
     for prices in ([10], [10.5, 3], [11] * 8, [0.25]):
         lake.commit(*({"price": price} for price in prices))
-    assert lake.read("price", "price_double") == [(10, None), (None, 10.5), (3, 3), *[(11, 11)] * 8, (None, 0.25)]
+    assert lake.field_names() == ["price_long", "price_double"]
+    assert lake.read(*lake.field_names()) == [(10, None), (None, 10.5), (3, 3), *[(11, 11)] * 8, (None, 0.25)]
+
+
+def test_a_nested_column_gives_up_its_name_without_a_rewrite(tmp_path: Path) -> None:
+    lake = SinkLake(tmp_path)
+    lake.commit({"lines": [{"price": 10}]})
+    (first_file,) = lake.table().scan().plan_files()
+    lake.commit({"lines": [{"price": 9.5}]})
+    assert lake.read("lines") == [
+        ([{"price_long": 10, "price_double": None}],),
+        ([{"price_long": None, "price_double": 9.5}],),
+    ]
+    assert first_file.file.file_path in [task.file.file_path for task in lake.table().scan().plan_files()]
+
+
+@pytest.mark.parametrize("upsert", [False, True])
+def test_a_stray_value_makes_a_bad_record_and_leaves_its_column_alone(tmp_path: Path, upsert: bool) -> None:
+    lake = SinkLake(tmp_path, upsert=upsert)
+    lake.commit(Record({"cents": "50"}, b"a"), Record({"cents": 100}, b"b"), Record({"cents": 200}, b"c"))
+    lake.commit(Record({"cents": "250"}, b"d"))
+    lake.commit(Record({"cents": 300}, b"e"))
+    assert (lake.field_names(), lake.bad_count) == (["cents"], 2)
+    assert [cents for (cents,) in lake.read("cents") if cents] == [100, 200, 300]
+
+
+@pytest.mark.parametrize("has_new_records", [False, True])
+def test_a_table_that_is_already_split_is_renamed_and_continued(tmp_path: Path, has_new_records: bool) -> None:
+    lake = SinkLake(tmp_path)
+    lake.commit({"id": 1})
+    lake.table().update_schema().add_column("id_string", StringType(), doc='From the field "id".').commit()
+    expected: list[Any] = [(1, None)]
+    if has_new_records:
+        lake.commit({"id": 2}, {"id": "three"})
+        expected += [(2, None), (None, "three")]
+    else:
+        lake.open().main.rename_split_columns()
+    assert lake.field_names() == ["id_long", "id_string"]
+    assert lake.read("id_long", "id_string") == expected
 
 
 def test_names_that_are_data_stop_becoming_columns(tmp_path: Path) -> None:
@@ -77,9 +122,9 @@ def test_no_name_of_a_field_stops_the_sink(tmp_path: Path, upsert: bool) -> None
 
 def test_columns_leaves_the_other_fields_out(tmp_path: Path) -> None:
     lake = SinkLake(tmp_path, columns=["id"])
-    lake.commit({"id": 1, "secret": "a"}, {"id": "two", "secret": [1, "b"]})
+    lake.commit({"id": 1, "secret": "a"}, {"id": 2, "secret": [1, "b"]})
     assert "secret" not in str(lake.table().scan().to_arrow().to_pylist())
-    assert lake.read("id", "id_string") == [(1, None), (None, "two")]
+    assert lake.read("id") == [(1,), (2,)]
 
 
 def test_one_record_with_a_schema_id_is_only_bad(tmp_path: Path) -> None:

@@ -174,13 +174,14 @@ def test_columns_are_added_and_widened_and_a_conflict_gets_a_second_one(lake: La
     add(table, **small, price=[Decimal("1.50")], code=["a"], tags=[[{"a": 1}]], size=[1], share=[0.5])
     add(table, n=[2**40], x=[0.1], price=[Decimal("1.505")], code=[b"\xff"], tags=[[{"a": "b"}]], size=[1.5], share=[2])
     add(table, **small)
-    tags = [{"a": 1, "a_string": None}], [{"a": None, "a_string": "b"}]
+    tags = [{"a_long": 1, "a_string": None}], [{"a_long": None, "a_string": "b"}]
     expected = [
         (1, 0.5, Decimal("1.50"), None, "a", None, tags[0], 1, None, 0.5),
         (2**40, 0.1, None, Decimal("1.505"), None, b"\xff", tags[1], None, 1.5, 2.0),
         (1, 0.5, *[None] * 4, [], *[None] * 3),  # pyiceberg's bug 3833, which the page mentions
     ]
-    columns = "n", "x", "price", "price_decimal", "code", "code_binary", "tags", "size", "size_double", "share"
+    prices = "price_decimal_decimal", "price_decimal"
+    columns = "n", "x", *prices, "code_string", "code_binary", "tags", "size_long", "size_double", "share"
     assert lake.read(*columns) == expected
     table.maintain()
     assert len(table.iceberg.scan().plan_files()) == 1
@@ -191,8 +192,8 @@ def test_a_map_with_wider_keys_gets_a_second_column(lake: Lake) -> None:
     table = lake.open()
     for kind in (pa.int32(), pa.int64()):
         add(table, m=pa.array([{1: "a"}], pa.map_(kind, pa.string())))
-    found = table.iceberg.scan().to_arrow().sort_by("_offset").select(["m", "m_map"]).to_pydict()
-    assert found == {"m": [[(1, "a")], None], "m_map": [None, [(1, "a")]]}
+    found = table.iceberg.scan().to_arrow().sort_by("_offset").select(["m_map_map", "m_map"]).to_pydict()
+    assert found == {"m_map_map": [[(1, "a")], None], "m_map": [None, [(1, "a")]]}
 
 
 def test_fields_with_the_same_name_in_parquet_get_two_columns(lake: Lake) -> None:

@@ -49,7 +49,7 @@ REPEATED = snapshot(200, {1: "first", 3: "true", 4: "last"})
 
 def scanned(raw: pa.RecordBatch, ends: dict[int, int]) -> list[int]:
     reader = ChangeReader(Decoder("t", None, sample=raw), has_envelopes=True, unwrap=True)
-    latest = Latest(reader, lambda: (raw[start : start + 2] for start in range(0, len(raw), 2)), ends)
+    latest = Latest(reader, lambda: (raw[start : start + 2] for start in range(0, len(raw), 2)), ends, {})
     return sorted(latest.rows_in(raw, "keep")["id"].drop_null().to_pylist())
 
 

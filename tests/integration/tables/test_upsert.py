@@ -244,7 +244,7 @@ def test_a_record_with_doubles_changes_no_key_and_no_integer(tmp_path: Path) -> 
     lake = SinkLake(tmp_path, upsert=True)
     lake.commit(typed("int64", 12345678901234, 1))
     lake.commit(typed("double", 0.5, 0.5), typed("int64", 12345678901234, 2**53 + 1))
-    assert (lake.read("n"), lake.bad_count) == ([(None,), (2**53 + 1,)], 0)
+    assert (lake.read("n_long"), lake.bad_count) == ([(None,), (2**53 + 1,)], 0)
 
 
 def test_records_in_another_form_than_the_tables_are_bad(tmp_path: Path) -> None:

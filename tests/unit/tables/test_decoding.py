@@ -86,11 +86,11 @@ def test_each_record_is_read_with_its_writers_schema_and_keeps_its_place(registr
     assert rows(
         decoder, raw(old, new[5:], None, new, old[5:], headers=headers), "id", "note", "_deleted", "_value"
     ) == [
-        (1, None, False, None),
+        (1, "", False, None),
         (2**40, "x", False, None),
         (None, None, True, None),
         (2**40, "x", False, None),
-        (1, None, False, None),
+        (1, "", False, None),
     ]
 
 
@@ -122,7 +122,7 @@ def test_no_value_changes_and_no_field_is_dropped(registry: Registry) -> None:
     batch = raw(*values, registry.avro(V1, {"id": 3}), registry.avro(V2, {"id": 4, "note": "x"}))
     assert rows(decoder, batch, "id") == [(1,), (None,), (3,), (None,)]
     extended = Decoder("t", registry, sample=batch, earlier=decoder)
-    assert rows(extended, batch, "id", "note")[2:] == [(3, None), (4, "x")]
+    assert rows(extended, batch, "id", "note")[2:] == [(3, ""), (4, "x")]
     registry.requests = 0
     assert Decoder("t", registry, sample=batch, earlier=extended).schema == extended.schema
     assert registry.requests == 0
@@ -217,7 +217,7 @@ def test_an_avro_record_keeps_its_columns_in_a_union(registry: Registry) -> None
         registry.avro(f"[{refund},{paid}]", ("Refund", {"cents": 3})),
         registry.avro(refund, {"cents": 4}),
     )
-    assert rows(Decoder("t", registry), batch, "cents", "Refund", "Refund_v2") == [
+    assert rows(Decoder("t", registry), batch, "cents", "Refund_int", "Refund_v2") == [
         (1, 0, None),
         (2, 0, None),
         (None, None, {"cents": 3}),
@@ -239,7 +239,7 @@ def test_an_avro_union_without_the_earlier_record_gets_a_second_column(registry:
     first, second, third = (json.loads(record(name, cents="int")) for name in "ABC")
     registry.add(record(event=first))
     registry.add(record(event=[second, third]))
-    assert Decoder("t", registry).schema.names == ["event", "event_v2", *OWN]
+    assert Decoder("t", registry).schema.names == ["event_struct", "event_v2", *OWN]
 
 
 def test_json_times_without_a_zone_that_the_sample_lacks_need_the_users_word(registry: Registry) -> None:
@@ -290,8 +290,48 @@ def test_a_record_with_another_type_than_the_sample_is_bad() -> None:
     decoder = Decoder("t", None, sample=raw(b'{"a": 1}'))
     batch = raw(b'{"a": {"c": true}}', b"junk", b'{"a": 1.5}')
     assert rows(decoder, batch, "_value") == [(value,) for value in batch["_value"].to_pylist()]
-    with pytest.raises(InvalidRecordError, match=r"\$\.a.*sample_size"):
+    with pytest.raises(InvalidRecordError, match=r"\$\.a has another type"):
         decoder.decode(batch)
+    with pytest.raises(InvalidRecordError, match=r"\$\.a.*sample_size"):
+        decoder.decode(batch[2:])
+
+
+def test_the_newest_default_of_an_avro_field_fills_the_records_that_are_older(registry: Registry) -> None:
+    old_line = json.loads(record("Line", item="string"))
+    new_line = json.loads(record("Line", item="string", tags=({"type": "array", "items": "string"}, ["new"])))
+    old = record(lines={"type": "array", "items": ["null", old_line]}, dropped=("int", 7))
+    new = record(lines={"type": "array", "items": ["null", new_line]}, count=(["long", "null"], 2))
+    first = registry.avro(old, {"lines": [{"item": "tea"}, None], "dropped": 0})
+    registry.add(record(count=("int", 1)))
+    last = registry.avro(new, {"lines": [], "count": None})
+    decoder = pickle.loads(pickle.dumps(Decoder("t", registry)))  # noqa: S301
+    assert rows(decoder, raw(first, None, b"junk", last), "lines", "count", "dropped") == [
+        ([{"item": "tea", "tags": ["new"]}, None], 2, 0),
+        (None, None, None),
+        (None, None, None),
+        ([], None, None),
+    ]
+
+
+def test_a_default_fills_neither_keys_nor_other_branches_nor_a_field_of_another_type(registry: Registry) -> None:
+    paid = record("Paid", cents="int")
+    refund = record("Refund", reason="string")
+    keys = [registry.avro(V1, {"id": 1}, "t-key")] * 3
+    registry.add(V2, "t-key")
+    batch = raw(
+        registry.avro(paid, {"cents": 1}),
+        registry.avro(f"[{paid},{refund}]", ("Paid", {"cents": 2})),
+        registry.avro(f"[{paid},{refund}]", ("Refund", {"reason": "late"})),
+        keys=keys,
+    )
+    newest = record("Paid", cents=("string", "0"), currency=("string", "EUR"))
+    registry.add(f"[{newest},{refund}]")
+    key = {"id": 1, "note": None}
+    assert rows(Decoder("t", registry), batch, "cents_int", "cents_v3", "currency", "_key") == [
+        (1, None, "EUR", key),
+        (2, None, "EUR", key),
+        (None, None, None, key),
+    ]
 
 
 def test_a_schema_of_another_topic_adds_no_columns(registry: Registry) -> None:

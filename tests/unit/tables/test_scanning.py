@@ -10,6 +10,7 @@ import sys
 from pathlib import Path
 from typing import Any
 
+import pandas as pd
 import pyarrow as pa
 import pytest
 from harness.memory_source import Log, Source
@@ -77,9 +78,9 @@ def test_the_parts_of_a_split_are_even_and_have_each_row_once(source: Source, la
 
 
 def test_columns_are_those_that_were_named(source: Source) -> None:
-    source.logs = {TopicPartition("t", 0): [(b"k", b'{"a": 1, "b": 2}'), (b"k", b'{"a": "x"}'), (None, b'{"c": 1}')]}
+    source.logs = {TopicPartition("t", 0): [(b"k", b'{"a": 1, "b": 2}'), (b"k", b'{"a": 3}'), (None, b'{"c": 1}')]}
     chosen = pa.table(scan("t", columns=["_offset", "a"]))
-    assert chosen.to_pydict() == {"_offset": [0, 1, 2], "a": [1, None, None], "a_string": [None, "x", None]}
+    assert chosen.to_pydict() == {"_offset": [0, 1, 2], "a": [1, 3, None]}
     assert scan("t", columns=["b"], on_error="keep").schema.names == ["b", "_error", "_value"]
     assert pa.table(scan("t", columns=["c"], latest=True)).to_pydict() == {"c": [None, 1]}
     for wrong in (["d"], [], "a"):
@@ -157,3 +158,18 @@ def test_a_scan_warns_if_only_some_schemas_have_fields(
         api.register("t-value", json.dumps({"anyOf": [order, {"type": "string"}]}), schemaType="JSON")
         assert "value" in scan("t").schema.names
         assert "'value'" in caplog.text
+
+
+def test_pandas_keeps_the_digits_of_integers_beside_a_null(source: Source, tmp_path: Path) -> None:
+    source.logs = {TopicPartition("t", 0): [(None, b'{"id": 1234567890123456789}'), (None, b'{"item": "tea"}')]}
+    whole = scan("t")
+    save(whole.reader(), tmp_path / "t.parquet")
+    frames = [
+        pd.DataFrame.from_arrow(whole),
+        pd.DataFrame.from_arrow(scan("t", columns=["id"], latest=True)),
+        next(whole.reader()).to_pandas(),
+        pd.read_parquet(tmp_path / "t.parquet"),
+    ]
+    for frame in frames:
+        assert frame["id"].tolist() == [1234567890123456789, pd.NA]
+    assert frames[0]["_offset"].dtype == "int64"

@@ -72,11 +72,22 @@ def test_fields_are_united_inside_lists_and_maps() -> None:
     ]
 
 
-def test_numbers_count_before_names_but_only_within_one_message() -> None:
-    old, new = [numbered("a", 1), numbered("b", 2)], [numbered("b", 1), numbered("a", 2), numbered("c", 3)]
-    versions = (old, {"a": 1, "b": 2}), (new, {"b": 1, "a": 2, "c": 3})
-    assert united(*versions)[1] == [{"b": 1, "a": 2, "c": None}, {"b": 1, "a": 2, "c": 3}]
-    assert united(*versions, message="M")[1] == [{"a": 1, "b": 2, "c": None}, {"b": 1, "a": 2, "c": 3}]
+def test_a_number_renames_a_field_only_within_one_message() -> None:
+    versions = ([numbered("a", 1)], {"a": 1}), ([numbered("b", 1)], {"b": 2})
+    assert united(*versions)[1] == [{"b": 1}, {"b": 2}]
+    assert united(*versions, message="M")[1] == [{"a": 1, "b": None}, {"a": None, "b": 2}]
+
+
+def test_fields_that_swap_their_numbers_keep_their_values() -> None:
+    first = [numbered("payer", 1), numbered("payee", 2)], {"payer": 1, "payee": 2}
+    swapped = [numbered("payee", 1), numbered("payer", 2)], {"payer": 1, "payee": 2}
+    assert united(first, swapped)[1] == [{"payer": 1, "payee": 2}] * 2
+
+    renamed = [numbered("to", 1), numbered("by", 2)], {"by": 1, "to": 2}
+    assert united(first, swapped, renamed)[1] == [{"by": 1, "to": 2}] * 3
+
+    between = [numbered("x", 1), numbered("y", 2)], {"x": 1, "y": 2}
+    assert united(first, between, swapped)[1][0] == {"x": 1, "y": 2, "payer": None, "payee": None}
 
 
 def test_json_text_is_not_mixed_with_strings() -> None:

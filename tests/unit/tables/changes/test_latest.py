@@ -27,7 +27,7 @@ def latest(
     reader = ChangeReader(decoder, has_envelopes=are_envelopes(decoder, raw), unwrap=unwrap)
     if selects:
         reader.select(columns)
-    last = Latest(reader, lambda: iter(batches), Counter(record.partition for record in records))
+    last = Latest(reader, lambda: iter(batches), Counter(record.partition for record in records), {})
     rows = pa.concat_tables(last.rows_in(batch, "raise") for batch in batches)
     return [tuple(row.values()) for row in rows.select(columns).to_pylist()]
 
@@ -142,7 +142,10 @@ def test_an_envelope_whose_row_is_a_text_can_only_be_kept() -> None:
 
 @pytest.mark.parametrize(("unwrap", "fitting", "mixed"), [(True, "id", "tags"), (False, "op", "after")])
 def test_a_chosen_value_without_a_column_is_not_dropped(unwrap: bool, fitting: str, mixed: str) -> None:
-    records = [Record(event("c", {"id": 1, "tags": [1]}), b"1"), Record(event("c", {"id": 2, "tags": [1, "a"]}), b"2")]
+    records = [
+        Record(event("c", {"id": 1, "tags": {"a": 1}}), b"1"),
+        Record(event("c", {"id": 2, "tags": {"b": [1, "a"]}}), b"2"),
+    ]
     assert len(latest(records, fitting, unwrap=unwrap, selects=True)) == 2
     with pytest.raises(InvalidRecordError, match="_extra"):
         latest(records, mixed, unwrap=unwrap, selects=True)

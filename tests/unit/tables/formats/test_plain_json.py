@@ -46,8 +46,9 @@ def test_a_record_gives_its_own_values_whatever_the_sample_or_is_refused(example
         for index, record in enumerate(sample + others):
             try:
                 row = dict.fromkeys(reader.type.names) | decode(reader, record)
-            except InvalidRecordError:
-                assert index >= len(sample)
+            except InvalidRecordError as error:
+                assert "has another type than its column" in str(error)
+                assert len(sample) > 1 or index > 0 or "[" in json.dumps(record)  # a list can disagree with itself
             else:
                 assert same_json(record_of(row, list(reader.type)), without_blanks(record))
 
@@ -68,22 +69,34 @@ def test_types_come_from_values_and_blanks_have_none() -> None:
         }
     )
     assert decode(reader, first) == {"i": 1, "n": 1.0, "day": "2026-01-01", "o": {"l": []}}
-    for record in ({"note": "late"}, {"tags": [None]}, {"meta": {"a": 1}}, {"o": {"new": 1}}, {"i": [1, "x"]}):
+    for record in ({"note": "late"}, {"tags": [None]}, {"meta": {"a": 1}}, {"o": {"new": 1}}):
         assert json.loads(decode(reader, record)["_extra"]) == record
-    for record in ({"i": "1"}, {"i": 0.5}, {"o": {"l": 1}}):
-        with pytest.raises(InvalidRecordError, match="sample_size"):
+    for record in ({"i": "1"}, {"i": 0.5}, {"o": {"l": 1}}, {"i": [1, "x"]}):
+        with pytest.raises(InvalidRecordError, match="another type"):
             reader.decode(encoded(*[record] * 8))
 
 
-def test_a_value_of_another_type_changes_no_other_row() -> None:
-    records = [{"id": "x"}, {"id": 1.5}, {"id": 3}, {"id": [1, "x"]}]
-    reader = reader_for(*records, known={"id": pa.int64()})
-    assert [decode(reader, record) for record in records] == [
-        {"id_string": "x"},
-        {"id_double": 1.5},
-        {"id": 3, "id_double": 3.0},
-        {"_extra": '{"id":[1,"x"]}'},
-    ]
+def test_a_value_of_another_type_than_the_tables_is_bad_unless_it_is_a_fraction() -> None:
+    strays = [{"id": "x"}, {"id": "y"}, {"id": [1, "x"]}]
+    reader = reader_for(*strays, {"id": 1.5}, known={"id": pa.int64()})
+    assert reader.type.names == ["id", "id_double", "_extra"]
+    assert decode(reader, {"id": 1.5}) == {"id_double": 1.5}
+    assert decode(reader, {"id": 3}) == {"id": 3, "id_double": 3.0}
+    with pytest.raises(BadRecordsError) as raised:
+        reader.decode(encoded(*strays))
+    assert list(raised.value.problems) == [0, 1, 2]
+
+
+@pytest.mark.parametrize("position", [0, 1, 20])
+@pytest.mark.parametrize("stray", ["250", [250], {"value": 250}, True])
+def test_a_new_field_gets_the_type_of_most_values_wherever_a_stray_one_is(stray: Any, position: int) -> None:
+    records = [{"lines": [{"cents": 100}]}] * 20
+    records.insert(position, {"lines": [{"cents": stray}]})
+    reader = reader_for(*records)
+    assert reader.type.field("lines").type == pa.list_(pa.struct({"cents": pa.int64()}))
+    with pytest.raises(BadRecordsError, match=r"\$\.lines\.0\.cents") as raised:
+        reader.decode(encoded(*records))
+    assert list(raised.value.problems) == [position]
 
 
 def test_an_integer_is_not_rounded_for_a_later_fraction() -> None:
@@ -99,15 +112,18 @@ def test_a_tables_types_are_kept() -> None:
         "cart": pa.map_(pa.string(), pa.int64()),
         "photo": pa.binary(),
     }
-    record = {"count": 1, "price": 1.5, "at": "2026-01-01T12:00:00Z", "cart": {"tea": 2}, "photo": "none"}
-    reader = reader_for(record, known=known)
+    record = {"count": 1, "price": 1.5, "at": "2026-01-01T12:00:00Z", "cart": {"tea": 2}}
+    strays = [{"photo": "none"}, {"price": 1.234}, {"at": "never"}]
+    reader = reader_for(record, *strays, known=known)
+    for stray in strays:
+        with pytest.raises(InvalidRecordError, match=next(iter(stray))):
+            reader.decode(encoded(stray))
     assert reader.type.field("count").type == pa.int32()
     assert reader.decode(encoded(*[record] * 8))[0].as_py() == {
         "count": 1,
         "price": Decimal("1.50"),
         "at": datetime(2026, 1, 1, 12, tzinfo=UTC),
         "cart": [("tea", 2)],
-        "photo_string": "none",
         "_extra": None,
     }
     assert reader_for({"count": 2**40}, known=known).type.field("count").type == pa.int64()
@@ -163,7 +179,7 @@ def test_fields_that_are_not_selected_cannot_make_a_record_bad(name: str, expect
 
 
 def test_a_selected_value_does_not_vanish_into_an_extra_that_is_not_selected() -> None:
-    reader = reader_for({"a": 1}, {"a": [1, "x"]})
+    reader = reader_for({"a": {"n": 1}})
     reader.select(["a"])
     with pytest.raises(InvalidRecordError, match="_extra"):
-        reader.decode(encoded({"a": [1, "x"]}))
+        reader.decode(encoded({"a": {"new": 1}}))
