@@ -318,6 +318,13 @@ class Sender:
     def _send(self, stream: ProduceStream, address: BrokerAddress, taken: list[tuple[SentBatch, Leader]]) -> None:
         if not taken:
             return
+        if (refusal := self._cluster.channels.guard.refusal()) is not None:
+            with self._accumulator.lock, self._accumulator.busy:
+                for sent, _ in taken:
+                    self._fail(sent.queue, sent.batch, refusal)
+            self.wake_here()  # for the batches behind these
+            self._deliver()
+            return
         request = ProduceRequest(
             acks=self._config.acks,
             timeout_ms=self._config.request_timeout_ms,

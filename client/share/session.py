@@ -12,12 +12,10 @@ from __future__ import annotations
 import math
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Final
 
 from ...proto import records_pb2 as pb
+from ...proto.dead_letter_headers import dead_letter_reason
 from ...proto.errors import KafkaError, error_for
-
-_REASON_LENGTH_MAX: Final = 1000
 
 
 @dataclass(slots=True, eq=False)
@@ -115,7 +113,7 @@ class Session:
             self.finish(delivery, self.ended)
             return
         # The text of an exception can have surrogates, which protobuf refuses.
-        delivery.reason = reason and reason[:_REASON_LENGTH_MAX].encode(errors="replace").decode()
+        delivery.reason = reason and dead_letter_reason(reason).encode(errors="replace").decode()
         self.send_by_ms = min(self.send_by_ms, by_ms)
         self._unconfirmed[delivery.job.id, outcome] = (now_ms, delivery)
         self._unsent.append(_acknowledgement(delivery, outcome))

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from ...client.environment import REGISTRY_VARIABLE, registry_in_variable, registry_url_in
+from ...client.network.fixture_guard import FixtureGuard
 from ...client.security import FILE_VARIABLE
 from ...client.serialization.conversion import Conversion
 from ...client.serialization.models.model import Model
@@ -100,6 +101,7 @@ class Registry:
                 raise ValueError(f"pass its URL, or set {REGISTRY_VARIABLE}")
             if (user or token) and not all(map(is_private, parse_urls(self._url))):
                 raise ValueError("a login is never sent over plain HTTP to another machine; use https")
+        self._guard = FixtureGuard(None if url else self._url)
         self._name = self._client(token=None).name
 
     def __repr__(self) -> str:
@@ -168,6 +170,7 @@ class Registry:
     @contextmanager
     def _requests(self) -> Iterator[RegistryClient]:
         """Yields a new client, which has the current token and certificate, and raises its errors as the SDK's."""
+        self._guard.check()
         try:
             token = self._token() if callable(self._token) else self._token
         except Exception as error:  # a user's function can raise anything, and the record is not at fault

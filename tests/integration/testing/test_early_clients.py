@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import pytest
+from harness.free_ports import free_range
 from klamm.client import Admin, Consumer, KafkaError, Producer, ShareConsumer
 from klamm.client.network.fixture_guard import WrongClusterError, only_cluster
 from klamm.deploy.local import LocalCluster
+from klamm.schemas import Registry
+from pydantic import BaseModel
 
 pytest_plugins = ["pytester"]
 
@@ -65,6 +68,24 @@ def test_a_client_with_an_address_is_left_alone(real):
         assert producer.send("named", b"x").get().offset == 0
 
 
+@pytest.mark.parametrize("acks", [0, "all"])
+def test_a_connected_producer_writes_nothing_of_a_test_even_after_it(real, acks):
+    topic = f"acks-{acks}"
+    with Producer(acks=acks, linger_ms=100_000) as producer:
+        producer.send(topic, b"before")
+        producer.flush()
+        with only_cluster(OF_THE_TEST):
+            during = producer.send(topic, b"during")
+            producer.flush()
+            lingering = producer.send(topic, b"lingering")
+        producer.flush()
+        for future in (during, lingering):
+            with pytest.raises(WrongClusterError):
+                future.get()
+    with Consumer(bootstrap_servers=real.bootstrap_servers) as consumer:
+        assert list(consumer.end_offsets([(topic, 0)]).values()) == [1]
+
+
 def test_a_connected_consumer_fetches_nothing_more(real):
     with Producer(bootstrap_servers=real.bootstrap_servers) as producer:
         producer.send("read", b"before").get()
@@ -85,3 +106,13 @@ def test_a_connected_worker_settles_no_job(real):
             job.accept().get()
     with ShareConsumer("jobs", group_id="jobs", bootstrap_servers=servers) as worker, next(worker) as job:
         assert job.value == b"real"
+
+
+def test_a_registry_without_a_url_registers_nothing(real, monkeypatch):
+    class Payment(BaseModel):
+        cents: int
+
+    monkeypatch.setenv("KLAMM_REGISTRY_URL", f"http://127.0.0.1:{free_range(1)}")
+    producer = Producer(bootstrap_servers=real.bootstrap_servers, value_type=Payment, registry=Registry())
+    with producer, only_cluster(OF_THE_TEST), pytest.raises(WrongClusterError):
+        producer.send("payments", Payment(cents=1))
