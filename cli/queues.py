@@ -235,8 +235,8 @@ def delete_queues(
     what = f"queue{'s' if len(names) > 1 else ''} {', '.join(names)}"
     with connected_admin(bootstrap_servers) as admin, suggesting(names, lambda: _all_groups(admin)):
         say(
-            "A worker that uses a deleted queue runs all jobs in the topic again. To prevent that, delete the topic "
-            "too: klamm topics delete TOPIC"
+            "Without `klamm queues setup`, a worker that uses a deleted queue may keep no dead letters. It also runs "
+            "all jobs in the topic again. To prevent that, delete the topic too: klamm topics delete TOPIC"
         )
         confirm(f"Delete {what} with all settings", bootstrap_servers, yes=yes)
         has_scheduled = any(others.scheduled != 0 for *_, others in _look(admin, names))
