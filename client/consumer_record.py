@@ -29,7 +29,7 @@ class ConsumerRecord(Generic[V_co, K_co]):
 
         from klamm.client import Consumer
 
-        with Consumer("orders", auto_offset_reset="earliest") as consumer:
+        with Consumer("orders", group_id="audit") as consumer:
             record = next(consumer)
             print(record.topic, record.partition, record.offset, record.timestamp)
             print(record.key, record.value, dict(record.headers))

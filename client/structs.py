@@ -104,7 +104,7 @@ class ConsumerRebalanceListener:
                 print("giving up", revoked)
                 consumer.commit()
 
-        with Consumer(group_id="shipping", auto_offset_reset="earliest") as consumer:
+        with Consumer(group_id="shipping") as consumer:
             consumer.subscribe(["orders"], listener=Committer())
             print(next(consumer).value)
     """

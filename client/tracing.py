@@ -16,7 +16,7 @@ Example:
     with Producer() as producer:
         producer.send("orders", b"tea")  # in a span of its own
 
-    with Consumer("orders", auto_offset_reset="earliest") as consumer:
+    with Consumer("orders", group_id="tracing") as consumer:
         for record in consumer:
             print(record.value)  # in a child of that span
             break

@@ -16,7 +16,7 @@ class PrinterJam(Exception):
 
 
 def consumer_of(topic, group):
-    return Consumer(topic, group_id=group, auto_offset_reset="earliest")
+    return Consumer(topic, group_id=group)
 
 
 with Producer() as shop:

@@ -115,7 +115,7 @@ async def run_billing(
 @asynccontextmanager
 async def lifespan(app: FastAPI):
     database = AsyncConnectionPool(DATABASE_URL, open=False, timeout=5, check=AsyncConnectionPool.check_connection)
-    orders = AsyncConsumer("web-orders", group_id="web-billing", value_type=Order, auto_offset_reset="earliest")
+    orders = AsyncConsumer("web-orders", group_id="web-billing", value_type=Order)
     invoice_producer = make_invoice_producer()
     async with database, order_producer, invoice_producer, orders:
         async with database.connection() as connection:

@@ -12,7 +12,6 @@ def join_group():
     return Consumer(
         TOPIC,
         group_id=GROUP,
-        auto_offset_reset="earliest",
         enable_auto_commit=False,
         heartbeat_interval_ms=200,  # members learn of a rebalance by heartbeats; the default is 3 s
     )

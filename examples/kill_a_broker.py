@@ -37,7 +37,7 @@ with LocalCluster(brokers=3, controllers=1, spare=False) as cluster:
     show(cluster)
 
     numbers = []
-    with Consumer(TOPIC, bootstrap_servers=servers, auto_offset_reset="earliest") as consumer:
+    with Consumer(TOPIC, bootstrap_servers=servers, group_id="counter") as consumer:
         for record in consumer:
             numbers.append(int(record.value))
             if record.offset == offsets[-1]:

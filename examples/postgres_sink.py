@@ -57,7 +57,7 @@ def store(records: list[ConsumerRecord[Reading]]) -> None:
 
 database = connect()
 database.execute(TABLE)
-readings = Consumer("readings", group_id="readings-table", value_type=Reading, auto_offset_reset="earliest")
+readings = Consumer("readings", group_id="readings-table", value_type=Reading)
 with readings, Producer() as dead_letters:
     readings.run_batches(store, dead_letters, max_records=1000, dead_letter_topic="readings.dead")
 database.close()

@@ -31,7 +31,6 @@ orders = Consumer(
     "service-orders",
     group_id="service-billing",
     value_type=Order,
-    auto_offset_reset="earliest",
 )
 invoices = Producer(value_type=Invoice, transactional_id="service-billing-1")
 

@@ -25,7 +25,7 @@ with queue, Producer() as producer:
             else:
                 print(f"sent to {address} at attempt {job.delivery_count}")
 
-with Consumer("dlq.mails", group_id="postmaster", auto_offset_reset="earliest", consumer_timeout_ms=1000) as consumer:
+with Consumer("dlq.mails", group_id="postmaster", consumer_timeout_ms=1000) as consumer:
     for dead_letter in consumer:
         reason = dict(dead_letter.headers)["__dlq.errors.message"].decode()
         print(f"dead letter: {dead_letter.value.decode()}: {reason}")

@@ -3,7 +3,7 @@
 It starts a test cluster of its own, whose bucket is a temporary folder. In production it would be s3://... instead.
 """
 
-from klamm.client import Admin, Consumer, NewTopic, Producer, TopicPartition
+from klamm.client import Admin, NewTopic, Producer, TopicPartition, read
 from klamm.testing import Kit
 
 EVENTS = TopicPartition("events", 0)
@@ -17,10 +17,9 @@ def write(servers, numbers):
             delivery.get()
 
 
-def read(servers, count):
-    """Reads from the start. A consumer does not know which records come from the bucket."""
-    with Consumer("events", bootstrap_servers=servers, auto_offset_reset="earliest") as consumer:
-        return [int(next(consumer).value) for _ in range(count)]
+def read_numbers(servers):
+    """Reads from the start. A reader does not know which records come from the bucket."""
+    return [int(record.value) for record in read("events", bootstrap_servers=servers)]
 
 
 with Kit(bucket=True, spare=False) as klamm:
@@ -36,9 +35,9 @@ with Kit(bucket=True, spare=False) as klamm:
         write(servers, range(1000, 1010))
         print("wrote 10 records while the bucket was down")
 
-    assert read(servers, 1010) == list(range(1010))
+    assert read_numbers(servers) == list(range(1010))
     print("read 1010 records from the bucket and the disks")
 
     klamm.restore_from_bucket()  # deletes the data of all nodes, and runs `klamm restore`
-    assert read(servers, 1010) == list(range(1010))
+    assert read_numbers(servers) == list(range(1010))
     print("read 1010 records after all disks were lost")

@@ -35,7 +35,7 @@ with Producer() as careless_producer:
 with Producer(value_type=Order, key_type=str, registry=registry) as producer:
     producer.send(TOPIC, Order(item="chair", price=Decimal("45.00"), quantity=4), key="Ada")
 
-with Consumer(TOPIC, value_type=Order, key_type=str, registry=registry, auto_offset_reset="earliest") as consumer:
+with Consumer(TOPIC, group_id="typed-events", value_type=Order, key_type=str, registry=registry) as consumer:
     for _ in range(3):
         try:
             record = next(consumer)

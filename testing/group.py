@@ -34,7 +34,7 @@ class Group:
 
         def test_the_consumer_commits(klamm):
             klamm.topic("parcels", partitions=1).seed(["lamp"])
-            with Consumer("parcels", group_id="post", auto_offset_reset="earliest") as post:
+            with Consumer("parcels", group_id="post") as post:
                 next(post)
             klamm.group("post").wait_caught_up("parcels")
             assert klamm.group("post").committed() == {("parcels", 0): 1}

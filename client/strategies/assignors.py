@@ -47,7 +47,6 @@ class Assignor:
         with Consumer(
             "orders",
             group_id="shipping",
-            auto_offset_reset="earliest",
             partition_assignment_strategy=[CooperativeStickyAssignor],
         ) as consumer:
             print(next(consumer).value, consumer.assignment())

@@ -12,8 +12,8 @@ with Producer() as producer:
         written = producer.send(TOPIC, key=name.encode(), value=f"Hello, {name}".encode()).get()
         print(f"wrote partition {written.partition}, offset {written.offset}")
 
-# The cluster remembers how far a group has read. A new group begins where `auto_offset_reset` says.
-with Consumer(TOPIC, group_id="hello-sdk", auto_offset_reset="earliest") as consumer:
+# The cluster remembers how far a group has read. A new group begins at the oldest record.
+with Consumer(TOPIC, group_id="hello-sdk") as consumer:
     for _ in NAMES:  # a service would go on forever: `for record in consumer:`
         record = next(consumer)
         print(f"read partition {record.partition}, offset {record.offset}: {record.value.decode()}")

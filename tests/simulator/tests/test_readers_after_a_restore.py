@@ -355,7 +355,7 @@ def test_a_group_is_warned_once_for_each_topic_however_old_the_restore_is(caplog
         async with AsyncProducer(bootstrap_servers=servers) as producer:
             for partition in range(2):
                 await producer.send("t", b"skipped", partition=partition)
-        async with AsyncConsumer("t", group_id="g", bootstrap_servers=servers) as consumer:
+        async with AsyncConsumer("t", group_id="g", auto_offset_reset="latest", bootstrap_servers=servers) as consumer:
             assert not await consumer.getmany(timeout_ms=10_000)
 
     async def scenario(cluster: bucket_backup.Cluster) -> None:
