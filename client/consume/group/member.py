@@ -390,6 +390,8 @@ class GroupMember:
         if code is not ErrorCode.NONE:
             logger.info("group_sync_failed group=%s error=%s %s", self.group_id, code.name, message)
             self._coordinator.note(code)
+        # This wait has its own name, because each join succeeds while the coordinator cannot store the assignment.
+        self._note_wait(code, message, "the assignment")
         now_ms = self._clock.monotonic_ms()
         self._act(self._machine.sync_answered(instruction.attempt, code, message, assignment, now_ms))
 
@@ -414,8 +416,8 @@ class GroupMember:
         now_ms = self._clock.monotonic_ms()
         self._act(self._machine.heartbeat_answered(instruction.generation_id, code, now_ms, message))
 
-    def _note_wait(self, code: ErrorCode, message: str) -> None:
-        goal = f"for the coordinator of group {self.group_id!r}"
+    def _note_wait(self, code: ErrorCode, message: str, awaited: str = "the coordinator") -> None:
+        goal = f"for {awaited} of group {self.group_id!r}"
         if code.retriable:
             self._cluster.waits.failed(goal, message or code.message)
         else:
