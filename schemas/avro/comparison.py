@@ -5,13 +5,14 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import replace
+from functools import cache
 from typing import Final
 
 from ..schema import Difference, Direction
 from .hazards import ANOTHER_FIELD, branch_hazards, default_hazards, describe, looks_generated, value_hazards
 from .model import NO_DEFAULT, Field, Type
 from .printer import text_of
-from .resolution import PROMOTIONS, branches_for, can_read, names_match, sources, unreadable_symbols
+from .resolution import PROMOTIONS, Branches, can_read, names_match, sources, unreadable_symbols
 
 # The constants of Java's `SchemaCompatibility.SchemaIncompatibilityType`.
 _NAME_MISMATCH: Final = "NAME_MISMATCH"
@@ -42,6 +43,7 @@ class _Walk:
         self.generated_defaults: list[str] = []
         self._is_reader_new = is_reader_new
         self._seen: set[tuple[Type, Type]] = set()
+        self._branches = cache(Branches)
         self._alias_owners = _alias_owners(reader)
 
     def types(self, reader: Type, writer: Type, path: str) -> Iterator[Difference]:
@@ -61,14 +63,14 @@ class _Walk:
 
     def _branch(self, reader: Type, writer: Type, path: str) -> Iterator[Difference]:
         union = reader if reader.kind == "union" else Type("union", members=[reader])
-        fitting = branches_for(union, writer)
-        alike = [branch for branch in union.members if branch.kind == writer.kind]
+        fitting = self._branches(union).for_writer(writer)
+        alike = [branch for branch in union.members if branch.kind == writer.kind] if len(union.members) <= 2 else []
         if fitting:
             best = max(fitting, key=lambda branch: branch.branch_name == writer.branch_name)
             yield from self.types(best, writer, path)
             if best is not fitting[0]:
                 yield from _hazards(path, branch_hazards(fitting[0], best))
-        elif len(alike) == 1 and len(union.members) <= 2:  # most likely, it has been renamed
+        elif len(alike) == 1:  # most likely, it has been renamed
             yield from self.types(alike[0], writer, path)
         else:
             yield self._missing_branch(reader, writer, path)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from functools import cache
 from typing import Final
 
 from .model import NO_DEFAULT, Field, Type
@@ -20,12 +21,13 @@ PROMOTIONS: Final = {
 def can_read(reader: Type, writer: Type) -> bool:
     """Returns the verdict of `checkReaderWriterCompatibility`. It ignores logical types."""
     verdicts: dict[tuple[Type, Type], bool] = {}
+    branches = cache(Branches)
 
     def judge(reader: Type, writer: Type) -> bool:
         if (reader, writer) not in verdicts:
             verdicts[reader, writer] = True  # while a recursive type is being judged
             if reader.kind == "union" and writer.kind != "union":
-                verdicts[reader, writer] = any(judge(branch, writer) for branch in reader.members)
+                verdicts[reader, writer] = any(judge(branch, writer) for branch in branches(reader).for_writer(writer))
             else:
                 verdicts[reader, writer] = False not in list(conditions(reader, writer))
         return verdicts[reader, writer]
@@ -68,11 +70,21 @@ def sources(field: Field, writer: Type) -> list[Field]:
     return [writer.fields[name] for name in (field.name, *field.aliases) if name in writer.fields]
 
 
-def branches_for(union: Type, writer: Type) -> list[Type]:
-    """Returns the branches that a reader considers for the writer's type, in the order of the union."""
-    promoted = PROMOTIONS.get(writer.kind, ())
-    return [
-        branch
-        for branch in union.members
-        if branch.kind in promoted or (branch.kind == writer.kind and names_match(branch, writer))
-    ]
+class Branches:
+    """The branches of a reader's union, indexed so that a large union is not searched for each type of the writer."""
+
+    def __init__(self, union: Type) -> None:
+        self._members = union.members
+        self._positions: dict[tuple[str, str], list[int]] = {}
+        for position, branch in enumerate(union.members):
+            for name in (branch.name, *branch.aliases):
+                self._positions.setdefault((branch.kind, name), []).append(position)
+
+    def for_writer(self, writer: Type) -> list[Type]:
+        """Returns the branches that a reader considers for the writer's type, in the order of the union."""
+        keys = [(writer.kind, writer.name), (writer.kind, writer.full_name)]
+        keys += [(kind, "") for kind in PROMOTIONS.get(writer.kind, ())]
+        positions = {position for key in keys for position in self._positions.get(key, ())}
+        return [
+            self._members[position] for position in sorted(positions) if names_match(self._members[position], writer)
+        ]

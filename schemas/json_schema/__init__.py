@@ -3,14 +3,20 @@
 from __future__ import annotations
 
 import json
+from typing import Final
 
 from ..schema import WELL_FORMED, Difference, Direction, Forms, Schema
 from .document import Document, parse_text
-from .findings import Finding, TooComplexError, Versions
+from .findings import Budget, Finding, TooComplexError, Versions
 from .graph import load
 from .proof import Proof
 from .records import JsonCodec
 from .verdict import Verdict
+
+_TOO_COMPLEX: Final = Finding(
+    "has too many nested alternatives to be compared",
+    "Check the change by hand, and use the level NONE for this one version.",
+)
 
 
 def check(schema: Schema) -> Forms:
@@ -37,7 +43,7 @@ def render(schema: Schema, form: str) -> str:
 def compare(new: Schema, old: Schema, direction: Direction, *, lenient: bool = False) -> list[Difference]:
     """Returns incompatible changes, and hazards unless one of those changes breaks data.
 
-    With neither, the reader allows all data of the writer.
+    With neither, the reader allows all data of the writer. Schemas that cannot be compared are incompatible.
     """
     documents = Document(new), Document(old)
     if new == old:
@@ -47,13 +53,15 @@ def compare(new: Schema, old: Schema, direction: Direction, *, lenient: bool = F
     versions = Versions(is_backward, is_pydantic=documents[0].looks_like_pydantic)
     refused: list[Finding] = []
     hazards: list[Finding] = []
+    length = sum(len(part.text) for schema in (new, old) for part in (schema, *schema.imports))
     try:
-        verdict = Verdict(versions, lenient, reader.drafts[0])
+        verdict = Verdict(versions, lenient, reader.drafts[0], Budget.for_texts(length))
         refused = verdict.compare(load(writer, writer.drafts[0]), load(reader, reader.drafts[0]))
-        if all(finding.is_by_rule for finding in refused) and not (hazards := _hazards(writer, reader, versions)):
-            refused = [finding.as_harmless() for finding in refused]
+        if all(finding.is_by_rule for finding in refused):
+            hazards = _hazards(writer, reader, versions, length)
+            refused = refused if hazards else [finding.as_harmless() for finding in refused]
     except (TooComplexError, RecursionError):
-        hazards = [Finding("has too many nested alternatives to be compared", "Check the change by hand.")]
+        refused = [*refused, _TOO_COMPLEX]
     name = documents[0].name
     differences = (
         Difference(name + finding.path, finding.problem, finding.remedy, finding in refused)
@@ -68,13 +76,14 @@ def codec(schema: Schema, message: str = "") -> JsonCodec:
     return JsonCodec(load(document, document.likely_draft), document.name)
 
 
-def _hazards(writer: Document, reader: Document, versions: Versions) -> list[Finding]:
+def _hazards(writer: Document, reader: Document, versions: Versions, length: int) -> list[Finding]:
     """Returns the reasons why the reader may refuse the writer's data.
 
     Without `$schema`, libraries assume different drafts. The data must be readable with each.
     """
     drafts = [(writer.likely_draft, reader.likely_draft), *((writer.drafts[i], reader.drafts[i]) for i in (0, -1))]
     for of_writer, of_reader in dict.fromkeys(drafts):
-        if findings := Proof(versions).compare((load(writer, of_writer),), load(reader, of_reader)):
+        proof = Proof(versions, Budget.for_texts(length))
+        if findings := proof.compare((load(writer, of_writer),), load(reader, of_reader)):
             return findings
     return []

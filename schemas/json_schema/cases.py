@@ -10,11 +10,12 @@ from collections.abc import Iterator, Sequence
 from functools import cached_property
 from typing import Any, Final, NamedTuple
 
+from .alternatives import Unions
 from .findings import Budget
 from .graph import ANYTHING, NOTHING, Node
 from .limits import BOUNDS, SIZES, is_lower, listed_values
 from .patterns import surely_matches
-from .validation import UndecidedError, Validation
+from .validation import ExactValidation, UndecidedError
 
 _TYPES: Final = ("object", "array", "string", "integer", "number", "boolean", "null")
 _ALL_VALUES: Final[dict[str, list[Any]]] = {"null": [None], "boolean": [False, True]}
@@ -88,8 +89,9 @@ def has_type(node: Node, name: str) -> bool:
 class Cases:
     """All methods raise `TooComplexError` when the budget is spent."""
 
-    def __init__(self, budget: Budget) -> None:
+    def __init__(self, budget: Budget, unions: Unions) -> None:
         self._budget = budget
+        self._unions = unions
 
     def of(self, nodes: Sequence[Node], types: Sequence[str] = _TYPES, depth: int = _DEPTH) -> Iterator[Case]:
         """Returns the cases for the values that fit all nodes. Those that certainly have no value are left out."""
@@ -112,15 +114,15 @@ class Cases:
             return None
 
     @cached_property
-    def _validation(self) -> Validation:
-        return Validation(self._budget, exact=True)
+    def _validation(self) -> ExactValidation:
+        return ExactValidation(self._budget, self._unions)
 
     def _choices(
-        self, taken: tuple[Node, ...], left: tuple[Node, ...], types: Sequence[str]
+        self, taken: tuple[Node, ...], left: tuple[Node, ...], types: Sequence[str], decided: tuple[int, ...] = ()
     ) -> Iterator[tuple[Node, ...]]:
         """Yields each way to choose one alternative of every union.
 
-        A node that has a chosen alternative keeps that one.
+        A node that has a chosen alternative keeps that one. `decided` has the ids of unions that need no search for it.
         """
         self._budget.spend(1 + len(taken))
         nodes = dict.fromkeys(taken)
@@ -133,11 +135,11 @@ class Cases:
             return
         types = [name for name in types if all(has_type(node, name) for node in nodes)]
         unions = (node[keyword] for node in nodes for keyword in ("anyOf", "oneOf") if keyword in node)
-        union = next((union for union in unions if nodes.keys().isdisjoint(union)), None)
+        union = next((union for union in unions if id(union) not in decided and nodes.keys().isdisjoint(union)), None)
         if union is None:
             yield tuple(nodes)
         for branch in union if union and types else ():
-            yield from self._choices(tuple(nodes), (branch,), types)
+            yield from self._choices(tuple(nodes), (branch,), types, (*decided, id(union)))
 
     def _values(self, nodes: tuple[Node, ...], name: str) -> list[Any] | None:
         listed = next((values for values in map(listed_values, nodes) if values is not None), _ALL_VALUES.get(name))

@@ -8,8 +8,9 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import Any, Final, NamedTuple
 
-_STEPS_MAX: Final = 300_000
-_FINDINGS_MAX: Final = 20
+_STEPS: Final = 300_000
+_STEPS_PER_CHARACTER: Final = 2
+FINDINGS_MAX: Final = 20
 _SHOWN_LENGTH_MAX: Final = 80
 _OR_LENIENT: Final = ', or set the subject\'s "compatibilityPolicy" to "LENIENT"'
 _BY_RULE: Final = ", which Confluent's rules refuse"
@@ -23,7 +24,12 @@ class TooComplexError(Exception):
 class Budget:
     """The steps that are left. Counting them, and not seconds, gives the same result on every machine."""
 
-    steps: int = _STEPS_MAX
+    steps: int = _STEPS
+
+    @classmethod
+    def for_texts(cls, length: int) -> Budget:
+        """Returns the budget for comparing schemas of this total length. Size alone must not spend it."""
+        return cls(_STEPS + _STEPS_PER_CHARACTER * length)
 
     def spend(self, steps: int = 1) -> None:
         """Takes steps from the budget.
@@ -98,7 +104,7 @@ class Search:
             return self._failed.get(goal, [])
         known = len(self._holding)
         self._holding[goal] = None
-        if findings := list(dict.fromkeys(islice(find(), _FINDINGS_MAX))):
+        if findings := list(dict.fromkeys(islice(find(), FINDINGS_MAX))):
             self._failed[goal] = findings
             while len(self._holding) > known:  # these may have relied on the assumption
                 self._holding.popitem()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Hashable
+from collections.abc import Hashable, Iterable
 from typing import Any, Final
 
 from .findings import Budget
@@ -14,6 +14,8 @@ SIZES: Final = {
     "object": ("minProperties", "maxProperties"),
 }
 BOUNDS: Final = ("minimum", "exclusiveMinimum", "maximum", "exclusiveMaximum")
+
+_Pair = tuple[Node, Node]
 
 
 def is_lower(keyword: str) -> bool:
@@ -40,23 +42,45 @@ def value_key(value: Any) -> Hashable:
     return tuple(map(value_key, value)) if isinstance(value, list) else (isinstance(value, bool), value)
 
 
-def are_same(first: Any, second: Any, budget: Budget) -> bool:
-    """Returns True if two nodes, or two values of a keyword, say the same in the same way."""
-    left = [(first, second)]
-    seen = set()
-    while left:
-        value, other = left.pop()
-        if isinstance(value, Node) and isinstance(other, Node):
-            if (value, other) in seen:
-                continue
-            budget.spend()
-            seen.add((value, other))
-            if DYNAMIC in value:
+class Equality:
+    """Compares nodes, and remembers the results, because many alternatives may refer to one large definition."""
+
+    def __init__(self, budget: Budget) -> None:
+        self._budget = budget
+        self._results: dict[_Pair, bool] = {}
+
+    def are_same(self, first: Any, second: Any) -> bool:
+        """Returns True if two nodes, or two values of a keyword, say the same in the same way."""
+        left: list[tuple[Any, Any, _Pair | None]] = [(first, second, None)]
+        parents: dict[_Pair, _Pair | None] = {}
+        while left:
+            value, other, parent = left.pop()
+            if isinstance(value, Node) and isinstance(other, Node):
+                pair = (value, other)
+                if pair in parents or self._results.get(pair):
+                    continue
+                self._budget.spend()
+                parents[pair] = parent
+                parent = pair
+            members = None if parent in self._results else _paired_members(value, other)
+            if members is None:
+                while parent is not None:
+                    self._results[parent] = False
+                    parent = parents[parent]
                 return False
-        if isinstance(value, dict) and isinstance(other, dict) and value.keys() == other.keys():
-            left.extend((value[key], other[key]) for key in value)
-        elif isinstance(value, list) and isinstance(other, list) and len(value) == len(other):
-            left.extend(zip(value, other, strict=True))
-        elif isinstance(value, dict | list) or isinstance(other, dict | list) or value_key(value) != value_key(other):
-            return False
-    return True
+            left.extend((*member, parent) for member in members)
+        self._results |= dict.fromkeys(parents, True)
+        return True
+
+
+def _paired_members(value: Any, other: Any) -> Iterable[tuple[Any, Any]] | None:
+    """Returns what is left to compare inside two values, or None if they already differ."""
+    if isinstance(value, Node) and DYNAMIC in value:
+        return None
+    if isinstance(value, dict) and isinstance(other, dict) and value.keys() == other.keys():
+        return ((value[key], other[key]) for key in value)
+    if isinstance(value, list) and isinstance(other, list) and len(value) == len(other):
+        return zip(value, other, strict=True)
+    if isinstance(value, dict | list) or isinstance(other, dict | list) or value_key(value) != value_key(other):
+        return None
+    return ()

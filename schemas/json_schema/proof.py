@@ -6,12 +6,14 @@ It divides the writer's values into cases (cases.py), and shows for each case th
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import islice
 from typing import Any, Final
 
+from .alternatives import Unions
 from .cases import Case, Cases, has_type, item_schema, property_schemas
 from .findings import Budget, Finding, Search, Versions, closest, under
 from .graph import ANYTHING, DYNAMIC, NO_FRACTION, NOTHING, Node
-from .limits import BOUNDS, SIZES, are_same, is_lower, listed_values
+from .limits import BOUNDS, SIZES, Equality, is_lower, listed_values
 
 _STRING: Final = Node(type=["string"])
 _UNEVALUATED: Final = {"object": "unevaluatedProperties", "array": "unevaluatedItems"}
@@ -21,18 +23,20 @@ _MUST_BE_EQUAL: Final = {"string": ("pattern", "format"), "array": ("uniqueItems
 class Proof:
     """One comparison, with its budget."""
 
-    def __init__(self, versions: Versions) -> None:
+    def __init__(self, versions: Versions, budget: Budget) -> None:
         self._say = versions
-        self._budget = Budget()
-        self._search = Search(self._budget)
-        self._cases = Cases(self._budget)
+        self._search = Search(budget)
+        self._equality = Equality(budget)
+        self._alternatives = Unions()
+        self._cases = Cases(budget, self._alternatives)
+        self._same_keywords: dict[tuple[Node, Node, tuple[str, ...]], bool] = {}
 
     def compare(self, writer: tuple[Node, ...], reader: Node) -> list[Finding]:
         """Returns the reasons why the reader may refuse a value that fits all of the writer's nodes.
 
         :raises TooComplexError: it takes too many steps
         """
-        if reader is ANYTHING or any(are_same(node, reader, self._budget) for node in writer):
+        if reader is ANYTHING or any(self._equality.are_same(node, reader) for node in writer):
             return []
         findings = (finding for case in self._cases.of(writer) for finding in self._case(case, reader))
         return self._search.solve((frozenset(writer), reader), lambda: findings)
@@ -41,7 +45,7 @@ class Proof:
         return self._search.solve((frozenset(case.nodes), case.type, reader), lambda: self._keywords(case, reader))
 
     def _keywords(self, case: Case, reader: Node) -> Iterator[Finding]:
-        if any(are_same(node, reader, self._budget) for node in case.nodes):
+        if any(self._equality.are_same(node, reader) for node in case.nodes):
             return
         if reader is NOTHING:
             yield self._say.not_allowed("present")
@@ -67,8 +71,11 @@ class Proof:
                 yield from self._requirements(case, reader)
 
     def _has_same(self, case: Case, reader: Node, *keywords: str) -> bool:
-        wanted = [reader.get(keyword) for keyword in keywords]
-        return any(are_same([node.get(keyword) for keyword in keywords], wanted, self._budget) for node in case.nodes)
+        for node in case.nodes:
+            if (node, reader, keywords) not in self._same_keywords:
+                rules = ([side.get(keyword) for keyword in keywords] for side in (node, reader))
+                self._same_keywords[node, reader, keywords] = self._equality.are_same(*rules)
+        return any(self._same_keywords[node, reader, keywords] for node in case.nodes)
 
     def _excludes(self, case: Case, node: Node) -> bool:
         return self._cases.are_none((*case.nodes, node), (case.type,))
@@ -96,12 +103,21 @@ class Proof:
         for part in reader.get("allOf", ()):
             yield from self._case(case, part)
         if "anyOf" in reader:
-            yield from closest(self._case(case, branch) for branch in reader["anyOf"])
+            yield from self._to_closest(case, reader["anyOf"])
         if "oneOf" in reader and not self._has_same(case, reader, "oneOf"):
-            if findings := closest(self._case(case, branch) for branch in reader["oneOf"]):
+            if findings := self._to_closest(case, reader["oneOf"]):
                 yield from findings
-            elif sum(not self._excludes(case, branch) for branch in reader["oneOf"]) > 1:
+            elif self._may_fit_several(case, reader["oneOf"]):
                 yield self._say.overlapping()
+
+    def _to_closest(self, case: Case, union: list[Node]) -> list[Finding]:
+        positions = self._alternatives.equal_first(union, case.nodes)
+        return closest(self._case(case, union[position]) for position in positions)
+
+    def _may_fit_several(self, case: Case, union: list[Node]) -> bool:
+        candidates = self._alternatives.for_objects(union, case.nodes) if case.type == "object" else union
+        possible = (branch for branch in candidates if not self._excludes(case, branch))
+        return len(list(islice(possible, 2))) > 1
 
     def _conditions(self, case: Case, reader: Node) -> Iterator[Finding]:
         if "not" in reader and not self._excludes(case, reader["not"]):

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Hashable, Iterator
 from fractions import Fraction
 from typing import Any
 
 from jsonschema import Draft202012Validator, ValidationError, validators
 
+from .alternatives import Unions
 from .findings import Budget
 from .graph import COMBINATIONS, DYNAMIC, NO_FRACTION, Node
+from .limits import value_key
 from .patterns import matches, surely_matches
 
 Errors = Iterator[ValidationError]
@@ -20,12 +22,17 @@ class UndecidedError(Exception):
 
 
 class Validation:
-    """With `exact`, a doubt raises `UndecidedError`. Otherwise, a pattern that RE2 cannot run refuses nothing."""
+    """Validates records. A pattern that RE2 cannot run refuses nothing."""
 
-    def __init__(self, budget: Budget, *, exact: bool = False) -> None:
+    _is_exact = False
+
+    def __init__(self, budget: Budget) -> None:
         self._budget = budget
-        self._is_exact = exact
-        keywords: dict[str, Any] = dict(Draft202012Validator.VALIDATORS) | {
+        counted = {keyword: self._counted(function) for keyword, function in self._keywords().items()}
+        self._class = validators.extend(Draft202012Validator, counted)
+
+    def _keywords(self) -> dict[str, Any]:
+        return dict(Draft202012Validator.VALIDATORS) | {
             "pattern": self._pattern,
             "patternProperties": self._pattern_properties,
             "additionalProperties": self._additional_properties,
@@ -34,8 +41,6 @@ class Validation:
             NO_FRACTION: self._no_fraction,
             DYNAMIC: self._dynamic,
         }
-        counted = {keyword: self._counted(function) for keyword, function in keywords.items()}
-        self._class = validators.extend(Draft202012Validator, counted)
 
     def errors(self, node: Node, value: Any) -> Errors:
         """Returns the ways in which a value violates a node.
@@ -125,3 +130,34 @@ class Validation:
 
     def _dynamic(self, validator: Any, _: bool, value: Any, node: Node) -> None:
         self._doubt()
+
+
+class ExactValidation(Validation):
+    """Validates the values that a schema lists, for a comparison. A doubt raises `UndecidedError`.
+
+    There may be as many values as alternatives, so it looks them up. Its errors have no details.
+    """
+
+    _is_exact = True
+
+    def __init__(self, budget: Budget, unions: Unions) -> None:
+        super().__init__(budget)
+        self._unions = unions
+        self._enums: dict[Node, set[Hashable]] = {}
+
+    def _keywords(self) -> dict[str, Any]:
+        return super()._keywords() | {"anyOf": self._any_of, "oneOf": self._one_of, "enum": self._enum}
+
+    def _any_of(self, validator: Any, union: list[Node], value: Any, node: Node) -> Errors:
+        if not any(self.allows(branch, value) for branch in self._unions.for_value(union, value)):
+            yield ValidationError("anyOf")
+
+    def _one_of(self, validator: Any, union: list[Node], value: Any, node: Node) -> Errors:
+        if sum(self.allows(branch, value) for branch in self._unions.for_value(union, value)) != 1:
+            yield ValidationError("oneOf")
+
+    def _enum(self, validator: Any, values: list[Any], value: Any, node: Node) -> Errors:
+        if node not in self._enums:
+            self._enums[node] = set(map(value_key, values))
+        if value_key(value) not in self._enums[node]:
+            yield ValidationError("enum")

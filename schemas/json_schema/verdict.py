@@ -8,12 +8,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from fractions import Fraction
+from itertools import islice
 from typing import Final
 
+from .alternatives import Unions
 from .document import Draft
-from .findings import Budget, Finding, Search, Versions, closest, under
+from .findings import FINDINGS_MAX, Budget, Finding, Search, Versions, closest, under
 from .graph import ANYTHING, NOTHING, Node
-from .limits import BOUNDS, SIZES, are_same, keeps_limit, listed_values, value_key
+from .limits import BOUNDS, SIZES, Equality, keeps_limit, listed_values, value_key
 from .patterns import matches
 
 _KEYWORDS: Final = {
@@ -30,12 +32,13 @@ _KEYWORDS: Final = {
 class Verdict:
     """`lenient` leaves out all rules about properties that only one of the versions declares."""
 
-    def __init__(self, versions: Versions, lenient: bool, draft: Draft) -> None:
+    def __init__(self, versions: Versions, lenient: bool, draft: Draft, budget: Budget) -> None:
         self._say = versions
         self._is_lenient = lenient
         self._draft = draft
-        self._budget = Budget()
-        self._search = Search(self._budget)
+        self._search = Search(budget)
+        self._equality = Equality(budget)
+        self._alternatives = Unions()
         self._parts: dict[Node, list[Node]] = {}
 
     def compare(self, writer: Node, reader: Node) -> list[Finding]:
@@ -46,7 +49,7 @@ class Verdict:
         return self._search.solve((writer, reader), lambda: self._compare(writer, reader))
 
     def _compare(self, writer: Node, reader: Node) -> list[Finding]:
-        if writer is NOTHING or are_same(writer, reader, self._budget):
+        if writer is NOTHING or self._equality.are_same(writer, reader):
             return []
         if reader is NOTHING:
             return [self._say.not_allowed("present")]
@@ -78,7 +81,7 @@ class Verdict:
         for other in read:
             alike = sorted(written, key=other.keys().isdisjoint)
             findings += closest(self.compare(part, other) for part in alike)
-        if findings or _have_partners(read, written, lambda other, part: self._fits(part, other)):
+        if findings or self._have_partners(read, written, lambda other, part: self._fits(part, other)):
             return findings
         return [self._say.stricter("a further condition")]
 
@@ -92,7 +95,7 @@ class Verdict:
         """
         written = self._split(writer)
         read = _branches(reader)
-        if "anyOf" in reader and _have_partners(written, read, self._fits):
+        if "anyOf" in reader and self._have_partners(written, read, self._fits):
             return []
         attempts = [(part, reader) for part in written] + [(writer, branch) for branch in read]
         if findings := closest(self.compare(*attempt) for attempt in attempts):
@@ -105,15 +108,35 @@ class Verdict:
         """Checks that each alternative of the writer has its own matching alternative in the reader."""
         written = _branches(writer) or [writer]
         read = _branches(reader) or [reader]
-        findings = [finding for branch in written for finding in closest(self.compare(branch, other) for other in read)]
+        lost = (finding for branch in written for finding in self._to_closest(branch, read))
+        findings = list(islice(lost, FINDINGS_MAX))
         if findings or len(written) == 1:
             return findings
         if "anyOf" in writer and "oneOf" in reader:
             return [self._say.overlapping()]
-        if _have_partners(written, read, self._fits):
+        if self._have_partners(written, read, self._fits):
             return []
         problem = f"has alternatives in {self._say.writer} that are merged into one in {self._say.reader}"
         return [Finding(problem, "Keep each alternative.")]
+
+    def _to_closest(self, writer: Node, union: list[Node]) -> list[Finding]:
+        positions = self._alternatives.equal_first(union, [writer])
+        return closest(self.compare(writer, union[position]) for position in positions)
+
+    def _have_partners(self, seekers: list[Node], others: list[Node], fits: Callable[[Node, Node], bool]) -> bool:
+        """Returns True if each seeker can be paired with one of the others that it fits, and none is taken twice."""
+        partners: dict[int, Node] = {}
+
+        def place(seeker: Node, tried: set[int]) -> bool:
+            for index in self._alternatives.equal_first(others, [seeker]):
+                if index not in tried and fits(seeker, others[index]):
+                    tried.add(index)
+                    if index not in partners or place(partners[index], tried):
+                        partners[index] = seeker
+                        return True
+            return False
+
+        return all(place(seeker, set()) for seeker in seekers)
 
     def _single(self, writer: Node, reader: Node) -> Iterator[Finding]:
         if "not" in reader:
@@ -206,22 +229,6 @@ class Verdict:
                 yield self._say.stricter("a dependency of", name)
 
 
-def _have_partners(seekers: list[Node], others: list[Node], fits: Callable[[Node, Node], bool]) -> bool:
-    """Returns True if each seeker can be paired with one of the others that it fits, and none is taken twice."""
-    partners: dict[int, Node] = {}
-
-    def place(seeker: Node, tried: set[int]) -> bool:
-        for index, other in enumerate(others):
-            if index not in tried and fits(seeker, other):
-                tried.add(index)
-                if index not in partners or place(partners[index], tried):
-                    partners[index] = seeker
-                    return True
-        return False
-
-    return all(place(seeker, set()) for seeker in seekers)
-
-
 def _of_type(node: Node, name: str) -> Node:
     keywords = _KEYWORDS.get("number" if name == "integer" else name, ())
     typed = Node({keyword: node[keyword] for keyword in keywords if keyword in node}, type=[name])
@@ -230,7 +237,7 @@ def _of_type(node: Node, name: str) -> Node:
 
 
 def _branches(part: Node) -> list[Node]:
-    return list(part.get("anyOf") or part.get("oneOf") or ())
+    return part.get("anyOf") or part.get("oneOf") or []
 
 
 def _property(node: Node, name: str) -> Node:

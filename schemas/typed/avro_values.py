@@ -27,7 +27,7 @@ from ...client.serialization.models.semantic_types import (
 from ..avro.model import INTEGERS, Field, Type, is_default_of
 from ..avro.printer import text_of
 from ..avro.records import encoded_default
-from ..avro.resolution import branches_for, sources
+from ..avro.resolution import Branches, sources
 from ..avro.scalars import notation
 from ..schema import InvalidRecordError, InvalidSchemaError
 
@@ -198,7 +198,7 @@ def _scalar_conversion(schema: Type, places: list[Place]) -> Convert | None:
 
 def _branch_for(writer: Type, reader: Type) -> Type:
     """Returns the reader's type for a writer's type that is no union."""
-    branches = branches_for(reader, writer) if reader.kind == "union" else []
+    branches = Branches(reader).for_writer(writer) if reader.kind == "union" else []
     with_full_name = [branch for branch in branches if writer.full_name in (branch.full_name, *branch.aliases)]
     return (with_full_name or branches or [reader])[0]
 

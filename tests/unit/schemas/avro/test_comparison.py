@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from harness.avro_schemas import schema_of
 from harness.repository import ROOT
-from klamm.schemas.avro import compare
+from klamm.schemas.avro import compare, resolution
 from klamm.schemas.schema import Difference, Direction
 
 PAGE = (ROOT / "docs" / "reference" / "schema-compatibility.md").read_text(encoding="utf-8")
@@ -153,3 +154,11 @@ def test_a_default_that_looks_generated_is_only_a_remark() -> None:
     assert (found.path, found.is_incompatible, found.is_remark) == ("Order.a", False, True)
     assert differences(old, new | {"doc": "Changed by hand"}) == []
     assert differences(OPTIONAL, record(field("int", default=1))) == []
+
+
+def test_each_branch_of_a_large_union_is_compared_with_its_partner_alone(monkeypatch: pytest.MonkeyPatch) -> None:
+    names_match = Mock(wraps=resolution.names_match)
+    monkeypatch.setattr(resolution, "names_match", names_match)
+    events = [record(field("int"), name=f"Event{number}") for number in range(201)]
+    assert compare(schema_of(events[::-1]), schema_of(events[:200]), Direction.BACKWARD) == []
+    assert names_match.call_count <= 4 * len(events)

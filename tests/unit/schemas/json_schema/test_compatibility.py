@@ -215,7 +215,39 @@ def test_what_was_assumed_for_a_recursion_is_forgotten_if_it_fails() -> None:
     assert "$.second.a.leaf" in [each.path for each in backward(ring(TEXT), ring(INTEGER, {}))]
 
 
-def test_too_many_alternatives_are_a_hazard() -> None:
+def test_too_many_alternatives_refuse_the_version() -> None:
     unions = [{"anyOf": [{"required": [f"a{n}"]}, {"required": [f"b{n}"]}]} for n in range(40)]
     (found,) = backward({"allOf": unions}, {"allOf": unions[1:]})
-    assert "too many nested alternatives" in found.problem and not found.is_incompatible
+    assert "too many nested alternatives" in found.problem and found.is_incompatible
+
+
+def _event(number: int) -> Any:
+    properties = {"kind": {"const": f"kind-{number}"}, "shared": {"$ref": "#/$defs/shared"}}
+    return {"type": "object", "properties": properties, "required": ["kind"]}
+
+
+def _wrapper(number: int) -> Any:
+    return CLOSED | {"properties": {f"p{number}": TEXT}, "required": [f"p{number}"]}
+
+
+@pytest.mark.job("schemas")
+@pytest.mark.parametrize("keyword", ["oneOf", "anyOf"])
+@pytest.mark.parametrize("alternative", [lambda number: {"const": number}, _event, _wrapper])
+def test_a_large_union_is_compared_in_any_order(keyword: str, alternative: Any) -> None:
+    def order(numbers: range, total: Any) -> Any:
+        shared = {"properties": {f"p{number}": TEXT for number in range(50)} | {"total": total}}
+        union = {keyword: [alternative(number) for number in numbers]}
+        return {"$defs": {"shared": shared}, "properties": {"event": union, "total": total}}
+
+    old = order(range(600), INTEGER)
+    assert backward(old, order(range(600, -1, -1), {"type": "number"})) == []
+    differences = backward(old, order(range(1, 601), INTEGER))
+    assert differences and all(change.is_incompatible and change.path.startswith("$.event") for change in differences)
+
+
+def test_a_changed_type_is_found_beside_a_large_union() -> None:
+    def order(zones: int, total: Any) -> Any:
+        return {"properties": {"zone": {"oneOf": [{"const": f"zone-{n}"} for n in range(zones)]}, "total": total}}
+
+    (difference,) = backward(order(430, TEXT), order(431, INTEGER))
+    assert (difference.path, difference.is_incompatible) == ("$.total", True)
