@@ -66,8 +66,6 @@ def backup(
         settings = _settings(bootstrap_servers) | {"with_schemas": not without_schemas}
         copied = asyncio.run(back_up(directory, topics or (), print, with_credentials=with_credentials, **settings))
     say(f"Copied {count_of(copied.records, 'record')} of {count_of(copied.topics, 'topic')} to {directory}.")
-    if copied.may_lack_topics:
-        say("The cluster has ACLs. Unless you are a super user, the backup lacks whatever you may not describe.")
     for topic, earlier in copied.renamed.items():
         say(f"{topic} was created again, or has lost records. The backup keeps the old topic as {earlier}.")
     if with_credentials and not copied.passwords:
@@ -85,7 +83,11 @@ def backup(
         say("\n  ".join(("Files of the backup were damaged or missing. These were copied again:", *copied.repaired)))
     if copied.secret_settings:
         say(f"These settings hold secrets, so set them again after a restore: {', '.join(copied.secret_settings)}")
+    hidden = {"topic": copied.hidden_topics, "group": copied.hidden_groups}
     failures = {
+        "the backup lacks what this user may not describe. Grant the permission, or choose topics with --topic:": [
+            f"{count_of(count, kind)}: it needs Describe on all {kind}s" for kind, count in hidden.items() if count
+        ],
         "files of the backup were damaged or missing, and the cluster no longer has these records:": copied.lost,
         "these could not be copied now, but all others were:": copied.skipped,
         "records were deleted before this backup could copy them. Make backups more often than retention deletes:": [
@@ -118,6 +120,25 @@ def restore(
         ),
     ] = False,
     without_schemas: WithoutSchemas = False,
+    with_deleted: Annotated[
+        bool,
+        typer.Option(
+            "--with-deleted", help="Also bring back the topics and records that were deleted, as --topic does."
+        ),
+    ] = False,
+    without_acls: Annotated[
+        bool, typer.Option("--without-acls", help="Accept a cluster that checks no ACLs, although the backup has some.")
+    ] = False,
+    fewer_replicas: Annotated[
+        bool, typer.Option("--fewer-replicas", help="Accept fewer replicas if the cluster has too few brokers.")
+    ] = False,
+    use_backup_time: Annotated[
+        bool,
+        typer.Option(
+            "--use-backup-time",
+            help="If this machine's clock is before the backup, count new schema ids from the backup.",
+        ),
+    ] = False,
     bootstrap_servers: Servers = None,
     at: Annotated[
         str | None, _for_bucket("The last restore point up to this time, such as 2030-01-31T14:00Z.", "TIME")
@@ -189,15 +210,23 @@ def restore(
     ports = (broker_port, controller_port, kafka_port, http_port)
     if max_age is not None and not check:
         fail("--max-age needs --check", code=2)
+    directory_options = {
+        "keep_records": keep_records,
+        "with_permissions": with_permissions,
+        "with_deleted": with_deleted,
+        "without_acls": without_acls,
+        "fewer_replicas": fewer_replicas,
+        "use_backup_time": use_backup_time,
+    }
     if "://" not in source:
         bucket_options = (at, cluster, lists, check, rehearse, leave_out, take_over, take_over_for, join, old_is_down)
         node_options = (config, broker, brokers, secure is not None, setting, testing)
         if any(bucket_options) or any(node_options) or workers or any(ports):
             fail("these options are for a bucket, such as s3://name or file:///path, and not for a backup", code=2)
         servers = servers_of(context, bootstrap_servers)  # only here: a bucket needs no running cluster
-        _restore_backup(Path(source), topics, keep_records, with_permissions, without_schemas, servers)
+        _restore_backup(Path(source), topics, directory_options | {"with_schemas": not without_schemas}, servers)
         return
-    if topics or keep_records or with_permissions or without_schemas or bootstrap_servers or context.meta.get(PROFILE):
+    if topics or any(directory_options.values()) or without_schemas or bootstrap_servers or context.meta.get(PROFILE):
         fail("a bucket restores the whole cluster; these options are for the directory of a backup", code=2)
     if sum((lists, check, rehearse, take_over or bool(take_over_for))) > 1:
         fail("choose one of --list, --check, --rehearse and --take-over", code=2)
@@ -260,12 +289,7 @@ def _parse_broker(text: str) -> tuple[int, str]:
 
 
 def _restore_backup(
-    directory: Path,
-    topics: list[str] | None,
-    keep_records: bool,
-    with_permissions: bool,
-    without_schemas: bool,
-    bootstrap_servers: str | None,
+    directory: Path, topics: list[str] | None, options: dict[str, bool], bootstrap_servers: str | None
 ) -> None:
     if directory.is_file():
         raise typer.BadParameter(f"{directory} is a file; give the directory of the backup")
@@ -274,12 +298,7 @@ def _restore_backup(
     from ..client.operations.archive.restore import restore as bring_back
 
     with client_errors():
-        settings = _settings(bootstrap_servers) | {"with_schemas": not without_schemas}
-        restored = asyncio.run(
-            bring_back(
-                directory, topics or (), print, keep_records=keep_records, with_permissions=with_permissions, **settings
-            )
-        )
+        restored = asyncio.run(bring_back(directory, topics or (), print, **options, **_settings(bootstrap_servers)))
     say(
         f"Restored {count_of(restored.records, 'record')} in {count_of(restored.topics, 'topic')}, "
         f"{count_of(restored.groups, 'group')}, {count_of(restored.acls, 'ACL')}, "
@@ -287,6 +306,12 @@ def _restore_backup(
     )
     if restored.ends:
         say(ends_and_steps(restored.ends))
+    if restored.deleted:
+        say("\n  ".join(("These were left out, because they had been deleted at the last backup:", *restored.deleted)))
+        say(
+            "To bring them back, name the topic with --topic, or use --with-deleted for all. First delete a topic "
+            "that was restored without its older records."
+        )
     if restored.permissions_back:
         say("\n  ".join(("These permissions were restored:", *restored.permissions_back)))
     if restored.permissions_left_out:
@@ -317,7 +342,7 @@ def _restore_backup(
             "further apart than delete.retention.ms."
         )
     if restored.has_old_offsets:
-        say("The last backup could not read the offsets of groups. They are those of an earlier one, if there was one.")
+        say("The last backup has not saved the offsets of groups. They are those of an earlier one, if there was one.")
     if restored.lack_files:
         say(f"The directory has lost files of {', '.join(restored.lack_files)}, so records are missing.")
     if restored.manifest_damage:
@@ -334,9 +359,9 @@ def _restore_backup(
     if restored.groups_refused:
         fail("\n  ".join(("These share groups could not be restored:", *restored.groups_refused)))
     if restored.acls_left_out:
-        fail(
+        say(
             f"Left out {count_of(restored.acls_left_out, 'ACL')}, because this cluster does not check any. "
-            "To get them back, set authorizer.class.name for all nodes, and run this again with --with-permissions"
+            "To get them back, set authorizer.class.name for all nodes, and run this again with --with-permissions."
         )
     if restored.incomplete or restored.lack_files or restored.left_out or restored.has_old_offsets:
         fail("The backup is not complete. If its cluster is still there, back it up again")

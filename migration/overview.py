@@ -14,6 +14,7 @@ from ..proto.errors import ClusterAuthorizationFailedError, KafkaConfigurationEr
 from ..proto.identifiers import TopicPartition
 from .contracts import review_contracts
 from .groups import behind
+from .hidden_topics import review_hidden_topics
 from .history_size import history_sizes
 from .permissions import acls_of, missing_quotas
 from .source import Bounds, Source
@@ -66,6 +67,9 @@ def plan(migration: Migration, *, without_keys: bool = False) -> Plan:
     now = snapshot(migration)
     planned = Plan(groups=[group.name for group in now.groups])
     _plan_topics(migration, now.pairs, planned)
+    hidden = review_hidden_topics(migration)
+    planned.warnings += hidden.warnings
+    planned.problems += hidden.problems
 
     schemas = schemas_to_copy(migration)
     planned.schema_versions = len(schemas.added)
@@ -175,8 +179,6 @@ def _plan_permissions(migration: Migration, planned: Plan) -> None:
     source = migration.source
     theirs, ours = acls_of(migration)
     planned.acls = sorted(map(str, theirs - ours))
-    if theirs:
-        planned.warnings.append("The source has ACLs, so it hides the topics that this user may not describe.")
     planned.quotas = [f"{dict(quota.entity)}: {dict(quota.limits)}" for quota in missing_quotas(migration)]
     if migration.with_permissions and (users := source.patiently(source.users)):
         known = {credential.user for credential in migration.target.admin.describe_user_scram_credentials()}

@@ -37,7 +37,7 @@ from kio.schema.list_groups.v4.request import ListGroupsRequest
 from kio.schema.list_offsets.v6 import request as list_offsets_v6
 from kio.schema.list_offsets.v8 import request as list_offsets_v8
 from kio.schema.list_transactions.v0.request import ListTransactionsRequest
-from kio.schema.metadata.v12.request import MetadataRequest
+from kio.schema.metadata.v12.request import MetadataRequest, MetadataRequestTopic
 from kio.schema.offset_fetch.v7.request import OffsetFetchRequest
 
 from ..client.admin.security import ClientQuota
@@ -218,6 +218,25 @@ class Source:
             partitions = len(topic.partitions)
             topics[topic.name] = SourceTopic(topic.topic_id, partitions, settings, set_names, error, own_names)
         return topics
+
+    def forbidden_names(self, names: Collection[str]) -> set[str]:
+        """Returns the names that this user may not describe, whether or not a topic has them."""
+        forbidden = set()
+        listed = sorted(names)
+        for start in range(0, len(listed), _RESOURCES_PER_REQUEST):
+            request = _build(
+                MetadataRequest,
+                topics=tuple(
+                    _build(MetadataRequestTopic, topic_id=None, name=name)
+                    for name in listed[start : start + _RESOURCES_PER_REQUEST]
+                ),
+                allow_auto_topic_creation=False,
+                include_topic_authorized_operations=False,
+            )
+            for topic in self._ask_any(request).topics:
+                if topic.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED:
+                    forbidden.add(topic.name)
+        return forbidden
 
     def set_topic_setting(self, topic: str, name: str, value: str | None) -> None:
         """Changes one setting of a topic. None removes it."""

@@ -6,7 +6,7 @@ The notes are committed offsets of groups. So the commands need no files, and a 
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
@@ -17,7 +17,6 @@ from ..client.network.loop_thread import loop_thread
 from ..client.structs import (
     EARLIEST,
     LATEST,
-    ConfigEntry,
     ConfigResource,
     ConfigResourceType,
     OffsetAndMetadata,
@@ -93,7 +92,8 @@ class Target:
     def topics(self, is_wanted: Callable[[str], bool]) -> dict[str, TargetTopic]:
         """Returns the wanted topics, without the internal ones."""
         infos = [info for info in self.admin.describe_topics() if not info.is_internal and is_wanted(info.name)]
-        described = dict(self._describe([ConfigResource(ConfigResourceType.TOPIC, info.name) for info in infos]))
+        resources = [ConfigResource(ConfigResourceType.TOPIC, info.name) for info in infos]
+        described = {resource.name: entries for resource, entries in self.admin.describe_configs(resources).items()}
         # After the settings, because a promotion changes those last.
         promoted: dict[str, dict[TopicPartition, int]] = {}
         for name, offset in self.offsets_of(PROMOTIONS).items():
@@ -123,19 +123,16 @@ class Target:
         settings: dict[str, dict[str, str]] = {group: {} for group in groups}
         for keys in ({}, dict.fromkeys(AUTHOR_KEYS.values())):  # authors are described only on request
             resources = [ConfigResource(ConfigResourceType.GROUP, group, keys) for group in groups]
-            for name, entries in self._describe(resources):
-                settings[name] |= {entry.name: entry.value for entry in entries if entry.source == "GROUP"}
+            for resource, entries in self.admin.describe_configs(resources).items():
+                settings[resource.name] |= {entry.name: entry.value for entry in entries if entry.source == "GROUP"}
         return settings
 
     def settings(self, kind: ConfigResourceType, names: Iterable[str]) -> dict[str, dict[str, str]]:
         """Returns the effective settings of any number of topics, groups or brokers."""
-        described = self._describe([ConfigResource(kind, name) for name in names])
-        return {name: {entry.name: entry.value for entry in entries} for name, entries in described}
-
-    def _describe(self, resources: list[ConfigResource]) -> Iterator[tuple[str, list[ConfigEntry]]]:
-        for start in range(0, len(resources), _PER_REQUEST):
-            for resource, entries in self.admin.describe_configs(resources[start : start + _PER_REQUEST]).items():
-                yield resource.name, entries
+        described = self.admin.describe_configs(ConfigResource(kind, name) for name in names)
+        return {
+            resource.name: {entry.name: entry.value for entry in entries} for resource, entries in described.items()
+        }
 
     def defaults(self) -> dict[str, str]:
         """Returns the settings that a new topic would have."""

@@ -577,6 +577,7 @@ class PartitionListOffsetsResponse(_message.Message):
     CURRENT_LEADER_FIELD_NUMBER: _builtins.int
     TIERS_FIELD_NUMBER: _builtins.int
     REMOVED_BELOW_FIELD_NUMBER: _builtins.int
+    CLEANED_BY_FIELD_NUMBER: _builtins.int
     topic: _builtins.str
     partition: _builtins.int
     error_code: _builtins.int
@@ -588,6 +589,8 @@ class PartitionListOffsetsResponse(_message.Message):
     leader_epoch: _builtins.int
     removed_below: _builtins.int
     """Only for the timestamp -2 (the earliest offset): compaction has removed no tombstone or marker from here on."""
+    cleaned_by: _builtins.int
+    """Also only for -2: compaction has removed records only in favor of newer ones below this offset."""
     @_builtins.property
     def current_leader(self) -> Global___LeaderHint: ...
     @_builtins.property
@@ -607,13 +610,19 @@ class PartitionListOffsetsResponse(_message.Message):
         current_leader: Global___LeaderHint | None = ...,
         tiers: Global___PartitionTiers | None = ...,
         removed_below: _builtins.int | None = ...,
+        cleaned_by: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_removed_below", b"_removed_below", "current_leader", b"current_leader", "removed_below", b"removed_below", "tiers", b"tiers"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_cleaned_by", b"_cleaned_by", "_removed_below", b"_removed_below", "cleaned_by", b"cleaned_by", "current_leader", b"current_leader", "removed_below", b"removed_below", "tiers", b"tiers"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_removed_below", b"_removed_below", "current_leader", b"current_leader", "error_code", b"error_code", "error_message", b"error_message", "leader_epoch", b"leader_epoch", "offset", b"offset", "partition", b"partition", "removed_below", b"removed_below", "tiers", b"tiers", "timestamp", b"timestamp", "topic", b"topic"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_cleaned_by", b"_cleaned_by", "_removed_below", b"_removed_below", "cleaned_by", b"cleaned_by", "current_leader", b"current_leader", "error_code", b"error_code", "error_message", b"error_message", "leader_epoch", b"leader_epoch", "offset", b"offset", "partition", b"partition", "removed_below", b"removed_below", "tiers", b"tiers", "timestamp", b"timestamp", "topic", b"topic"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__cleaned_by: _TypeAlias = _typing.Literal["cleaned_by"]  # noqa: Y015
+    _WhichOneofArgType__cleaned_by: _TypeAlias = _typing.Literal["_cleaned_by", b"_cleaned_by"]  # noqa: Y015
     _WhichOneofReturnType__removed_below: _TypeAlias = _typing.Literal["removed_below"]  # noqa: Y015
     _WhichOneofArgType__removed_below: _TypeAlias = _typing.Literal["_removed_below", b"_removed_below"]  # noqa: Y015
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__cleaned_by) -> _WhichOneofReturnType__cleaned_by | None: ...
+    @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__removed_below) -> _WhichOneofReturnType__removed_below | None: ...
 
 Global___PartitionListOffsetsResponse: _TypeAlias = PartitionListOffsetsResponse  # noqa: Y015

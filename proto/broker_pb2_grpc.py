@@ -3,6 +3,7 @@
 import grpc
 
 from klamm.proto import broker_pb2 as klamm_dot_proto_dot_broker__pb2
+from klamm.proto import cuts_pb2 as klamm_dot_proto_dot_cuts__pb2
 from klamm.proto import digest_pb2 as klamm_dot_proto_dot_digest__pb2
 from klamm.proto import share_offsets_pb2 as klamm_dot_proto_dot_share__offsets__pb2
 
@@ -180,6 +181,11 @@ class BrokerStub(object):
                 '/klamm.v1.Broker/AppendLargeCopy',
                 request_serializer=klamm_dot_proto_dot_broker__pb2.AppendCopyRequest.SerializeToString,
                 response_deserializer=klamm_dot_proto_dot_broker__pb2.AppendCopyResponse.FromString,
+                )
+        self.TakeCut = channel.unary_unary(
+                '/klamm.v1.Broker/TakeCut',
+                request_serializer=klamm_dot_proto_dot_cuts__pb2.TakeCutRequest.SerializeToString,
+                response_deserializer=klamm_dot_proto_dot_cuts__pb2.TakeCutResponse.FromString,
                 )
         self.GiveUpDamaged = channel.unary_unary(
                 '/klamm.v1.Broker/GiveUpDamaged',
@@ -581,6 +587,13 @@ class BrokerServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def TakeCut(self, request, context):
+        """Returns the ends of all partitions and the offsets of all groups at one moment between two commits. Any broker does.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def GiveUpDamaged(self, request, context):
         """The leader makes empty offsets of the damaged records that no replica has intact.
         """
@@ -972,6 +985,11 @@ def add_BrokerServicer_to_server(servicer, server):
                     servicer.AppendLargeCopy,
                     request_deserializer=klamm_dot_proto_dot_broker__pb2.AppendCopyRequest.FromString,
                     response_serializer=klamm_dot_proto_dot_broker__pb2.AppendCopyResponse.SerializeToString,
+            ),
+            'TakeCut': grpc.unary_unary_rpc_method_handler(
+                    servicer.TakeCut,
+                    request_deserializer=klamm_dot_proto_dot_cuts__pb2.TakeCutRequest.FromString,
+                    response_serializer=klamm_dot_proto_dot_cuts__pb2.TakeCutResponse.SerializeToString,
             ),
             'GiveUpDamaged': grpc.unary_unary_rpc_method_handler(
                     servicer.GiveUpDamaged,
@@ -1716,6 +1734,23 @@ class Broker(object):
         return grpc.experimental.stream_unary(request_iterator, target, '/klamm.v1.Broker/AppendLargeCopy',
             klamm_dot_proto_dot_broker__pb2.AppendCopyRequest.SerializeToString,
             klamm_dot_proto_dot_broker__pb2.AppendCopyResponse.FromString,
+            options, channel_credentials,
+            insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
+
+    @staticmethod
+    def TakeCut(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(request, target, '/klamm.v1.Broker/TakeCut',
+            klamm_dot_proto_dot_cuts__pb2.TakeCutRequest.SerializeToString,
+            klamm_dot_proto_dot_cuts__pb2.TakeCutResponse.FromString,
             options, channel_credentials,
             insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
 

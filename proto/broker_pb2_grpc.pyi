@@ -10,6 +10,7 @@ whole ends with a gRPC status and, in its trailing metadata, "klamm-error-code" 
 from collections import abc as _abc
 from grpc import aio as _aio
 from klamm.proto import broker_pb2 as _broker_pb2
+from klamm.proto import cuts_pb2 as _cuts_pb2
 from klamm.proto import digest_pb2 as _digest_pb2
 from klamm.proto import share_offsets_pb2 as _share_offsets_pb2
 import abc as _abc_1
@@ -97,6 +98,8 @@ class BrokerStub:
     """The leader of a topic that is a copy appends batches at the offsets that they have at its source."""
     AppendLargeCopy: _grpc.StreamUnaryMultiCallable[_broker_pb2.AppendCopyRequest, _broker_pb2.AppendCopyResponse]
     """The same for more than 16 MiB, in pieces."""
+    TakeCut: _grpc.UnaryUnaryMultiCallable[_cuts_pb2.TakeCutRequest, _cuts_pb2.TakeCutResponse]
+    """Returns the ends of all partitions and the offsets of all groups at one moment between two commits. Any broker does."""
     GiveUpDamaged: _grpc.UnaryUnaryMultiCallable[_broker_pb2.GiveUpDamagedRequest, _broker_pb2.GiveUpDamagedResponse]
     """The leader makes empty offsets of the damaged records that no replica has intact."""
     ListSetAside: _grpc.UnaryUnaryMultiCallable[_broker_pb2.ListSetAsideRequest, _broker_pb2.ListSetAsideResponse]
@@ -211,6 +214,8 @@ class BrokerAsyncStub(BrokerStub):
     """The leader of a topic that is a copy appends batches at the offsets that they have at its source."""
     AppendLargeCopy: _aio.StreamUnaryMultiCallable[_broker_pb2.AppendCopyRequest, _broker_pb2.AppendCopyResponse]  # type: ignore[assignment]
     """The same for more than 16 MiB, in pieces."""
+    TakeCut: _aio.UnaryUnaryMultiCallable[_cuts_pb2.TakeCutRequest, _cuts_pb2.TakeCutResponse]  # type: ignore[assignment]
+    """Returns the ends of all partitions and the offsets of all groups at one moment between two commits. Any broker does."""
     GiveUpDamaged: _aio.UnaryUnaryMultiCallable[_broker_pb2.GiveUpDamagedRequest, _broker_pb2.GiveUpDamagedResponse]  # type: ignore[assignment]
     """The leader makes empty offsets of the damaged records that no replica has intact."""
     ListSetAside: _aio.UnaryUnaryMultiCallable[_broker_pb2.ListSetAsideRequest, _broker_pb2.ListSetAsideResponse]  # type: ignore[assignment]
@@ -520,6 +525,14 @@ class BrokerServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_broker_pb2.AppendCopyResponse, _abc.Awaitable[_broker_pb2.AppendCopyResponse]]:
         """The same for more than 16 MiB, in pieces."""
+
+    @_abc_1.abstractmethod
+    def TakeCut(
+        self,
+        request: _cuts_pb2.TakeCutRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_cuts_pb2.TakeCutResponse, _abc.Awaitable[_cuts_pb2.TakeCutResponse]]:
+        """Returns the ends of all partitions and the offsets of all groups at one moment between two commits. Any broker does."""
 
     @_abc_1.abstractmethod
     def GiveUpDamaged(

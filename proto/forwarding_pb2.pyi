@@ -206,6 +206,7 @@ class ForwardedRequest(_message.Message):
     ROUND_FIELD_NUMBER: _builtins.int
     MEASURE_FIELD_NUMBER: _builtins.int
     RECORD_SEARCHES_FIELD_NUMBER: _builtins.int
+    BACKUP_CUT_FIELD_NUMBER: _builtins.int
     LOST_TAKE_FIELD_NUMBER: _builtins.int
     REQUESTER_FIELD_NUMBER: _builtins.int
     IS_INTERRUPTED_FIELD_NUMBER: _builtins.int
@@ -262,6 +263,10 @@ class ForwardedRequest(_message.Message):
         """to the leader of every partition in the request"""
 
     @_builtins.property
+    def backup_cut(self) -> _rounds_pb2.RoundRequest:
+        """a step of the cut for a backup in a directory; the response has `round`"""
+
+    @_builtins.property
     def requester(self) -> Global___ForwardedRequest.Requester:
         """with read, wait and open_session"""
 
@@ -286,15 +291,16 @@ class ForwardedRequest(_message.Message):
         round: _rounds_pb2.RoundRequest | None = ...,
         measure: Global___ForwardedPartition | None = ...,
         record_searches: Global___RecordSearches | None = ...,
+        backup_cut: _rounds_pb2.RoundRequest | None = ...,
         lost_take: _builtins.int = ...,
         requester: Global___ForwardedRequest.Requester | None = ...,
         is_interrupted: _builtins.bool = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["acknowledge", b"acknowledge", "append", b"append", "cancel", b"cancel", "check_partitions", b"check_partitions", "close_session", b"close_session", "content", b"content", "heartbeat", b"heartbeat", "measure", b"measure", "moved", b"moved", "open_session", b"open_session", "partitions_added", b"partitions_added", "read", b"read", "record_searches", b"record_searches", "requester", b"requester", "round", b"round", "share_state", b"share_state", "take", b"take", "wait", b"wait", "write_markers", b"write_markers"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["acknowledge", b"acknowledge", "append", b"append", "backup_cut", b"backup_cut", "cancel", b"cancel", "check_partitions", b"check_partitions", "close_session", b"close_session", "content", b"content", "heartbeat", b"heartbeat", "measure", b"measure", "moved", b"moved", "open_session", b"open_session", "partitions_added", b"partitions_added", "read", b"read", "record_searches", b"record_searches", "requester", b"requester", "round", b"round", "share_state", b"share_state", "take", b"take", "wait", b"wait", "write_markers", b"write_markers"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledge", b"acknowledge", "append", b"append", "cancel", b"cancel", "check_partitions", b"check_partitions", "close_session", b"close_session", "content", b"content", "heartbeat", b"heartbeat", "is_interrupted", b"is_interrupted", "lost_take", b"lost_take", "measure", b"measure", "moved", b"moved", "number", b"number", "open_session", b"open_session", "partitions_added", b"partitions_added", "read", b"read", "record_searches", b"record_searches", "requester", b"requester", "round", b"round", "share_state", b"share_state", "take", b"take", "wait", b"wait", "write_markers", b"write_markers"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledge", b"acknowledge", "append", b"append", "backup_cut", b"backup_cut", "cancel", b"cancel", "check_partitions", b"check_partitions", "close_session", b"close_session", "content", b"content", "heartbeat", b"heartbeat", "is_interrupted", b"is_interrupted", "lost_take", b"lost_take", "measure", b"measure", "moved", b"moved", "number", b"number", "open_session", b"open_session", "partitions_added", b"partitions_added", "read", b"read", "record_searches", b"record_searches", "requester", b"requester", "round", b"round", "share_state", b"share_state", "take", b"take", "wait", b"wait", "write_markers", b"write_markers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_content: _TypeAlias = _typing.Literal["cancel", "append", "read", "wait", "heartbeat", "open_session", "take", "acknowledge", "close_session", "share_state", "check_partitions", "write_markers", "partitions_added", "moved", "round", "measure", "record_searches"]  # noqa: Y015
+    _WhichOneofReturnType_content: _TypeAlias = _typing.Literal["cancel", "append", "read", "wait", "heartbeat", "open_session", "take", "acknowledge", "close_session", "share_state", "check_partitions", "write_markers", "partitions_added", "moved", "round", "measure", "record_searches", "backup_cut"]  # noqa: Y015
     _WhichOneofArgType_content: _TypeAlias = _typing.Literal["content", b"content"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_content) -> _WhichOneofReturnType_content | None: ...
 

@@ -12,10 +12,11 @@ from google.protobuf.internal import builder as _builder
 _sym_db = _symbol_database.Default()
 
 
+from klamm.proto import cuts_pb2 as klamm_dot_proto_dot_cuts__pb2
 from klamm.proto import metadata_pb2 as klamm_dot_proto_dot_metadata__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x18klamm/proto/rounds.proto\x12\x08klamm.v1\x1a\x1aklamm/proto/metadata.proto\"\xdb\x02\n\x05Round\x12\x0e\n\x06number\x18\x01 \x01(\x03\x12\x0f\n\x07time_ms\x18\x02 \x01(\x03\x12)\n\x07records\x18\x03 \x03(\x0b\x32\x18.klamm.v1.MetadataRecord\x12,\n\npartitions\x18\x04 \x03(\x0b\x32\x18.klamm.v1.RoundPartition\x12\"\n\x05tails\x18\x05 \x03(\x0b\x32\x13.klamm.v1.RoundTail\x12:\n\x0etopic_defaults\x18\x06 \x03(\x0b\x32\".klamm.v1.Round.TopicDefaultsEntry\x12+\n\theld_back\x18\x07 \x03(\x0b\x32\x18.klamm.v1.TiedPartitions\x12\x15\n\rwhole_time_ms\x18\x08 \x01(\x03\x1a\x34\n\x12TopicDefaultsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"/\n\x0eTiedPartitions\x12\r\n\x05names\x18\x01 \x03(\t\x12\x0e\n\x06reason\x18\x02 \x01(\t\"\xd7\x01\n\x0eRoundPartition\x12\x10\n\x08topic_id\x18\x01 \x01(\x0c\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x14\n\x0cstart_offset\x18\x03 \x01(\x03\x12\x12\n\nend_offset\x18\x04 \x01(\x03\x12\x19\n\x11last_leader_epoch\x18\x05 \x01(\x05\x12\x14\n\x0ctails_offset\x18\x06 \x01(\x03\x12\x13\n\x0b\x66irst_round\x18\x07 \x01(\x03\x12\x13\n\x0bis_left_out\x18\x08 \x01(\x08\x12\x15\n\rheld_since_ms\x18\t \x01(\x03J\x04\x08\n\x10\x0b\"4\n\tRoundTail\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05round\x18\x02 \x01(\x03\x12\x0b\n\x03\x63rc\x18\x03 \x01(\x07\"\x94\x01\n\x04Tail\x12$\n\x06pieces\x18\x01 \x03(\x0b\x32\x14.klamm.v1.Tail.Piece\x1a\x66\n\x05Piece\x12\x10\n\x08topic_id\x18\x01 \x01(\x0c\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x13\n\x0b\x62\x61se_offset\x18\x03 \x01(\x03\x12\x12\n\nend_offset\x18\x04 \x01(\x03\x12\x0f\n\x07records\x18\x05 \x01(\x0c\"\xb9\x03\n\x0cRoundRequest\x12)\n\x04step\x18\x01 \x01(\x0e\x32\x1b.klamm.v1.RoundRequest.Step\x12\x0e\n\x06\x63ut_id\x18\x02 \x01(\x06\x12\r\n\x05round\x18\x03 \x01(\x03\x12\x0f\n\x07hold_ms\x18\x04 \x01(\x05\x12*\n\x05tasks\x18\x05 \x03(\x0b\x32\x1b.klamm.v1.RoundRequest.Task\x12\x15\n\rmay_hold_back\x18\x06 \x01(\x08\x1a\x94\x01\n\x04Task\x12(\n\x06\x62\x65\x66ore\x18\x01 \x01(\x0b\x32\x18.klamm.v1.RoundPartition\x12\x15\n\robjects_start\x18\x02 \x01(\x03\x12\x13\n\x0bobjects_end\x18\x03 \x01(\x03\x12\x15\n\robjects_epoch\x18\x04 \x01(\x05\x12\x11\n\tis_tiered\x18\x05 \x01(\x08\x12\x0c\n\x04name\x18\x06 \x01(\t\"t\n\x04Step\x12\x0b\n\x07PREPARE\x10\x00\x12\x08\n\x04HOLD\x10\x01\x12\x0f\n\x0bTAKE_STARTS\x10\x02\x12\r\n\tTAKE_ENDS\x10\x03\x12\x0b\n\x07RELEASE\x10\x04\x12\x0c\n\x08PUT_TAIL\x10\x05\x12\x0b\n\x07\x42\x41\x43K_UP\x10\x06\x12\r\n\tLIST_TIES\x10\x07\"\x95\x02\n\rRoundResponse\x12\x13\n\x0boffsets_sum\x18\x01 \x01(\x04\x12,\n\npartitions\x18\x02 \x03(\x0b\x32\x18.klamm.v1.RoundPartition\x12\"\n\x05tails\x18\x03 \x03(\x0b\x32\x13.klamm.v1.RoundTail\x12+\n\tobstacles\x18\x04 \x03(\x0b\x32\x18.klamm.v1.TiedPartitions\x12)\n\x07\x63ommits\x18\x05 \x03(\x0b\x32\x18.klamm.v1.TiedPartitions\x12)\n\x08progress\x18\x08 \x03(\x0b\x32\x17.klamm.v1.QueueProgress\x12\x0e\n\x06\x64\x61mage\x18\t \x01(\tJ\x04\x08\x06\x10\x07J\x04\x08\x07\x10\x08\"F\n\rQueueProgress\x12\x10\n\x08group_id\x18\x01 \x01(\t\x12\x10\n\x08topic_id\x18\x02 \x01(\x0c\x12\x11\n\tstored_in\x18\x03 \x01(\t\"\xca\x03\n\x0bRestorePlan\x12\x1e\n\x05round\x18\x01 \x01(\x0b\x32\x0f.klamm.v1.Round\x12\x12\n\ncluster_id\x18\x02 \x01(\t\x12\x16\n\x0eold_cluster_id\x18\x03 \x01(\t\x12/\n\x05racks\x18\x04 \x03(\x0b\x32 .klamm.v1.RestorePlan.RacksEntry\x12\x33\n\x07workers\x18\x07 \x03(\x0b\x32\".klamm.v1.RestorePlan.WorkersEntry\x12\x15\n\rnewest_number\x18\x05 \x01(\x03\x12\x13\n\x0brestored_ms\x18\x06 \x01(\x03\x12\x46\n\x11\x65\x61rlier_ancestors\x18\n \x03(\x0b\x32+.klamm.v1.RestorePlan.EarlierAncestorsEntry\x1a,\n\nRacksEntry\x12\x0b\n\x03key\x18\x01 \x01(\x05\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\x1a.\n\x0cWorkersEntry\x12\x0b\n\x03key\x18\x01 \x01(\x05\x12\r\n\x05value\x18\x02 \x01(\x05:\x02\x38\x01\x1a\x37\n\x15\x45\x61rlierAncestorsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x03:\x02\x38\x01\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x18klamm/proto/rounds.proto\x12\x08klamm.v1\x1a\x16klamm/proto/cuts.proto\x1a\x1aklamm/proto/metadata.proto\"\xdb\x02\n\x05Round\x12\x0e\n\x06number\x18\x01 \x01(\x03\x12\x0f\n\x07time_ms\x18\x02 \x01(\x03\x12)\n\x07records\x18\x03 \x03(\x0b\x32\x18.klamm.v1.MetadataRecord\x12,\n\npartitions\x18\x04 \x03(\x0b\x32\x18.klamm.v1.RoundPartition\x12\"\n\x05tails\x18\x05 \x03(\x0b\x32\x13.klamm.v1.RoundTail\x12:\n\x0etopic_defaults\x18\x06 \x03(\x0b\x32\".klamm.v1.Round.TopicDefaultsEntry\x12+\n\theld_back\x18\x07 \x03(\x0b\x32\x18.klamm.v1.TiedPartitions\x12\x15\n\rwhole_time_ms\x18\x08 \x01(\x03\x1a\x34\n\x12TopicDefaultsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"/\n\x0eTiedPartitions\x12\r\n\x05names\x18\x01 \x03(\t\x12\x0e\n\x06reason\x18\x02 \x01(\t\"\xd7\x01\n\x0eRoundPartition\x12\x10\n\x08topic_id\x18\x01 \x01(\x0c\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x14\n\x0cstart_offset\x18\x03 \x01(\x03\x12\x12\n\nend_offset\x18\x04 \x01(\x03\x12\x19\n\x11last_leader_epoch\x18\x05 \x01(\x05\x12\x14\n\x0ctails_offset\x18\x06 \x01(\x03\x12\x13\n\x0b\x66irst_round\x18\x07 \x01(\x03\x12\x13\n\x0bis_left_out\x18\x08 \x01(\x08\x12\x15\n\rheld_since_ms\x18\t \x01(\x03J\x04\x08\n\x10\x0b\"4\n\tRoundTail\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05round\x18\x02 \x01(\x03\x12\x0b\n\x03\x63rc\x18\x03 \x01(\x07\"\x94\x01\n\x04Tail\x12$\n\x06pieces\x18\x01 \x03(\x0b\x32\x14.klamm.v1.Tail.Piece\x1a\x66\n\x05Piece\x12\x10\n\x08topic_id\x18\x01 \x01(\x0c\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x13\n\x0b\x62\x61se_offset\x18\x03 \x01(\x03\x12\x12\n\nend_offset\x18\x04 \x01(\x03\x12\x0f\n\x07records\x18\x05 \x01(\x0c\"\xc8\x03\n\x0cRoundRequest\x12)\n\x04step\x18\x01 \x01(\x0e\x32\x1b.klamm.v1.RoundRequest.Step\x12\x0e\n\x06\x63ut_id\x18\x02 \x01(\x06\x12\r\n\x05round\x18\x03 \x01(\x03\x12\x0f\n\x07hold_ms\x18\x04 \x01(\x05\x12*\n\x05tasks\x18\x05 \x03(\x0b\x32\x1b.klamm.v1.RoundRequest.Task\x12\x15\n\rmay_hold_back\x18\x06 \x01(\x08\x1a\x94\x01\n\x04Task\x12(\n\x06\x62\x65\x66ore\x18\x01 \x01(\x0b\x32\x18.klamm.v1.RoundPartition\x12\x15\n\robjects_start\x18\x02 \x01(\x03\x12\x13\n\x0bobjects_end\x18\x03 \x01(\x03\x12\x15\n\robjects_epoch\x18\x04 \x01(\x05\x12\x11\n\tis_tiered\x18\x05 \x01(\x08\x12\x0c\n\x04name\x18\x06 \x01(\t\"\x82\x01\n\x04Step\x12\x0b\n\x07PREPARE\x10\x00\x12\x08\n\x04HOLD\x10\x01\x12\x0f\n\x0bTAKE_STARTS\x10\x02\x12\r\n\tTAKE_ENDS\x10\x03\x12\x0b\n\x07RELEASE\x10\x04\x12\x0c\n\x08PUT_TAIL\x10\x05\x12\x0b\n\x07\x42\x41\x43K_UP\x10\x06\x12\r\n\tLIST_TIES\x10\x07\x12\x0c\n\x08LIST_CUT\x10\x08\"\xdf\x02\n\rRoundResponse\x12\x13\n\x0boffsets_sum\x18\x01 \x01(\x04\x12,\n\npartitions\x18\x02 \x03(\x0b\x32\x18.klamm.v1.RoundPartition\x12\"\n\x05tails\x18\x03 \x03(\x0b\x32\x13.klamm.v1.RoundTail\x12+\n\tobstacles\x18\x04 \x03(\x0b\x32\x18.klamm.v1.TiedPartitions\x12)\n\x07\x63ommits\x18\x05 \x03(\x0b\x32\x18.klamm.v1.TiedPartitions\x12)\n\x08progress\x18\x08 \x03(\x0b\x32\x17.klamm.v1.QueueProgress\x12\x0e\n\x06\x64\x61mage\x18\t \x01(\t\x12$\n\x04logs\x18\n \x03(\x0b\x32\x16.klamm.v1.CutPartition\x12\"\n\x06groups\x18\x0b \x03(\x0b\x32\x12.klamm.v1.CutGroupJ\x04\x08\x06\x10\x07J\x04\x08\x07\x10\x08\"F\n\rQueueProgress\x12\x10\n\x08group_id\x18\x01 \x01(\t\x12\x10\n\x08topic_id\x18\x02 \x01(\x0c\x12\x11\n\tstored_in\x18\x03 \x01(\t\"\xca\x03\n\x0bRestorePlan\x12\x1e\n\x05round\x18\x01 \x01(\x0b\x32\x0f.klamm.v1.Round\x12\x12\n\ncluster_id\x18\x02 \x01(\t\x12\x16\n\x0eold_cluster_id\x18\x03 \x01(\t\x12/\n\x05racks\x18\x04 \x03(\x0b\x32 .klamm.v1.RestorePlan.RacksEntry\x12\x33\n\x07workers\x18\x07 \x03(\x0b\x32\".klamm.v1.RestorePlan.WorkersEntry\x12\x15\n\rnewest_number\x18\x05 \x01(\x03\x12\x13\n\x0brestored_ms\x18\x06 \x01(\x03\x12\x46\n\x11\x65\x61rlier_ancestors\x18\n \x03(\x0b\x32+.klamm.v1.RestorePlan.EarlierAncestorsEntry\x1a,\n\nRacksEntry\x12\x0b\n\x03key\x18\x01 \x01(\x05\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\x1a.\n\x0cWorkersEntry\x12\x0b\n\x03key\x18\x01 \x01(\x05\x12\r\n\x05value\x18\x02 \x01(\x05:\x02\x38\x01\x1a\x37\n\x15\x45\x61rlierAncestorsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x03:\x02\x38\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -30,36 +31,36 @@ if _descriptor._USE_C_DESCRIPTORS == False:
   _globals['_RESTOREPLAN_WORKERSENTRY']._serialized_options = b'8\001'
   _globals['_RESTOREPLAN_EARLIERANCESTORSENTRY']._options = None
   _globals['_RESTOREPLAN_EARLIERANCESTORSENTRY']._serialized_options = b'8\001'
-  _globals['_ROUND']._serialized_start=67
-  _globals['_ROUND']._serialized_end=414
-  _globals['_ROUND_TOPICDEFAULTSENTRY']._serialized_start=362
-  _globals['_ROUND_TOPICDEFAULTSENTRY']._serialized_end=414
-  _globals['_TIEDPARTITIONS']._serialized_start=416
-  _globals['_TIEDPARTITIONS']._serialized_end=463
-  _globals['_ROUNDPARTITION']._serialized_start=466
-  _globals['_ROUNDPARTITION']._serialized_end=681
-  _globals['_ROUNDTAIL']._serialized_start=683
-  _globals['_ROUNDTAIL']._serialized_end=735
-  _globals['_TAIL']._serialized_start=738
-  _globals['_TAIL']._serialized_end=886
-  _globals['_TAIL_PIECE']._serialized_start=784
-  _globals['_TAIL_PIECE']._serialized_end=886
-  _globals['_ROUNDREQUEST']._serialized_start=889
-  _globals['_ROUNDREQUEST']._serialized_end=1330
-  _globals['_ROUNDREQUEST_TASK']._serialized_start=1064
-  _globals['_ROUNDREQUEST_TASK']._serialized_end=1212
-  _globals['_ROUNDREQUEST_STEP']._serialized_start=1214
-  _globals['_ROUNDREQUEST_STEP']._serialized_end=1330
-  _globals['_ROUNDRESPONSE']._serialized_start=1333
-  _globals['_ROUNDRESPONSE']._serialized_end=1610
-  _globals['_QUEUEPROGRESS']._serialized_start=1612
-  _globals['_QUEUEPROGRESS']._serialized_end=1682
-  _globals['_RESTOREPLAN']._serialized_start=1685
-  _globals['_RESTOREPLAN']._serialized_end=2143
-  _globals['_RESTOREPLAN_RACKSENTRY']._serialized_start=1994
-  _globals['_RESTOREPLAN_RACKSENTRY']._serialized_end=2038
-  _globals['_RESTOREPLAN_WORKERSENTRY']._serialized_start=2040
-  _globals['_RESTOREPLAN_WORKERSENTRY']._serialized_end=2086
-  _globals['_RESTOREPLAN_EARLIERANCESTORSENTRY']._serialized_start=2088
-  _globals['_RESTOREPLAN_EARLIERANCESTORSENTRY']._serialized_end=2143
+  _globals['_ROUND']._serialized_start=91
+  _globals['_ROUND']._serialized_end=438
+  _globals['_ROUND_TOPICDEFAULTSENTRY']._serialized_start=386
+  _globals['_ROUND_TOPICDEFAULTSENTRY']._serialized_end=438
+  _globals['_TIEDPARTITIONS']._serialized_start=440
+  _globals['_TIEDPARTITIONS']._serialized_end=487
+  _globals['_ROUNDPARTITION']._serialized_start=490
+  _globals['_ROUNDPARTITION']._serialized_end=705
+  _globals['_ROUNDTAIL']._serialized_start=707
+  _globals['_ROUNDTAIL']._serialized_end=759
+  _globals['_TAIL']._serialized_start=762
+  _globals['_TAIL']._serialized_end=910
+  _globals['_TAIL_PIECE']._serialized_start=808
+  _globals['_TAIL_PIECE']._serialized_end=910
+  _globals['_ROUNDREQUEST']._serialized_start=913
+  _globals['_ROUNDREQUEST']._serialized_end=1369
+  _globals['_ROUNDREQUEST_TASK']._serialized_start=1088
+  _globals['_ROUNDREQUEST_TASK']._serialized_end=1236
+  _globals['_ROUNDREQUEST_STEP']._serialized_start=1239
+  _globals['_ROUNDREQUEST_STEP']._serialized_end=1369
+  _globals['_ROUNDRESPONSE']._serialized_start=1372
+  _globals['_ROUNDRESPONSE']._serialized_end=1723
+  _globals['_QUEUEPROGRESS']._serialized_start=1725
+  _globals['_QUEUEPROGRESS']._serialized_end=1795
+  _globals['_RESTOREPLAN']._serialized_start=1798
+  _globals['_RESTOREPLAN']._serialized_end=2256
+  _globals['_RESTOREPLAN_RACKSENTRY']._serialized_start=2107
+  _globals['_RESTOREPLAN_RACKSENTRY']._serialized_end=2151
+  _globals['_RESTOREPLAN_WORKERSENTRY']._serialized_start=2153
+  _globals['_RESTOREPLAN_WORKERSENTRY']._serialized_end=2199
+  _globals['_RESTOREPLAN_EARLIERANCESTORSENTRY']._serialized_start=2201
+  _globals['_RESTOREPLAN_EARLIERANCESTORSENTRY']._serialized_end=2256
 # @@protoc_insertion_point(module_scope)

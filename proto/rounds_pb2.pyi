@@ -8,6 +8,7 @@ from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
+from klamm.proto import cuts_pb2 as _cuts_pb2
 from klamm.proto import metadata_pb2 as _metadata_pb2
 import builtins as _builtins
 import sys
@@ -272,6 +273,8 @@ class RoundRequest(_message.Message):
         """no step: any broker asks for a round now"""
         LIST_TIES: RoundRequest._Step.ValueType  # 7
         """after RELEASE, and only if a partition is held back"""
+        LIST_CUT: RoundRequest._Step.ValueType  # 8
+        """after RELEASE, and only for a backup in a directory"""
 
     class Step(_Step, metaclass=_StepEnumTypeWrapper): ...
     PREPARE: RoundRequest.Step.ValueType  # 0
@@ -284,6 +287,8 @@ class RoundRequest(_message.Message):
     """no step: any broker asks for a round now"""
     LIST_TIES: RoundRequest.Step.ValueType  # 7
     """after RELEASE, and only if a partition is held back"""
+    LIST_CUT: RoundRequest.Step.ValueType  # 8
+    """after RELEASE, and only for a backup in a directory"""
 
     @_typing.final
     class Task(_message.Message):
@@ -368,6 +373,8 @@ class RoundResponse(_message.Message):
     COMMITS_FIELD_NUMBER: _builtins.int
     PROGRESS_FIELD_NUMBER: _builtins.int
     DAMAGE_FIELD_NUMBER: _builtins.int
+    LOGS_FIELD_NUMBER: _builtins.int
+    GROUPS_FIELD_NUMBER: _builtins.int
     offsets_sum: _builtins.int
     """of the starts and ends of its partitions, which shows whether any has moved"""
     damage: _builtins.str
@@ -388,6 +395,14 @@ class RoundResponse(_message.Message):
     def progress(self) -> _containers.RepeatedCompositeFieldContainer[Global___QueueProgress]:
         """LIST_TIES"""
 
+    @_builtins.property
+    def logs(self) -> _containers.RepeatedCompositeFieldContainer[_cuts_pb2.CutPartition]:
+        """LIST_CUT"""
+
+    @_builtins.property
+    def groups(self) -> _containers.RepeatedCompositeFieldContainer[_cuts_pb2.CutGroup]:
+        """LIST_CUT"""
+
     def __init__(
         self,
         *,
@@ -398,10 +413,12 @@ class RoundResponse(_message.Message):
         commits: _abc.Iterable[Global___TiedPartitions] | None = ...,
         progress: _abc.Iterable[Global___QueueProgress] | None = ...,
         damage: _builtins.str = ...,
+        logs: _abc.Iterable[_cuts_pb2.CutPartition] | None = ...,
+        groups: _abc.Iterable[_cuts_pb2.CutGroup] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["commits", b"commits", "damage", b"damage", "obstacles", b"obstacles", "offsets_sum", b"offsets_sum", "partitions", b"partitions", "progress", b"progress", "tails", b"tails"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["commits", b"commits", "damage", b"damage", "groups", b"groups", "logs", b"logs", "obstacles", b"obstacles", "offsets_sum", b"offsets_sum", "partitions", b"partitions", "progress", b"progress", "tails", b"tails"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

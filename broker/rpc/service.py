@@ -59,6 +59,7 @@ from .client_listing import ClientListingCalls, Listeners
 from .client_memory import GrpcMemory
 from .clients import ServedParts
 from .copies import CopyCalls
+from .cuts import CutCalls
 from .description import leader_hint
 from .errors import Context, abort, check_count
 from .fetch_stream import FetchStream as ServedFetchStream
@@ -129,6 +130,7 @@ def _fetch_of(request: broker_pb2.FetchRequest, max_bytes: int, positions: Fetch
 class BrokerService(
     ClientListingCalls,
     CopyCalls,
+    CutCalls,
     SecurityCalls,
     ReplicaCalls,
     ShareOffsetCalls,
@@ -520,7 +522,7 @@ class BrokerService(
     def _list_offsets_response(
         self, partition: broker_pb2.PartitionListOffsetsRequest, outcome: ListOffsetOutcome
     ) -> broker_pb2.PartitionListOffsetsResponse:
-        return broker_pb2.PartitionListOffsetsResponse(
+        response = broker_pb2.PartitionListOffsetsResponse(
             topic=partition.topic,
             partition=partition.partition,
             error_code=outcome.error,
@@ -532,14 +534,13 @@ class BrokerService(
             tiers=self._tiers(partition)
             if partition.timestamp == EARLIEST_LOCAL_TIMESTAMP and not outcome.error
             else None,
-            removed_below=self._removed_below(partition)
-            if partition.timestamp == EARLIEST_TIMESTAMP and not outcome.error
-            else None,
         )
-
-    def _removed_below(self, asked: broker_pb2.PartitionListOffsetsRequest) -> int | None:
-        partition = self._parts.replica_manager.partitions.get(asked.topic, asked.partition)
-        return None if partition is None else partition.log.state.removed_below
+        if partition.timestamp == EARLIEST_TIMESTAMP and not outcome.error:
+            replica = self._parts.replica_manager.partitions.get(partition.topic, partition.partition)
+            if replica is not None:
+                response.removed_below = replica.log.state.removed_below
+                response.cleaned_by = replica.log.state.cleaned_by
+        return response
 
     def _tiers(self, asked: broker_pb2.PartitionListOffsetsRequest) -> broker_pb2.PartitionTiers | None:
         partition = self._parts.replica_manager.partitions.get(asked.topic, asked.partition)

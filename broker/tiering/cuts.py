@@ -1,33 +1,23 @@
 """A leader's part in a restore point: it takes the ends of its partitions, and puts their newest batches as a *tail*.
 
-The ends of all brokers must be one consistent cut (rule B14). Each step begins when all brokers have finished the last:
+`cuts/leader.py` has the steps of the cut itself. These follow it:
 
-    PREPARE       catch up with the restore point's metadata, and name the partitions that cannot be cut
-    HOLD          delay new commits, and wait until the decided ones have all their markers
-    TAKE_STARTS   the ends of __consumer_offsets, and the starts of all partitions
-    TAKE_ENDS     the ends of all other partitions
-    RELEASE       let commits go on. The cut is void if the hold has ended before
     LIST_TIES     only if a partition is held back: say what depends on it (`holding_back.py`)
-    PUT_TAIL      read what the bucket lacks up to these ends, and put it
-
-So a transaction that is open in one partition at the cut is committed in none. Whatever has been noted as done, such as
-a committed offset, a finished job, or a delayed record that was moved on, has its records before the ends.
+    PUT_TAIL      read what the bucket lacks up to the cut's ends, and put it
 """
 
 from __future__ import annotations
 
-import asyncio
 import os
 from collections.abc import AsyncIterator, Mapping
 from contextlib import suppress
-from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from crc32c import crc32c
 
 from ...cluster.process.time_slice import TimeSlice
 from ...cluster.topic_names import OFFSETS_TOPIC
-from ...proto.errors import ErrorCode, KafkaError
+from ...proto.errors import KafkaError
 from ...proto.identifiers import Offset
 from ...proto.kafka_types import WireError
 from ...proto.records.batch import batches
@@ -37,6 +27,7 @@ from ..bucket.objects import OBJECT_BYTES
 from ..bucket.round_objects import tail_key
 from ..bucket.store import BucketError
 from ..coordination.batches import decode_batch
+from ..cuts.leader import Cut, LeaderCuts, RestorePointError, obstacle, partition_names
 from ..groups.share.stored_records import KEY_PREFIX, parse_stored_key
 from ..log.copy_source import bytes_from, read_also_hidden
 from ..membership.metadata_follower import MetadataFollower
@@ -44,39 +35,15 @@ from ..replication.leader_replica import PartitionKey
 from ..replication.partition import Partition
 from ..replication.partitions import Partitions
 from ..transactions.coordinator import TransactionCoordinator
-from ..transactions.metadata import TransactionMetadata, TransactionState
+from ..transactions.metadata import TransactionState
 from ..transactions.records import parse_metadata
-from ..transactions.transaction import Transaction
-from .holding_back import obstacle
 from .uploader import Uploader
 
-WAIT_MS: Final = 2_000
-"""How long PREPARE waits for the metadata, and for commits."""
 BACKLOG_BYTES_MAX: Final = 2 * OBJECT_BYTES
 """A longer backlog is uploaded whatever remote.copy.lag.* say. With twice as much, a partition is held back."""
 TAIL_BYTES_MAX: Final = 16 * OBJECT_BYTES
 """The most that one partition adds to a restore point's tails, which alone can hold an open transaction."""
 _READ_BYTES: Final = 512 << 10
-_POLL_S: Final = 0.002
-
-
-class RestorePointError(KafkaError):
-    """This attempt to make a restore point has failed. The next one may succeed."""
-
-    error_code = ErrorCode.OPERATION_NOT_ATTEMPTED
-
-
-@dataclass(slots=True)
-class _Cut:
-    cut_id: int
-    starts: dict[PartitionKey, int] = field(default_factory=dict)
-    ends: dict[PartitionKey, int] = field(default_factory=dict)
-    stuck: dict[str, TransactionMetadata] = field(default_factory=dict)  # commits, by transactional id
-
-    def waits_for(self, transaction: Transaction) -> bool:
-        """Returns False for a commit whose partitions are held back."""
-        state = self.stuck.get(transaction.transactional_id)
-        return state is None or state is not transaction.metadata
 
 
 class _TailRange(NamedTuple):
@@ -87,7 +54,7 @@ class _TailRange(NamedTuple):
     end_offset: int
 
 
-class Cuts:
+class Cuts(LeaderCuts):
     """Carries out one broker's steps in the attempt at a restore point that has begun last."""
 
     def __init__(
@@ -98,95 +65,16 @@ class Cuts:
         transactions: TransactionCoordinator,
         uploaders: Mapping[Partition, Uploader],
     ) -> None:
+        super().__init__(partitions, metadata, transactions)
         self._bucket = bucket
-        self._partitions = partitions
-        self._metadata = metadata
-        self._transactions = transactions
         self._uploaders = uploaders
-        self._cut = _Cut(0)
 
-    async def take_step(self, request: RoundRequest) -> RoundResponse:
-        """Carries out one step of a restore point.
-
-        :raises KafkaError: the attempt has failed.
-        """
-        response = await self._take_step(request)
-        if response.obstacles and not request.may_hold_back:
-            raise RestorePointError(response.obstacles[0].reason)
-        return response
-
-    async def _take_step(self, request: RoundRequest) -> RoundResponse:
-        step = request.step
-        hold = self._transactions.hold
-        if step == RoundRequest.PREPARE:
-            return await self._prepare(request)
-        cut = self._cut
-        if request.cut_id != cut.cut_id:
-            raise RestorePointError("another restore point is being made")
-        if step == RoundRequest.HOLD:
-            await self._hold(cut, request.hold_ms)
-        elif step == RoundRequest.TAKE_STARTS:
-            led = self._led()
-            cut.starts = {partition.key: partition.start_offset for partition in led}
-            cut.ends = {
-                partition.key: partition.high_watermark for partition in led if partition.topic == OFFSETS_TOPIC
-            }
-        elif step == RoundRequest.TAKE_ENDS:
-            cut.ends = {partition.key: partition.high_watermark for partition in self._led()} | cut.ends
-        elif step == RoundRequest.RELEASE:
-            if not hold.is_held:
-                raise RestorePointError(f"the brokers have not taken their ends within {request.hold_ms} ms")
-            hold.end()
-        elif step == RoundRequest.LIST_TIES:
+    async def _use_cut(self, cut: Cut, request: RoundRequest) -> RoundResponse:
+        if request.step == RoundRequest.LIST_TIES:
             return await self._list_ties(cut, request)
-        else:
-            return await self._put_tail(cut, request)
-        return RoundResponse()
+        return await self._put_tail(cut, request)
 
-    def _led(self) -> list[Partition]:
-        return [partition for partition in self._partitions.by_key.values() if partition.leader is not None]
-
-    async def _prepare(self, request: RoundRequest) -> RoundResponse:
-        self._transactions.hold.end()
-        cut = self._cut = _Cut(request.cut_id)
-        wait_ms = int(WAIT_MS * self._partitions.timeout_factor)
-        if not await self._metadata.wait_for(request.round, wait_ms):
-            raise RestorePointError("its metadata are behind")
-        ends_ms = self._partitions.clock.monotonic_ms() + wait_ms
-        response = RoundResponse()
-        committing = [(transaction, transaction.metadata) for transaction in self._transactions.committing()]
-        for transaction, state in committing:
-            while transaction.is_committing and transaction.metadata is state:
-                if self._partitions.clock.monotonic_ms() > ends_ms:
-                    reason = f"the commit of {transaction.transactional_id[:100]!r} cannot write its markers"
-                    if state is None or state.state is not TransactionState.PREPARE_COMMIT:
-                        raise RestorePointError(reason)
-                    cut.stuck[transaction.transactional_id] = state
-                    response.obstacles.add(names=_partition_names(state), reason=reason)
-                    break
-                await asyncio.sleep(_POLL_S)
-        offsets_sum = 0
-        for partition in self._led():
-            assert partition.leader is not None
-            # More may be committed than the high watermark of a new leader says (KIP-207).
-            if partition.high_watermark < partition.leader.state.leader_epoch_start_offset:
-                response.obstacles.append(obstacle(str(partition), "has a new leader that waits for its replicas"))
-            offsets_sum += partition.start_offset + partition.high_watermark
-        response.offsets_sum = offsets_sum % 2**64
-        return response
-
-    async def _hold(self, cut: _Cut, hold_ms: int) -> None:
-        transactions = self._transactions
-        hold = self._transactions.hold
-        if any(shard.check() for shard in transactions.shards()):
-            raise RestorePointError("its transaction coordinator is not ready")
-        hold.begin(hold_ms)
-        while hold.passed or any(map(cut.waits_for, transactions.committing())):
-            await asyncio.sleep(_POLL_S)
-            if not hold.is_held:
-                raise RestorePointError(f"its commits have not ended within {hold_ms} ms")
-
-    def _partition_of(self, cut: _Cut, key: PartitionKey) -> Partition:
+    def _partition_of(self, cut: Cut, key: PartitionKey) -> Partition:
         partition = self._partitions.by_key.get(key)
         if partition is None or key not in cut.starts or key not in cut.ends:
             raise RestorePointError("its leader has no usable log")
@@ -194,7 +82,7 @@ class Cuts:
 
     # --- the ties --------------------------------------------------------------------------------------------
 
-    async def _list_ties(self, cut: _Cut, request: RoundRequest) -> RoundResponse:
+    async def _list_ties(self, cut: Cut, request: RoundRequest) -> RoundResponse:
         """Reads what the coordinators have stored between the previous restore point and this cut.
 
         Their memory would not do, because the broker that has failed may have been a coordinator too.
@@ -218,7 +106,7 @@ class Cuts:
 
     # --- the tail --------------------------------------------------------------------------------------------
 
-    async def _put_tail(self, cut: _Cut, request: RoundRequest) -> RoundResponse:
+    async def _put_tail(self, cut: Cut, request: RoundRequest) -> RoundResponse:
         offsets_sum = sum(cut.starts.values()) + sum(cut.ends.values())
         response = RoundResponse(offsets_sum=offsets_sum % 2**64)
         wanted: list[_TailRange] = []
@@ -264,10 +152,6 @@ class Cuts:
             raise RestorePointError(f"{unstable_bytes >> 20} MiB wait for the end of an open transaction")
 
 
-def _partition_names(state: TransactionMetadata) -> tuple[str, ...]:
-    return tuple(sorted(f"{written.topic}-{written.partition}" for written in state.partitions))
-
-
 async def _commits_between(partition: Partition, offset: int, end_offset: int) -> set[tuple[str, ...]]:
     """Returns the partitions of each commit that was decided between two offsets of __transaction_state.
 
@@ -280,7 +164,7 @@ async def _commits_between(partition: Partition, offset: int, end_offset: int) -
         with suppress(WireError):  # a tombstone, or a record that the coordinator skips too
             state = parse_metadata(value)
             if state is not None and state.state is TransactionState.PREPARE_COMMIT:
-                commits.add(_partition_names(state))
+                commits.add(partition_names(state))
     if record_count != end_offset - offset:
         raise RestorePointError(
             f"{partition} no longer shows which transactions have committed since the last restore point"

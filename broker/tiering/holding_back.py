@@ -43,11 +43,6 @@ class EarlierRestorePoint(NamedTuple):
     image: MetadataImage
 
 
-def obstacle(name: str, problem: str) -> TiedPartitions:
-    """Describes why one partition cannot be backed up."""
-    return TiedPartitions(names=[name], reason=f"{name} {problem}")
-
-
 def topic_of(name: str) -> str:
     return name.rpartition("-")[0]
 

@@ -2,7 +2,7 @@
 
 The active broker with the lowest id makes them. For each restore point, it
 
-    1. takes its current metadata, and has all leaders note the offsets of their partitions in one *cut* (`cuts.py`)
+    1. takes its current metadata, and has all leaders note the offsets of their partitions in one *cut* (`../cuts/`)
     2. claims the restore point's number from the controllers, which fails if anybody has claimed one since step 1
     3. checks that no partition has a new leader, which proves that every end offset came from the real leader
     4. has the leaders upload *tails* with the records that the bucket lacks, and then uploads the restore point
@@ -20,8 +20,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import os
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from copy import deepcopy
 from dataclasses import replace
@@ -38,10 +37,7 @@ from ...proto.errors import ErrorCode, KafkaError
 from ...proto.forwarding_pb2 import ForwardedRequest, ForwardedResponse
 from ...proto.identifiers import BrokerEpoch, BrokerId
 from ...proto.rounds_pb2 import Round, RoundPartition, RoundRequest, RoundResponse, TiedPartitions
-from ...transport.background import start_awaited
 from ...transport.backoff import Backoff
-from ...transport.cancellation import end_tasks
-from ...transport.shielding import mark_as_seen
 from ..bucket.bucket import Bucket
 from ..bucket.config import BucketConfig
 from ..bucket.round_objects import (
@@ -56,20 +52,21 @@ from ..bucket.round_objects import (
     restore_point_of_tail,
 )
 from ..bucket.store import BucketError, UnreadableObjectError
+from ..cuts.leader import WAIT_MS, RestorePointError
+from ..cuts.maker import CutMaker, changed, leaderless, leaders_of
 from ..membership.metadata_follower import MetadataFollower
-from ..peers.links import Links, ask
+from ..peers.links import Links
 from ..replication.partitions import Partitions
 from ..replication.problems import ProblemKind
 from ..replication.streams.command_sender import Submit
 from ..transactions.marker_writer import TRANSACTIONS_TOPIC
-from .cuts import WAIT_MS, Cuts, RestorePointError, put_checked, put_tails
+from .cuts import Cuts, put_checked, put_tails
 from .holding_back import (
     EarlierRestorePoint,
     delay_ties,
     entries_of,
     held_back_pieces,
     names_in,
-    obstacle,
     queue_followers,
     repeat_held_back,
     topic_of,
@@ -79,17 +76,11 @@ from .inventory import Inventory
 
 logger = logging.getLogger(__name__)
 
-HOLD_MS: Final = 200
-"""The longest time that transactions wait for a cut before they may commit again.
-
-It doubles after each failed cut, up to `_HOLD_MS_MAX`.
-"""
 BEHIND_MS: Final = 30_000
 """A restore point that is this late is reported as a problem."""
 FULL_EVERY_MS: Final = 3_600_000
 IDLE_EVERY_MS: Final = 86_400_000
 """How often an idle cluster makes a restore point, so that `klamm restore --check` can tell it from a dead one."""
-_HOLD_MS_MAX: Final = 1_000
 _FULL_AGAIN_INTERVALS: Final = 6
 _RETRY_MS: Final = 250
 _RETRY_MS_MAX: Final = 4_000
@@ -145,6 +136,7 @@ class RestorePoints:
         self._cuts = cuts
         self._inventory = inventory
         self._links = links
+        self._cut_maker = CutMaker(links, metadata, lambda step: ForwardedRequest(round=step))
         self._partitions = partitions
         self._clock = partitions.clock
         self._metadata = metadata
@@ -157,7 +149,6 @@ class RestorePoints:
         self._abandoned: set[int] = set()  # the numbers that this broker has claimed for attempts that then failed
         # No full restore point is due before this monotonic time. It is set after full ones have failed.
         self._full_from_ms = 0
-        self._hold_ms = HOLD_MS
         # When the bucket last had everything, or else when this broker took over the restore points.
         self._current_since_ms = self._clock.monotonic_ms()
         self._error = ""
@@ -215,7 +206,7 @@ class RestorePoints:
         if (maker := _maker(self._metadata.image)) is None:
             raise RestorePointError("no broker is active")
         request = RoundRequest(step=RoundRequest.BACK_UP, round=self._metadata.image.end_offset)
-        await self._ask(maker, request, timeout_ms)
+        await self._cut_maker.ask(maker, request, timeout_ms)
 
     async def handle(self, request: ForwardedRequest, _: object) -> ForwardedResponse:
         if request.round.step != RoundRequest.BACK_UP:
@@ -343,18 +334,17 @@ class RestorePoints:
 
     async def _make(self, image: MetadataImage) -> tuple[int, str]:
         """Makes a restore point if one is needed. Returns the wall time of the bucket's state, and any damage in it."""
-        leaders = _leaders(image)
+        leaders = leaders_of(image)
         now_ms = self._clock.wall_ms()
         last = self.last if image.restore_point_number == self._claimed else None
         is_full = last is None or self._is_full_due(last, now_ms)
-        hold_ms = int(self._hold_ms * self._partitions.timeout_factor)
-        request = RoundRequest(cut_id=int.from_bytes(os.urandom(8)), round=image.end_offset, hold_ms=hold_ms)
+        request = self._cut_maker.new_request(image)
         # An obstacle is a partition that cannot be backed up now. Most are gone after a moment, and a second attempt is
         # cheaper than holding the partition back.
         request.may_hold_back = bool(self._error or self._held_back)
-        obstacles = list(_leaderless(image))
+        obstacles = list(leaderless(image))
         _check_obstacles(obstacles, request)
-        prepared = await self._ask_all(leaders, request, RoundRequest.PREPARE)
+        prepared = await self._cut_maker.ask_all(leaders, request, RoundRequest.PREPARE)
         damage = next((response.damage for response in prepared if response.damage), "")
         self._note_damage(damage)
         obstacles += [tied for response in prepared for tied in response.obstacles]
@@ -370,9 +360,9 @@ class RestorePoints:
         ):
             return now_ms, damage
 
-        now_ms = await self._cut(leaders, request)
+        now_ms = await self._cut_maker.take(leaders, request, self._clock)
         await self._claim(image)
-        obstacles += _changed(image, self._metadata.image)
+        obstacles += changed(image, self._metadata.image)
         _check_obstacles(obstacles, request)
 
         before = None if last is None or is_full else last.state
@@ -400,17 +390,6 @@ class RestorePoints:
         is_recent = 0 <= now_ms - last.full_ms < interval_ms
         return not is_recent and self._clock.monotonic_ms() >= self._full_from_ms
 
-    async def _cut(self, leaders: Iterable[BrokerId], request: RoundRequest) -> int:
-        """Takes one cut across all leaders, and returns its wall time."""
-        self._hold_ms = min(2 * self._hold_ms, _HOLD_MS_MAX)
-        await self._ask_all(leaders, request, RoundRequest.HOLD)
-        now_ms = self._clock.wall_ms()
-        await self._ask_all(leaders, request, RoundRequest.TAKE_STARTS)
-        await self._ask_all(leaders, request, RoundRequest.TAKE_ENDS)
-        await self._ask_all(leaders, request, RoundRequest.RELEASE)
-        self._hold_ms = HOLD_MS
-        return now_ms
-
     async def _claim(self, image: MetadataImage) -> None:
         """Claims the restore point's number. Returns once this broker's metadata are newer than the cut."""
         claim = ClaimRoundCommand(
@@ -425,7 +404,7 @@ class RestorePoints:
         if image.restore_point_number != self._claimed:
             self.last = None
         self._claimed = image.end_offset
-        if not await self._metadata.wait_for(response.metadata_end_offset, self._step_ms):
+        if not await self._metadata.wait_for(response.metadata_end_offset, self._cut_maker.step_ms):
             raise RestorePointError("the metadata are behind")
 
     async def _delete_abandoned_tails(self) -> None:
@@ -517,7 +496,7 @@ class RestorePoints:
     ) -> list[RoundResponse]:
         """Sends the request to each leader, with a task for each of its partitions that `is_wanted` selects."""
         entries = entries_of(before)
-        requests = {broker_id: deepcopy(request) for broker_id in _leaders(image)}
+        requests = {broker_id: deepcopy(request) for broker_id in leaders_of(image)}
         time_slice = TimeSlice()
         for topic, partition in image.partitions():
             name = f"{topic.name}-{partition.partition}"
@@ -536,7 +515,7 @@ class RestorePoints:
                 is_tiered=record.is_tiered,
             )
             await time_slice.pause()
-        return await self._ask_each(requests, _PUT_MS_MAX)
+        return await self._cut_maker.ask_each(requests, _PUT_MS_MAX)
 
     async def _put(self, name: RestorePointName, state: Round, image: MetadataImage) -> None:
         whole = Round()
@@ -548,73 +527,9 @@ class RestorePoints:
             await time_slice.pause()
         await put_checked(self._bucket, name.key, await asyncio.to_thread(encode, whole))
 
-    # --- the other brokers -----------------------------------------------------------------------------------
-
-    @property
-    def _step_ms(self) -> int:
-        return int(3 * WAIT_MS * self._partitions.timeout_factor)
-
-    async def _ask_all(
-        self, brokers: Iterable[BrokerId], request: RoundRequest, step: RoundRequest.Step.ValueType
-    ) -> list[RoundResponse]:
-        request.step = step
-        return await self._ask_each(dict.fromkeys(brokers, request), self._step_ms)
-
-    async def _ask_each(self, requests: Mapping[BrokerId, RoundRequest], timeout_ms: int) -> list[RoundResponse]:
-        """Sends each broker its request, and returns all responses.
-
-        It stops waiting and raises an error as soon as one of the brokers is fenced. That broker may be paused for a
-        long time, and others lead its partitions by then.
-        """
-        tasks = [start_awaited(self._ask(broker_id, request, timeout_ms)) for broker_id, request in requests.items()]
-        for task in tasks:
-            task.add_done_callback(mark_as_seen)  # an early error is raised only when all brokers have answered
-        try:
-            while tasks:
-                _, pending = await asyncio.wait(tasks, timeout=1)
-                if not pending:
-                    break
-                for broker_id in requests:
-                    broker = self._metadata.image.brokers.get(broker_id)
-                    if broker is None or broker.fenced:
-                        raise RestorePointError(f"broker {broker_id} was fenced")
-            return [task.result() for task in tasks]
-        finally:
-            await end_tasks(*tasks)
-
-    async def _ask(self, broker_id: BrokerId, request: RoundRequest, timeout_ms: int) -> RoundResponse:
-        try:
-            response = await ask(self._links.to(broker_id), ForwardedRequest(round=request), timeout_ms)
-        except KafkaError as error:
-            raise RestorePointError(f"broker {broker_id}: {error}") from error
-        return response.round
-
 
 def _maker(image: MetadataImage) -> BrokerId | None:
     return min(filter(image.is_active, image.brokers), default=None)
-
-
-def _leaders(image: MetadataImage) -> list[BrokerId]:
-    return sorted({partition.leader for _, partition in image.partitions() if partition.leader is not None})
-
-
-def _leaderless(image: MetadataImage) -> Iterator[TiedPartitions]:
-    for topic, partition in image.partitions():
-        if partition.leader is None:
-            yield obstacle(f"{topic.name}-{partition.partition}", "has no leader")
-
-
-def _changed(image: MetadataImage, newer: MetadataImage) -> list[TiedPartitions]:
-    """Returns the partitions whose ends may not have come from their real leaders."""
-    names = {name for name, _, _ in _epochs(image) ^ _epochs(newer)}
-    return [obstacle(name, "was created, deleted or given a new leader during the backup") for name in sorted(names)]
-
-
-def _epochs(image: MetadataImage) -> set[tuple[str, object, int]]:
-    return {
-        (f"{topic.name}-{partition.partition}", partition.topic_id, partition.leader_epoch)
-        for topic, partition in image.partitions()
-    }
 
 
 def _check_obstacles(obstacles: Iterable[TiedPartitions], request: RoundRequest) -> None:

@@ -42,8 +42,8 @@ class TransactionSubsystem:
         self._forwarding = service
         self._network = network
         # The forwarder's streams may be busy with large records, and a marker or a verification must not wait for them.
-        self._links = Links(broker_id, image, service, network)
-        self._peers = GrpcPeers(self._links)
+        self.links = Links(broker_id, image, service, network)
+        self._peers = GrpcPeers(self.links)
         # The verifier is created first, because the replicas need it and the other components need the replicas.
         self.verifier = VerificationClient(
             broker_id=broker_id, coordinator=self._verify_partitions, peers=self._peers, image=image, clock=clock
@@ -92,4 +92,4 @@ class TransactionSubsystem:
 
     async def close(self) -> None:
         """Closes the connections to other brokers, once nobody appends any more."""
-        await self._links.close()
+        await self.links.close()

@@ -8,7 +8,7 @@ call is sent to another one. If the cluster refuses a request, the call raises t
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection, Coroutine, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Coroutine, Iterable, Iterator, Mapping, Sequence
 from functools import wraps
 from types import TracebackType
 from typing import Any, Concatenate, Final, ParamSpec, Self, TypeVar, Unpack
@@ -66,6 +66,8 @@ _READS: Final = frozenset(
     {"GetMetadata", "DescribeCluster", "DescribeConfigs", "ListConfigResources", "ListPartitionReassignments"}
 )
 _READ_ATTEMPT_MS: Final = 3000
+_CONFIG_RESOURCES_PER_REQUEST: Final = 200
+"""Each setting comes with its documentation, so the response for thousands of topics would be too large."""
 _CALL_MARGIN_MS: Final = 2000
 """Added to the timeout that the broker gets, so that its response, which has more details, arrives before the client
 gives up.
@@ -261,15 +263,15 @@ class AsyncAdmin(
     ) -> dict[ConfigResource, list[ConfigEntry]]:
         """Returns the settings and where each value comes from. Passwords and keys have no value.
 
-        :param config_resources: the topics, brokers or groups. If one has `configs`, only those keys are described.
+        :param config_resources: any number of topics, brokers or groups. If one has `configs`, only those keys are
+            described.
         :return: a list of settings for each of these resources
         :raises KafkaError: the topic or broker does not exist
         """
         wanted = list(config_resources)
         configs: dict[ConfigResource, Any] = {}
         # Each broker describes only itself. Any of them describes everything else.
-        for broker_id in dict.fromkeys(map(_broker_of, wanted)):
-            resources = [resource for resource in wanted if _broker_of(resource) == broker_id]
+        for broker_id, resources in _config_requests(wanted):
             request = pb.DescribeConfigsRequest(
                 resources=[
                     pb.ConfigResource(
@@ -623,6 +625,14 @@ def _broker_of(resource: ConfigResource) -> int | None:
     """Returns the broker that a resource stands for; None for others, and for the defaults of all brokers."""
     is_of_broker = resource.resource_type in (ConfigResourceType.BROKER, ConfigResourceType.BROKER_LOGGER)
     return int(resource.name) if is_of_broker and resource.name.isdecimal() else None
+
+
+def _config_requests(wanted: list[ConfigResource]) -> Iterator[tuple[int | None, list[ConfigResource]]]:
+    """Splits the resources to describe into requests, each with the broker that must answer it."""
+    for broker_id in dict.fromkeys(map(_broker_of, wanted)):
+        resources = [resource for resource in wanted if _broker_of(resource) == broker_id]
+        for start in range(0, len(resources), _CONFIG_RESOURCES_PER_REQUEST):
+            yield broker_id, resources[start : start + _CONFIG_RESOURCES_PER_REQUEST]
 
 
 def _broker_to_ask(resource: ConfigResource) -> int | None:

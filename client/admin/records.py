@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable, Mapping
-from typing import Final
+from typing import Final, Literal
 
 from ...proto.broker_pb2 import (
     AppendCopyRequest,
@@ -209,13 +209,24 @@ async def removal_marks(admin: AsyncRecordAdmin, partitions: Iterable[TopicParti
 
     :raises KafkaTimeoutError: a partition has no leader, or does not exist
     """
+    return await _marks(admin, partitions, "removed_below")
+
+
+async def compaction_marks(admin: AsyncRecordAdmin, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
+    """Like `removal_marks`, but returns the offset from which no record has replaced an older one of its key yet."""
+    return await _marks(admin, partitions, "cleaned_by")
+
+
+async def _marks(
+    admin: AsyncRecordAdmin, partitions: Iterable[TopicPartition], field: Literal["removed_below", "cleaned_by"]
+) -> dict[TopicPartition, int]:
     cluster = admin._client()
     wanted = dict.fromkeys(partitions, _EARLIEST)
     marks: dict[TopicPartition, int] = {}
 
     def take(partition: TopicPartition, response: PartitionListOffsetsResponse) -> None:
-        if response.HasField("removed_below"):
-            marks[partition] = response.removed_below
+        if response.HasField(field):
+            marks[partition] = getattr(response, field)
 
     if wanted:
         await cluster.refresh({partition.topic for partition in wanted})

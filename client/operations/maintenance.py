@@ -18,7 +18,6 @@ if TYPE_CHECKING:
     from ..admin import Admin
 
 _MIN_INSYNC_REPLICAS: Final = "min.insync.replicas"
-_TOPICS_PER_REQUEST: Final = 1_000
 _DAMAGE: Final = frozenset({"damaged", "unrepairable"})
 
 
@@ -52,16 +51,10 @@ def reasons_not_to_stop(admin: Admin, broker_id: int) -> list[str]:
 
 
 def _min_insync_replicas(admin: Admin, topics: Iterable[str]) -> dict[str, int]:
-    names = sorted(topics)
-    minimums = {}
-    for first in range(0, len(names), _TOPICS_PER_REQUEST):
-        some = [
-            ConfigResource(ConfigResourceType.TOPIC, name, {_MIN_INSYNC_REPLICAS: None})
-            for name in names[first : first + _TOPICS_PER_REQUEST]
-        ]
-        for resource, entries in admin.describe_configs(some).items():
-            minimums[resource.name] = int(entries[0].value)
-    return minimums
+    resources = [
+        ConfigResource(ConfigResourceType.TOPIC, name, {_MIN_INSYNC_REPLICAS: None}) for name in sorted(topics)
+    ]
+    return {resource.name: int(entries[0].value) for resource, entries in admin.describe_configs(resources).items()}
 
 
 def _lost_majority(quorum: QuorumInfo | None, broker: int) -> Iterator[str]:

@@ -18,9 +18,16 @@ from typing import Any, Final, NamedTuple
 
 from ....proto.access_control import AccessControlEntry, Operation, PatternType, Permission, ResourceType
 from ....proto.errors import KafkaConfigurationError, KafkaError
-from ....proto.identifiers import NONE_ID
+from ....proto.identifiers import NONE_ID, TopicPartition
 from ....proto.operating_system import lock_file
-from ....proto.records.batch import HEADER_SIZE, OFFSET_DELTA_MAX, check_batch, parse_header, set_offset_and_epoch
+from ....proto.records.batch import (
+    HEADER_SIZE,
+    OFFSET_DELTA_MAX,
+    batches,
+    check_batch,
+    parse_header,
+    set_offset_and_epoch,
+)
 from ....proto.records.codec import (
     DecodedRecord,
     build_batch,
@@ -36,8 +43,10 @@ from .json_shape import check_shape
 from .scan import DamagedPart, IntactBatch, belongs_to, scan_file
 from .share_groups import ShareRow, snapshot_of
 
-VERSION: Final = 11
-"""The format of a backup. A directory with any other is refused."""
+VERSION: Final = 12
+"""The format of a backup."""
+_READABLE_VERSIONS: Final = (11, VERSION)
+"""Version 11 only lacks fields that have defaults. A directory with any other version is refused."""
 LIFETIME_SETTINGS: Final = ("cleanup.policy", "retention.bytes", "retention.ms")
 """They decide which records a topic keeps."""
 MANIFEST: Final = "cluster.json"
@@ -86,13 +95,13 @@ class ArchivedTopic:
     sizes_bytes: Sequence[int] = ()
     """The size of each partition's files after that backup. Less means that some were lost or truncated."""
     start_offsets: Sequence[int] = ()
-    """By partition: where the log began at that backup. Earlier ones may have copied older records."""
+    """By partition: where the log began at its last backup. Earlier ones may have copied older records."""
     end_offsets: Sequence[int] = ()
-    """By partition: how far that backup has read, also where it found no record."""
+    """By partition: how far the last complete backup has read, also where it found no record."""
     lifetime: Mapping[str, str] = field(default_factory=dict)
     """The values of `LIFETIME_SETTINGS` that applied, wherever they were set."""
     has_old_offsets: bool = False
-    """True if its last backup could not read the offsets of groups, so they are from an earlier one, or missing."""
+    """True if its last backup has not saved the offsets of groups, so they are from an earlier one, or missing."""
     may_lack_deletions: bool = False
     """True if compaction may have removed a tombstone before it was copied."""
     file_ends: Mapping[str, Mapping[str, int]] = field(default_factory=dict)
@@ -101,6 +110,12 @@ class ArchivedTopic:
     """The offsets of damaged files that the cluster no longer had when the files were repaired."""
     stamp: int = 0
     """31 bits that tell its files from those of other topics."""
+    open_from: Mapping[str, int] = field(default_factory=dict)
+    """By partition: the offset from which the files lack the transactions that were still open. The next backup adds
+    those that have committed.
+    """
+    is_deleted: bool = False
+    """True if a backup has seen that the cluster no longer has it."""
 
     def owner_id(self, partition: int) -> int:
         """Returns the id that a partition's batches carry in the producer id field, where their checksum covers it."""
@@ -304,14 +319,17 @@ class Archive:
             [*topic.lost, *(damage for damage in damaged if damage not in topic.lost)], key=lambda damage: damage[:3]
         )
 
-    def offsets(self, topic: ArchivedTopic, partition: int) -> range:
+    def offsets(self, topic: ArchivedTopic, partition: int, *, with_deleted: bool = True) -> range:
         """Returns the start and the end of a partition's log after a restore.
 
-        Not every offset between them has a record.
+        Not every offset between them has a record. Without `with_deleted`, it has the start that the last backup saw.
         """
         files = self.partition_of(topic, partition)
         start, end = (next(iter(offsets[partition:]), 0) for offsets in (topic.start_offsets, topic.end_offsets))
-        return range(min([start, *(int(path.stem) for path in files.files())]), max(end, files.end_offset() or 0))
+        end = max(start, end, files.end_offset() or 0)
+        if with_deleted:
+            start = min([start, *(int(path.stem) for path in files.files())])
+        return range(start, end)
 
     def drop_files(self, topic: ArchivedTopic, below: int, save: Callable[[ArchivedTopic], None]) -> None:
         """Deletes the files of a ladder that begin below this offset, after `save` has taken them off the manifest."""
@@ -329,7 +347,7 @@ class Archive:
 
 class ArchivedPartition:
     """The records of one partition, in files that are named after their first offset. A finished file changes only
-    when it is repaired.
+    when it is repaired, or gets the records of a transaction that has committed since.
     """
 
     def __init__(self, folder: Path, file_ends: Mapping[str, int] | None = None, owner_id: int = NONE_ID) -> None:
@@ -361,9 +379,13 @@ class ArchivedPartition:
                 return not belongs_to(first, self._owner_id)
         return False
 
-    def size_bytes(self) -> int:
-        """Returns the size of the finished files, which are compressed."""
-        return sum(path.stat().st_size for path in self.files())
+    def size_bytes(self, since: int = 0) -> int:
+        """Returns the size of the finished files, which are compressed, without those that begin before `since`."""
+        return sum(path.stat().st_size for path in self.files() if int(path.stem) >= since)
+
+    def path_at(self, offset: int) -> Path:
+        """Returns the path of a file that begins at this offset."""
+        return self._folder / f"{offset:020d}.log"
 
     def scan(
         self, *, backwards: bool = False, known: bool = True
@@ -418,6 +440,14 @@ class ArchivedPartition:
     def records(self, since: int = 0) -> Iterator[DecodedRecord]:
         """Yields the intact records, in order, from this offset on."""
         return chain.from_iterable(self.batches(since))
+
+    def records_in(self, path: Path, partition: TopicPartition) -> Iterator[ConsumerRecord]:
+        """Yields the records of one file, which must be intact, in the form that `add` takes."""
+        self._check_plain(path)
+        data = path.read_bytes()
+        for position, header in batches(data):
+            for record in _records_of(data, IntactBatch(position, header)):
+                yield consumer_record(partition, header.partition_leader_epoch, record)
 
     # --- writing ---
 
@@ -485,7 +515,7 @@ class ArchivedPartition:
             self._check_plain(self._folder)
             for folder in (*reversed(self._folder.parents), self._folder):
                 folder.mkdir(mode=0o700, exist_ok=True)
-            self._path = self._replaced or self._folder / f"{base_offset:020d}.log"
+            self._path = self._replaced or self.path_at(base_offset)
             self._file = os.fdopen(_create_private(self._unfinished), "wb")
         self._file.write(batch)
         if self._file.tell() >= _FILE_BYTES and self._replaced is None:
@@ -512,6 +542,24 @@ class ArchivedPartition:
             self._file = self._builder = None
 
 
+def consumer_record(partition: TopicPartition, leader_epoch: int, record: DecodedRecord) -> ConsumerRecord:
+    """Returns a decoded record as a consumer would, with the fields that a backup keeps."""
+    return ConsumerRecord(
+        *partition,
+        leader_epoch,
+        record.offset,
+        record.timestamp,
+        record.timestamp_type,
+        record.key,
+        record.value,
+        record.headers,
+        None,
+        NONE_ID,
+        NONE_ID,
+        NONE_ID,
+    )
+
+
 def _read_manifest(path: Path) -> tuple[Manifest | None, bool]:
     """Returns None if there is no file, and whether its checksum is right.
 
@@ -522,7 +570,7 @@ def _read_manifest(path: Path) -> tuple[Manifest | None, bool]:
         check_shape(content, dict[str, Any], "the file")
         checksum = content.pop("checksum", None)
         is_intact = checksum == _checksum(content)
-        if content.pop("version") != VERSION:
+        if content.pop("version") not in _READABLE_VERSIONS:
             raise KafkaConfigurationError(
                 f"{path} was written by another version of Klamm. Restore it with that version, and make new backups "
                 "in another directory"

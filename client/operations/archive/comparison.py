@@ -16,6 +16,7 @@ from ...async_consumer import AsyncConsumer
 from ...consume.consumer_base import is_receiving
 from ...structs import TopicInfo
 from .archive import Archive, ArchivedTopic, Manifest
+from .cut import Logs
 
 SILENT_S_MAX: Final = 30
 """After this time without a record, a backup goes on with the next topic. New leaders are elected sooner."""
@@ -23,12 +24,17 @@ _POLL_MS: Final = 100
 
 
 async def compare(
-    archive: Archive, before: Manifest | None, consumer: AsyncConsumer, topics: list[TopicInfo]
+    archive: Archive,
+    before: Manifest | None,
+    consumer: AsyncConsumer,
+    topics: list[TopicInfo],
+    logs: Mapping[str, Logs],
 ) -> tuple[set[str], dict[str, KafkaError]]:
     """Returns the ids of the topics that no longer have what was copied of them last, and why others cannot be
     compared.
 
-    The consumer must have `auto_offset_reset="none"`.
+    The consumer must have `auto_offset_reset="none"`. It must read uncommitted, because the last record of a backup can
+    follow a transaction that is still open.
     """
     archived = {} if before is None else {topic.topic_id: topic for topic in before.topics}
     cut_back = set()
@@ -36,29 +42,26 @@ async def compare(
     for topic in topics:
         known = archived.get(str(topic.topic_id))
         try:
-            if known is not None and await _was_cut_back(archive, known, consumer, topic):
+            if known is not None and await _was_cut_back(archive, known, consumer, logs[topic.name]):
                 cut_back.add(str(topic.topic_id))
         except KafkaError as error:
             unchecked[topic.name] = error
     return cut_back, unchecked
 
 
-async def _was_cut_back(archive: Archive, known: ArchivedTopic, consumer: AsyncConsumer, topic: TopicInfo) -> bool:
+async def _was_cut_back(archive: Archive, known: ArchivedTopic, consumer: AsyncConsumer, logs: Logs) -> bool:
     """Compares the last record of each partition. Where there is none to compare, its leader epoch decides: compaction
-    may have removed it, or the new history has a marker or an aborted record in its place."""
+    may have removed it, or the new history has a marker in its place."""
     lasts = {
-        TopicPartition(topic.name, info.partition): last
-        for info in topic.partitions
-        if info.leader is not None and (last := archive.partition_of(known, info.partition).last_record()) is not None
+        partition: last
+        for partition in logs
+        if (last := archive.partition_of(known, partition.partition).last_record()) is not None
     }
     if not lasts:
         return False
-    partitions = list(lasts)
-    starts = await consumer.beginning_offsets(partitions)
-    ends = await consumer.end_offsets(partitions)
-    if any(ends[partition] <= last.offset for partition, (last, _) in lasts.items()):
+    if any(logs[partition].end <= last.offset for partition, (last, _) in lasts.items()):
         return True
-    offsets = {partition: last.offset for partition, (last, _) in lasts.items() if starts[partition] <= last.offset}
+    offsets = {partition: last.offset for partition, (last, _) in lasts.items() if logs[partition].start <= last.offset}
     records = await _records_at(consumer, offsets)
     if any(content_of(record) != content_of(lasts[partition][0]) for partition, record in records.items()):
         return True
@@ -68,7 +71,7 @@ async def _was_cut_back(archive: Archive, known: ArchivedTopic, consumer: AsyncC
 
 
 async def _records_at(consumer: AsyncConsumer, offsets: Mapping[TopicPartition, int]) -> dict[TopicPartition, Any]:
-    """Leaves out the partitions that have no committed record at their offset."""
+    """Leaves out the partitions that have no record at their offset."""
     consumer.assign(list(offsets))
     for partition, offset in offsets.items():
         consumer.seek(partition, offset)

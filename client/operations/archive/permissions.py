@@ -14,6 +14,19 @@ from .archive import Archive, Manifest
 from .restored import Restored
 
 
+async def checks_acls(admin: AsyncAdmin) -> bool:
+    """Returns True if the cluster has an authorizer."""
+    try:
+        await admin.describe_acls()
+    except ClusterAuthorizationFailedError:
+        return True
+    except KafkaError as error:
+        if error.error_code is not ErrorCode.SECURITY_DISABLED:
+            raise
+        return False
+    return True
+
+
 async def restore_permissions(admin: AsyncAdmin, archive: Archive, manifest: Manifest, restored: Restored) -> None:
     """Brings back users and ACLs. ACLs are last: with them, the cluster no longer counts as empty."""
     await _restore_users(admin, manifest, _credentials(archive, restored), restored)

@@ -6,9 +6,9 @@ from collections.abc import AsyncIterator, Callable
 from dataclasses import replace
 
 from ....proto.identifiers import TopicPartition
-from ...async_consumer import AsyncConsumer
-from ...structs import ConsumerRecord, TopicInfo
+from ...structs import ConsumerRecord
 from .archive import Archive, ArchivedTopic, Damage
+from .cut import Logs
 from .scan import IntactBatch
 
 Read = Callable[[TopicPartition, int, int], AsyncIterator[ConsumerRecord]]
@@ -21,12 +21,11 @@ Read = Callable[[TopicPartition, int, int], AsyncIterator[ConsumerRecord]]
 async def repair(
     archive: Archive,
     known: ArchivedTopic,
-    topic: TopicInfo,
-    consumer: AsyncConsumer,
+    logs: Logs,
     read: Read,
     save: Callable[[ArchivedTopic], None],
 ) -> tuple[list[Damage], list[Damage]]:
-    """Replaces each damaged file of the partitions that have a leader. Returns what is repaired, and what is lost.
+    """Replaces each damaged file of the partitions in `logs`. Returns what is repaired, and what is lost.
 
     `save` writes the topic to the manifest. A loss is saved before its file is replaced: afterwards nothing else would
     show it. Such a file is kept under another name, in case someone can recover more from it.
@@ -35,14 +34,12 @@ async def repair(
     """
     repaired: list[Damage] = []
     lost: list[Damage] = []
-    for number in (info.partition for info in topic.partitions if info.leader is not None):
-        partition = TopicPartition(topic.name, number)
+    for partition, log in logs.items():
+        number = partition.partition
         files = archive.partition_of(known, number)
         for path, data, parts in files.scan():
             if all(isinstance(part, IntactBatch) for part in parts):
                 continue
-            log_start = (await consumer.beginning_offsets([partition]))[partition]
-            log_end = (await consumer.end_offsets([partition]))[partition]
             lost_here = []
             has_gaps = False
             with files.replacing(path) as writer:
@@ -51,9 +48,9 @@ async def repair(
                         writer.add_batch(data[part.position : part.position + part.header.size_bytes])
                         continue
                     first = part.first_offset
-                    end = max(first, log_end) if part.end_offset is None else part.end_offset
-                    begin = min(max(first, log_start), end)
-                    until = max(begin, min(end, log_end))
+                    end = max(first, log.end) if part.end_offset is None else part.end_offset
+                    begin = min(max(first, log.start), end)
+                    until = max(begin, min(end, log.end))
                     count = 0
                     if begin < until:
                         async for record in read(partition, begin, until):

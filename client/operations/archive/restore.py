@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import replace
+from datetime import datetime
 from pathlib import Path
 from typing import Any, Final
 
@@ -20,6 +21,7 @@ from .archive import Archive, ArchivedTopic, Manifest
 from .backup import READING
 from .former_queues import expiring_dead_letter_topics, unmarked_job_topics
 from .permissions import note_missing_permissions, restore_permissions, restore_quotas
+from .refusals import early_clock, lost_acls, lost_replicas
 from .restore_target import examine_target
 from .restored import Restored
 from .saved_topic import SavedTopic
@@ -38,6 +40,10 @@ async def restore(
     keep_records: bool = False,
     with_permissions: bool = False,
     with_schemas: bool = True,
+    with_deleted: bool = False,
+    without_acls: bool = False,
+    fewer_replicas: bool = False,
+    use_backup_time: bool = False,
     **settings: Any,
 ) -> Restored:
     """Brings back these topics, or all, and everything else of the backup. `settings` are those of the client.
@@ -55,8 +61,13 @@ async def restore(
 
     If `with_schemas` is set, the topic of the schema registry comes back too, before the others.
 
-    :raises KafkaConfigurationError: there is no backup, a topic has other records already, or a group whose offsets
-        would be changed has members; nothing was changed, unless the topic got those records during the restore
+    Without `topics` and `with_deleted`, topics and records that the last backup saw as deleted are left out, and
+    `Restored.deleted` names them. `without_acls`, `fewer_replicas` and `use_backup_time` each accept one of the reasons
+    in `refusals.py`.
+
+    :raises KafkaConfigurationError: there is no backup, one of those reasons applies, a topic has other records
+        already, or a group whose offsets would be changed has members; nothing was changed, unless the topic got those
+        records during the restore
     """
     archive = Archive(folder)
     manifest = archive.read()
@@ -67,12 +78,25 @@ async def restore(
         raise KafkaConfigurationError(f"the backup in {folder} has no topic {', '.join(sorted(missing))}")
     if alone := [topic.name for topic in manifest.topics if topic.name in topics and BINDING in topic.settings]:
         raise KafkaConfigurationError(f"{alone[0]} has delayed records, which come back with their topic; name that")
+    with_deleted = with_deleted or bool(topics)
+    deleted = [] if with_deleted else _deleted_topics(manifest)
+    manifest = replace(manifest, topics=[topic for topic in manifest.topics if with_deleted or not topic.is_deleted])
+    not_before_ms = round(datetime.fromisoformat(manifest.time).timestamp() * 1000) if use_backup_time else 0
     reading: dict[str, Any] = {"client_id": "klamm-restore", **settings, **READING}
     async with AsyncAdmin(**settings) as admin, AsyncConsumer(**reading) as consumer:
         there = {topic.name: topic for topic in await admin.describe_topics()}
         names = _with_dead_letter_topics(manifest, topics, there)
         chosen = _chosen(manifest, names, with_schemas)
-        saved_topics = {topic.name: SavedTopic(archive, topic) for topic in chosen}
+        cluster = await admin.describe_cluster()
+        brokers = len({broker.node_id for broker in cluster.brokers})
+        reasons = [] if without_acls else await lost_acls(admin, manifest)
+        reasons += (
+            () if fewer_replicas else lost_replicas((topic for topic in chosen if topic.name not in there), brokers)
+        )
+        reasons += () if use_backup_time else early_clock(manifest)
+        if reasons:
+            raise KafkaConfigurationError("\n  ".join(("nothing was restored:", *reasons)))
+        saved_topics = {topic.name: SavedTopic(archive, topic, with_deleted=with_deleted) for topic in chosen}
         parts = {}
         for name, saved in saved_topics.items():
             state = await examine_target(saved, there.get(name), admin, consumer)
@@ -90,12 +114,11 @@ async def restore(
             may_lack_deletions=[topic.name for topic in chosen if topic.may_lack_deletions],
             left_out=[loss.describe(topic.name) for topic, losses in damage for loss in losses],
             manifest_damage=archive.manifest_damage,
+            deleted=[*deleted, *_deleted_records(saved_topics[name] for name in sorted(missing))],
         )
         differing = await _differing_settings(admin, manifest)
         is_empty = not topics and not await _may_have_topics(admin, await _in_use(consumer, there))
-        cluster = await admin.describe_cluster()
         is_elsewhere = cluster.cluster_id != manifest.cluster_id
-        brokers = len({b.node_id for b in cluster.brokers})
         if with_permissions or (is_empty and is_elsewhere):  # first, so that no record is there without its ACLs
             await restore_permissions(admin, archive, manifest, restored)
         elif not topics:
@@ -123,7 +146,7 @@ async def restore(
                 if topic.name in unmarked:
                     await mark_job_topic(admin, topic.name, restored)
                 if topic.name not in with_jobs:
-                    await parts[topic.name].finish()
+                    await parts[topic.name].finish(not_before_ms)
             if topic.name in missing or parts[topic.name].was_finished:
                 restored.ends[topic.name] = saved_topics[topic.name].ends
             if await parts[topic.name].loses_records():
@@ -136,7 +159,7 @@ async def restore(
         # After the settings: without its dead-letter topic, a group would drop the records that wait for it.
         await restore_share_groups(admin, manifest.share_groups, logs, missing, restored)
         for name in with_jobs:
-            await parts[name].finish()
+            await parts[name].finish(not_before_ms)
         await _restore_groups(admin, manifest, logs, missing, restored)
         for name, ladder in ladders.items():  # after the groups, because due records arrive at once
             count = await parts[name].send_delayed(archive.partition_of(ladder, 0), settings)
@@ -145,6 +168,24 @@ async def restore(
         if with_permissions or (is_elsewhere and not topics):  # last, because they would slow the restore down
             await restore_quotas(admin, manifest, restored, replaces=with_permissions)
         return restored
+
+
+def _deleted_topics(manifest: Manifest) -> list[str]:
+    """Describes the topics that a backup has seen as deleted. A ladder goes without saying if its topic does."""
+    kept_ids = {topic.topic_id for topic in manifest.topics if not topic.is_deleted}
+    return [
+        f"the topic {topic.name}"
+        for topic in manifest.topics
+        if topic.is_deleted and (BINDING not in topic.settings or topic.settings[BINDING] in kept_ids)
+    ]
+
+
+def _deleted_records(topics: Iterable[SavedTopic]) -> list[str]:
+    return [
+        f"the records of {partition} before offset {start}"
+        for saved in topics
+        for partition, start in saved.deleted.items()
+    ]
 
 
 def _with_dead_letter_topics(manifest: Manifest, names: Collection[str], there: Mapping[str, TopicInfo]) -> set[str]:

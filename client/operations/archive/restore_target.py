@@ -21,8 +21,9 @@ from ....proto.identifiers import TopicPartition
 from ...admin import AsyncAdmin
 from ...async_consumer import AsyncConsumer
 from ...structs import LATEST, SCHEMAS_TOPIC, TopicInfo
-from .backup import Copied, read_range
 from .comparison import content_of
+from .copied import Copied
+from .reader import read_range
 from .saved_topic import SavedTopic
 from .settings import read_topic_settings
 

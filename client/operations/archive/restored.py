@@ -14,14 +14,15 @@ class Restored:
     ends: dict[str, tuple[int, ...]] = field(default_factory=dict)  # of each topic that this or an earlier run filled
     groups: int = 0
     acls: int = 0
-    acls_left_out: int = 0  # because the cluster has no authorizer
+    acls_left_out: int = 0  # because the cluster has no authorizer, and the user has accepted that
     quotas: int = 0
     passwords: int = 0  # of how many users
     permissions_back: list[str] = field(default_factory=list)  # the ACLs and users that the cluster has got, in words
     permissions_left_out: list[str] = field(default_factory=list)  # those that it lacks, and that were not asked for
     users: list[str] = field(default_factory=list)  # who needs a new password
     incomplete: list[str] = field(default_factory=list)  # topics whose last backup was not finished
-    has_old_offsets: bool = False  # the last backup could not read those of groups
+    has_old_offsets: bool = False  # the last backup has not saved those of groups
+    deleted: list[str] = field(default_factory=list)  # what was left out because the old cluster had deleted it
     lack_files: list[str] = field(default_factory=list)  # topics of which the backup has lost records
     left_out: list[str] = field(default_factory=list)  # what damaged or missing files had: offsets, or passwords
     manifest_damage: str | None = None

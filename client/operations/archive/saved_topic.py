@@ -11,34 +11,54 @@ from ....proto.copies import RESTORE_PREFIX
 from ....proto.identifiers import TopicPartition
 from ....proto.records.batch import OFFSET_DELTA_MAX, set_offset_and_epoch
 from ....proto.records.codec import DecodedRecord, build_batch, compression_number, new_builder
-from .archive import Archive, ArchivedTopic
+from .archive import Archive, ArchivedTopic, Damage
 from .schema_log import is_schema_log, without_lost_races
 
 
 class SavedTopic:
     """The records of a topic in a backup. Creating it reads all its files, to find their damage."""
 
-    def __init__(self, archive: Archive, topic: ArchivedTopic) -> None:
+    def __init__(self, archive: Archive, topic: ArchivedTopic, *, with_deleted: bool = True) -> None:
+        """Reads the topic. Without `with_deleted`, it lacks the records that its last backup saw as deleted."""
         partitions = [TopicPartition(topic.name, number) for number in range(topic.partitions)]
         self._topic = topic
+        self._with_deleted = with_deleted
         self.name: Final = topic.name
         self.topic_id: Final = topic.topic_id
         self.settings: Final = topic.settings
         self.has_schemas: Final = is_schema_log(archive, topic)
         self.files: Final = {partition: archive.partition_of(topic, partition.partition) for partition in partitions}
-        self.offsets: Final = {partition: archive.offsets(topic, partition.partition) for partition in partitions}
+        self.offsets: Final = {
+            partition: archive.offsets(topic, partition.partition, with_deleted=with_deleted)
+            for partition in partitions
+        }
         """The start and the end of each partition."""
         self.ends: Final = tuple(offsets.stop for offsets in self.offsets.values())
-        self.damage: Final = archive.damage(topic)
+        self._all_damage = archive.damage(topic)
+        self.damage: Final = [damage for damage in self._all_damage if self._concerns_restore(damage)]
+
+    def _concerns_restore(self, damage: Damage) -> bool:
+        offsets = self.offsets[TopicPartition(self.name, damage.partition)]
+        return self._with_deleted or damage.end_offset is None or damage.end_offset > offsets.start
+
+    @property
+    def deleted(self) -> dict[TopicPartition, int]:
+        """The start of each partition whose older records are in the backup, and are left out."""
+        return {
+            partition: offsets.start
+            for partition, offsets in self.offsets.items()
+            if any(int(path.stem) < offsets.start for path in self.files[partition].files())
+        }
 
     @property
     def source_name(self) -> str:
         """The value of `klamm.copy.of` during the restore, by which a later run recognizes an unfinished topic.
 
-        It stays the same when the backup grows. It changes after a repair, because records that a restore has skipped
-        cannot be added afterwards.
+        It stays the same when the backup grows. It changes after a repair, and when a transaction that was open
+        has ended, because records that a restore has skipped cannot be added afterwards.
         """
-        checksum = zlib.crc32(repr(self.damage).encode(), self._topic.stamp)
+        holes = [*self._all_damage, *sorted(self._topic.open_from.items())]
+        checksum = zlib.crc32(repr(holes).encode(), self._topic.stamp)
         return f"{RESTORE_PREFIX}{self._topic.folder}/{checksum:08x}"
 
     @property
@@ -52,7 +72,7 @@ class SavedTopic:
 
     def chunks(self, partition: TopicPartition, *, since: int) -> Iterator[list[DecodedRecord]]:
         """Yields the records to restore from this offset on, in lists that are never empty."""
-        for stored in self.files[partition].batches(since=since):
+        for stored in self.files[partition].batches(since=max(since, self.offsets[partition].start)):
             records = without_lost_races(stored, self._topic) if self.has_schemas else stored
             if records:
                 yield records
@@ -68,11 +88,11 @@ class SavedTopic:
 
     def is_larger_than(self, size_bytes: int) -> bool:
         """Returns True if the files of any partition have more bytes than this."""
-        return any(files.size_bytes() > size_bytes for files in self.files.values())
+        return any(files.size_bytes(self.offsets[name].start) > size_bytes for name, files in self.files.items())
 
     def begins_before(self, timestamp_ms: float) -> bool:
         """Returns True if the first record of any partition is older than this."""
-        first_records = (next(files.records(), None) for files in self.files.values())
+        first_records = (next(files.records(self.offsets[name].start), None) for name, files in self.files.items())
         return any(record is not None and record.timestamp < timestamp_ms for record in first_records)
 
 

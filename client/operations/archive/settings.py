@@ -13,7 +13,6 @@ from ...structs import ConfigResource, ConfigResourceType
 from .archive import Manifest
 from .restored import Restored
 
-_RESOURCES_A_REQUEST: Final = 500
 _WORDS: Final = {
     ConfigResourceType.GROUP: "group",
     ConfigResourceType.BROKER: "cluster",
@@ -34,17 +33,16 @@ async def read_group_settings(admin: AsyncAdmin) -> dict[str, Mapping[str, str]]
     :raises GroupAuthorizationFailedError: the user may not see those of a group
     """
     resources = await admin.list_config_resources([ConfigResourceType.GROUP])
-    settings: dict[str, dict[str, str]] = {}
-    for start in range(0, len(resources), _RESOURCES_A_REQUEST):
-        described = await admin.describe_configs(resources[start : start + _RESOURCES_A_REQUEST])
-        # Values and authors must come from one response, or a value could get the author of its successor.
-        with_authors = []
-        for resource, entries in described.items():
-            names = [entry.name for entry in entries if entry.source == "GROUP"]
-            keys = dict.fromkeys((*names, *author_keys(names)))
-            with_authors.append(ConfigResource(ConfigResourceType.GROUP, resource.name, keys))
-        for resource, entries in (await admin.describe_configs(with_authors)).items():
-            settings[resource.name] = {entry.name: entry.value for entry in entries if entry.source == "GROUP"}
+    # Values and authors must come from one response, or a value could get the author of its successor.
+    with_authors = []
+    for resource, entries in (await admin.describe_configs(resources)).items():
+        names = [entry.name for entry in entries if entry.source == "GROUP"]
+        keys = dict.fromkeys((*names, *author_keys(names)))
+        with_authors.append(ConfigResource(ConfigResourceType.GROUP, resource.name, keys))
+    settings = {
+        resource.name: {entry.name: entry.value for entry in entries if entry.source == "GROUP"}
+        for resource, entries in (await admin.describe_configs(with_authors)).items()
+    }
     return {name: own for name, own in settings.items() if own}
 
 

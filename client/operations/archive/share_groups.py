@@ -17,8 +17,8 @@ ShareRow = tuple[str, int, int, list[list[int]]]
 """Topic, partition, start offset, and the fields of each `ShareRange`."""
 
 
-async def read_share_group(admin: AsyncAdmin, group_id: str, topics: Collection[str]) -> list[ShareRow]:
-    """Returns what the group has stored of these topics.
+async def read_share_group(admin: AsyncAdmin, group_id: str) -> list[ShareRow]:
+    """Returns what the group has stored.
 
     :raises KafkaError: its coordinator does not answer
     """
@@ -29,7 +29,6 @@ async def read_share_group(admin: AsyncAdmin, group_id: str, topics: Collection[
     return sorted(
         (topic, number, start_offset, [list(map(int, span)) for span in ranges])
         for (topic, number), (start_offset, ranges) in snapshots.items()
-        if topic in topics
     )
 
 

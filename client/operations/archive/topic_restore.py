@@ -75,10 +75,13 @@ class TopicRestore:
         self._target = target
         return count
 
-    async def finish(self) -> None:
-        """Notes whose offsets the topic continues and up to where, and opens it for producers, all in one step."""
+    async def finish(self, not_before_ms: int) -> None:
+        """Notes whose offsets the topic continues and up to where, and opens it for producers, all in one step.
+
+        :param not_before_ms: the earliest time to note. Schema ids continue from it, even if the clock is behind.
+        """
         assert self._target is not None
-        restore = Restore(time.time_ns() // 1_000_000, self._saved.ends)
+        restore = Restore(max(time.time_ns() // 1_000_000, not_before_ms), self._saved.ends)
         restores = with_restore(self._saved.settings.get(RESTORES, ""), restore)
         topic_ids = topic_ids_of_copy(str(self._target.topic_id), self._saved.topic_id, self._saved.settings)
         await self._alter({TOPIC_IDS: topic_ids, RESTORES: restores, COPY_OF: None})

@@ -31,6 +31,7 @@ from klamm.cluster.security.acls import Operation, PatternType, Permission, Reso
 from klamm.proto import broker_pb2 as messages
 from klamm.proto import command_pb2 as commands
 from klamm.proto import share_offsets_pb2 as shares
+from klamm.proto.cuts_pb2 import TakeCutRequest
 from klamm.proto.digest_pb2 import DigestReplicaRequest
 from klamm.proto.metadata_pb2 import CONFIG_RESOURCE_TOPIC
 from klamm.proto.security_pb2 import (
@@ -323,6 +324,7 @@ GRPC_CALLS: Final = (
     ),
     Row(api="AppendCopy", permissions=(ALTER_CLUSTER,), request=_append_copy),
     Row(api="AppendLargeCopy", permissions=(ALTER_CLUSTER,), request=_append_copy),
+    Row(api="TakeCut", permissions=(DESCRIBE_CLUSTER,), request=lambda _: TakeCutRequest(timeout_ms=_TIMEOUT_MS)),
     Row(
         api="DescribeTraffic",
         permissions=(DESCRIBE_TOPIC,),

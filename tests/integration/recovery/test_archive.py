@@ -31,9 +31,11 @@ from klamm.client import (
 )
 from klamm.client.admin.security import ClientQuota
 from klamm.client.operations.archive import backup as backing_up
+from klamm.client.operations.archive import reader
 from klamm.client.operations.archive.archive import VERSION, Archive
 from klamm.client.operations.archive.backup import back_up
 from klamm.client.operations.archive.restore import restore
+from klamm.client.operations.archive.topic_copier import TopicCopier
 from klamm.client.operations.archive.topic_restore import TopicRestore
 from klamm.deploy.local import LocalCluster
 from klamm.proto.access_control import (
@@ -263,7 +265,7 @@ def test_an_interrupted_first_backup_can_be_restored_and_goes_on(
         raise KeyboardInterrupt
 
     with monkeypatch.context() as patched:
-        patched.setattr(backing_up, "_copy", interrupt)
+        patched.setattr(TopicCopier, "copy_all", interrupt)
         with pytest.raises(KeyboardInterrupt):
             asyncio.run(back_up(tmp_path, ["orders"], bootstrap_servers=source))
     manifest = Archive(tmp_path).read()
@@ -292,10 +294,10 @@ def test_a_cluster_without_an_authorizer_gets_all_but_acls(source: str, tmp_path
 def test_two_backups_at_once_do_not_share_a_directory(
     source: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    copy, describe = backing_up._copy, backing_up._describe
+    copy, describe = TopicCopier.copy_all, backing_up._describe
 
     async def begin_another_and_copy(*arguments: Any) -> Any:
-        monkeypatch.setattr(backing_up, "_copy", copy)
+        monkeypatch.setattr(TopicCopier, "copy_all", copy)
         with pytest.raises(KafkaConfigurationError, match="another backup is writing to"):
             await back_up(tmp_path, ["orders"], bootstrap_servers=source)
         return await copy(*arguments)
@@ -305,7 +307,7 @@ def test_two_backups_at_once_do_not_share_a_directory(
         await back_up(tmp_path, ["empty"], bootstrap_servers=source)
         return await describe(*arguments)
 
-    monkeypatch.setattr(backing_up, "_copy", begin_another_and_copy)
+    monkeypatch.setattr(TopicCopier, "copy_all", begin_another_and_copy)
     assert asyncio.run(back_up(tmp_path, ["orders"], bootstrap_servers=source)).records >= 100
     monkeypatch.setattr(backing_up, "_describe", finish_another_and_describe)
     with pytest.raises(KafkaConfigurationError, match="another backup has just written to"):
@@ -334,7 +336,7 @@ def test_a_backup_does_not_wait_for_records_that_cannot_come(
     assert [reason.partition(":")[0] for reason in copied.skipped] == ["gone"]
     assert copied.records >= 100
     monkeypatch.setattr(AsyncConsumer, "poll", hear_nothing)
-    monkeypatch.setattr(backing_up, "SILENT_S_MAX", 0)
+    monkeypatch.setattr(reader, "SILENT_S_MAX", 0)
     copied = asyncio.run(back_up(tmp_path / "silent", ["orders"], bootstrap_servers=source))
     assert sorted(copied.skipped) == [f"orders-{number}: its leader has sent nothing for 0 s" for number in (0, 1)]
 
@@ -364,7 +366,7 @@ def test_a_backup_in_another_format_is_refused_and_left_as_it_is(
     source: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with monkeypatch.context() as patch:
-        patch.setattr("klamm.client.operations.archive.archive.VERSION", VERSION - 1)
+        patch.setattr("klamm.client.operations.archive.archive.VERSION", VERSION + 1)
         asyncio.run(back_up(tmp_path, ["orders"], bootstrap_servers=source))
     before = contents_of(tmp_path)
 
@@ -434,6 +436,18 @@ def test_a_backup_without_some_permissions_says_what_it_lacks(tmp_path: Path) ->
         copied = asyncio.run(back_up(tmp_path, **app))
         assert (copied.topics, copied.records) == (1, 1)
         assert [reason.partition(":")[0] for reason in copied.skipped] == ["secret"]
+        with Admin(**settings) as admin:
+            admin.create_topics([NewTopic("hidden", 1, 1)])
+            admin.alter_consumer_group_offsets("hidden", {("open", 0): 1})
+            admin.create_acls(
+                AccessControlEntry(
+                    kind, PatternType.LITERAL, "hidden", "User:app", "*", Operation.DESCRIBE, Permission.DENY
+                )
+                for kind in (ResourceType.TOPIC, ResourceType.GROUP)
+            )
+        copied = asyncio.run(back_up(tmp_path, **app))
+        assert (copied.topics, copied.hidden_topics, copied.hidden_groups) == (1, 1, 1)
+        assert asyncio.run(back_up(tmp_path, ["open"], **app)).hidden_topics == 0
 
 
 def test_a_damaged_backup_is_reported(source: str, tmp_path: Path) -> None:

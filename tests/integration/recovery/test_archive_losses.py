@@ -16,10 +16,10 @@ import kafka
 import pytest
 from harness.klamm_command import run_klamm
 from klamm.client import Admin, AsyncConsumer, ConfigResource, ConfigResourceType, NewTopic, Producer, TopicPartition
-from klamm.client.operations.archive import backup as backing_up
 from klamm.client.operations.archive.archive import Archive, Manifest
 from klamm.client.operations.archive.backup import back_up
 from klamm.client.operations.archive.restore import restore
+from klamm.client.operations.archive.topic_copier import TopicCopier
 from klamm.deploy.local import LocalCluster
 from klamm.proto.access_control import AccessControlEntry, Operation, PatternType, Permission, ResourceType
 from klamm.proto.copies import TOPIC_IDS
@@ -211,7 +211,7 @@ def test_both_commands_report_tombstones_that_may_be_gone(
     Archive(tmp_path / "nightly").write(replace(last, topics=[late]))
     shutil.copytree(tmp_path / "nightly", tmp_path / "interrupted")
     with monkeypatch.context() as patched, pytest.raises(KeyboardInterrupt):
-        patched.setattr(backing_up, "_completed", Mock(side_effect=KeyboardInterrupt))
+        patched.setattr(TopicCopier, "_complete", Mock(side_effect=KeyboardInterrupt))
         asyncio.run(back_up(tmp_path / "interrupted", [name], bootstrap_servers=servers))
     asyncio.run(back_up(tmp_path / "interrupted", [name], bootstrap_servers=servers))
     manifest = Archive(tmp_path / "interrupted").read()

@@ -26,7 +26,7 @@ from harness.sample_project import write_files
 from harness.samples import sample
 from harness.waiting import PROMPT_MS, WAIT_MS
 from klamm.client import Admin, ConfigResourceType, Job, KafkaError, Producer, ShareConsumer
-from klamm.client.operations.archive import backup
+from klamm.client.operations.archive import reader
 from klamm.client.operations.archive.backup import back_up
 from klamm.client.operations.archive.restore import restore
 from klamm.client.operations.dead_letters import DeadLetters
@@ -313,7 +313,7 @@ def test_a_declared_queue_begins_each_test_without_scheduled_jobs(klamm: Kit, mo
 
 
 def test_a_backup_misses_no_job_that_moves(klamm: Kit, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    servers, queue, read = klamm.grpc_bootstrap_servers, klamm.queue("mails"), backup.read_range
+    servers, queue, read = klamm.grpc_bootstrap_servers, klamm.queue("mails"), reader.read_range
     for hours in (1, 3, 20, 50, 900):
         queue.send(str(hours), delay=hours * 3600)
     asyncio.run(back_up(tmp_path, ["mails"], bootstrap_servers=servers))
@@ -325,7 +325,7 @@ def test_a_backup_misses_no_job_that_moves(klamm: Kit, tmp_path: Path, monkeypat
             klamm.time.advance(hours=moves.pop())
         return read(*arguments)
 
-    monkeypatch.setattr(backup, "read_range", read_after_a_move)
+    monkeypatch.setattr(reader, "read_range", read_after_a_move)
     copied = asyncio.run(back_up(tmp_path, bootstrap_servers=servers))
     assert (moves, copied.missed, copied.skipped, copied.renamed) == ([], 0, [], {})
     assert asyncio.run(restore(tmp_path, bootstrap_servers=servers)).records == 0  # the cluster has them all

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from klamm.broker.cuts.leader import LeaderCuts
 from klamm.broker.tiering import restored_logs
 from klamm.broker.tiering.cuts import Cuts
 from klamm.broker.tiering.restored_logs import RestoredPartition
@@ -15,9 +16,9 @@ from simulator.mutants.mutant import Change, Mutant, rewrite
 
 _NO_HOLD: Final = rewrite(CommitHold, "wait", ("while self.is_held", "while False"))
 _NO_WAIT: Final = rewrite(
-    Cuts, "_hold", ("while hold.passed or any(map(cut.waits_for, transactions.committing()))", "while False")
+    LeaderCuts, "_hold", ("while hold.passed or any(map(cut.waits_for, transactions.committing()))", "while False")
 )
-_ALL_AT_ONCE: Final = rewrite(Cuts, "_take_step", (" if partition.topic == OFFSETS_TOPIC", ""))
+_ALL_AT_ONCE: Final = rewrite(LeaderCuts, "_take_starts", (" if partition.topic == OFFSETS_TOPIC", ""))
 _LATE_OFFSETS: Final = "partition.high_watermark if partition.topic == OFFSETS_TOPIC else cut.ends[key]"
 
 

@@ -10,6 +10,7 @@ from unittest.mock import patch
 import pytest
 from klamm.client import (
     AsyncAdmin,
+    AsyncProducer,
     ConfigResource,
     KafkaConfigurationError,
     KafkaError,
@@ -21,6 +22,7 @@ from klamm.client.operations.archive.archive import Archive
 from klamm.client.operations.archive.backup import back_up
 from klamm.client.operations.archive.restore import restore
 from klamm.client.operations.archive.settings import read_group_settings
+from klamm.client.operations.archive.topic_copier import TopicCopier
 from klamm.client.queue_settings import COPY_RECORD, DEAD_LETTER_TOPIC, START, TAKES_DEAD_LETTERS, TOPICS, author_keys
 from klamm.proto.copies import COPY_OF
 from klamm.proto.errors import ClusterAuthorizationFailedError
@@ -187,13 +189,21 @@ def test_batches_suit_the_topic_and_a_partial_append_is_completed(
     assert len(sent) > 1 and max(each.size_bytes for each in sent) <= 500
 
 
-def test_a_backup_copies_dead_letters_before_their_jobs(tmp_path: Path) -> None:
+def test_a_backup_has_no_dead_letter_of_a_job_that_it_lacks(tmp_path: Path) -> None:
     async def test(me: Operator) -> None:
-        dead_letters = NewTopic("rejected", 1, 1, topic_configs={"errors.deadletterqueue.group.enable": "true"})
-        await me.admin.create_topics([dead_letters])
-        said: list[str] = []
-        await back_up(tmp_path, (), said.append, **me.settings)
-        assert [each.partition(":")[0] for each in said] == ["rejected", "orders"]
+        await me.admin.create_topics([NewTopic("rejected", 1, 1, topic_configs={TAKES_DEAD_LETTERS: "true"})])
+        copy = TopicCopier._copy
+
+        async def copy_and_reject_a_job(*arguments: Any) -> Any:
+            logs = await copy(*arguments)
+            async with AsyncProducer(**me.settings) as producer:
+                await producer.send_and_wait("orders", b"job")
+                await producer.send_and_wait("rejected", b"job")
+            return logs
+
+        with patch.object(TopicCopier, "_copy", copy_and_reject_a_job):
+            copied = await back_up(tmp_path, **me.settings)
+        assert (copied.topics, copied.records) == (2, 0)
 
     run(tmp_path, test)
 

@@ -14,7 +14,9 @@ from harness.fake_broker import FakeCluster
 from klamm.client import AsyncAdmin, AsyncConsumer, AsyncProducer, NewTopic
 from klamm.client.admin.security import StoredCredential
 from klamm.client.operations.archive.archive import CREDENTIALS, Archive, ArchivedTopic, Damage, Manifest
-from klamm.client.operations.archive.backup import Copied, _copy
+from klamm.client.operations.archive.copied import Copied
+from klamm.client.operations.archive.reader import Reader
+from klamm.client.operations.archive.topic_copier import TopicCopier
 from klamm.proto.errors import KafkaConfigurationError
 
 NOW = "2030-01-31T12:00:00+00:00"
@@ -53,8 +55,13 @@ def test_partitions_without_a_leader_hold_up_no_backup(tmp_path: Path) -> None:
                 cluster.topics["orders"][1][0].leader = None
                 (topic,) = await admin.describe_topics(["orders"])
             async with AsyncAdmin(**servers) as admin, AsyncConsumer(**servers) as consumer:
-                known = ArchivedTopic("orders", str(topic.topic_id), 2, 1, {}, "orders")
-                await _copy(Archive(tmp_path), known, admin, consumer, topic, copied)
+                known = ArchivedTopic(
+                    "orders", str(topic.topic_id), 2, 1, {}, "orders", lifetime={"cleanup.policy": "delete"}
+                )
+                reader = Reader(admin, consumer, consumer)
+                logs = {"orders": await reader.current_logs(topic)}
+                copier = TopicCopier(Archive(tmp_path), Manifest("cluster", NOW, [known]), reader, logs, {}, copied)
+                await copier.copy_all([topic], {}, print)
         return copied
 
     tmp_path.chmod(0o755)  # it was there before

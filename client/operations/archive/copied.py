@@ -1,0 +1,34 @@
+"""The result of a backup."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+
+@dataclass(slots=True)
+class Copied:
+    """What a backup has added."""
+
+    topics: int = 0
+    records: int = 0
+    passwords: int = 0  # of how many users
+    hidden_topics: int = 0  # how many are missing from a backup of the whole cluster, because ACLs hide them
+    hidden_groups: int = 0
+    missed: int = 0  # offsets that the cluster had deleted before they were copied
+    gaps: dict[str, int] = field(default_factory=dict)
+    """The same by topic, without the repartition topics of Kafka Streams. Later backups do not report them again."""
+    skipped: list[str] = field(default_factory=list)
+    """What could not be copied, and why. The next backup tries again."""
+    renamed: dict[str, str] = field(default_factory=dict)
+    """Topics that were created again, or whose logs were cut back: the names that their old copies have now."""
+    may_lack_deletions: list[str] = field(default_factory=list)
+    """Compacted topics that may have lost a tombstone which the last backup had not copied."""
+    repaired: list[str] = field(default_factory=list)
+    """The offsets that damaged files had lost, and that were copied again."""
+    secret_settings: list[str] = field(default_factory=list)
+    """The names of the settings that were left out because they hold secrets."""
+    lost: list[str] = field(default_factory=list)
+    """The offsets that damaged files had lost, and that the cluster no longer has. Later backups do not report them
+    again, but a restore does.
+    """
+    manifest_damage: str | None = None

@@ -1,0 +1,43 @@
+"""The reasons for which a restore refuses to begin, unless the user accepts them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from datetime import UTC, datetime
+
+from ...admin import AsyncAdmin
+from ..wording import count_of
+from .archive import ArchivedTopic, Manifest
+from .permissions import checks_acls
+
+
+async def lost_acls(admin: AsyncAdmin, manifest: Manifest) -> list[str]:
+    """Returns the reason if the backup's records were protected by ACLs, and the cluster would show them to anybody."""
+    if not manifest.acls or await checks_acls(admin):
+        return []
+    return [
+        f"the backup has {count_of(len(manifest.acls), 'ACL')}, but this cluster checks none, so everybody could read "
+        "the records. Set authorizer.class.name for all nodes, or accept that with --without-acls"
+    ]
+
+
+def lost_replicas(new_topics: Iterable[ArchivedTopic], brokers: int) -> Iterator[str]:
+    """Yields the reason if a topic would have fewer replicas than before."""
+    if topics := [topic for topic in new_topics if topic.replication_factor > brokers]:
+        largest = max(topics, key=lambda topic: topic.replication_factor)
+        others = f", and {count_of(len(topics) - 1, 'other topic')} had too many as well" if topics[1:] else ""
+        yield (
+            f"this cluster has {count_of(brokers, 'broker')}, but {largest.name} had {largest.replication_factor} "
+            f"replicas{others}. Start more brokers, or accept that with --fewer-replicas"
+        )
+
+
+def early_clock(manifest: Manifest) -> Iterator[str]:
+    """Yields the reason if new schema ids, which count from the time of the restore, could repeat lost ones."""
+    now = datetime.now(UTC)
+    if now < datetime.fromisoformat(manifest.time):
+        yield (
+            f"this machine's clock says {now.isoformat(timespec='seconds')}, but the backup is from {manifest.time}, "
+            "so a schema id could be given twice. Set the clock, or let ids count from the backup's time with "
+            "--use-backup-time"
+        )

@@ -1,0 +1,326 @@
+"""Copies the records of a backup's topics into their files, up to the cut."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import AsyncIterator, Callable, Mapping
+from dataclasses import replace
+from itertools import count
+from typing import Final
+
+from ....proto.delays import INBOX_SUFFIX
+from ....proto.errors import KafkaError, KafkaTimeoutError, TopicAuthorizationFailedError, UnknownTopicOrPartitionError
+from ....proto.identifiers import TopicPartition
+from ...admin.records import compaction_marks, removal_marks
+from ...structs import SCHEMAS_TOPIC, ConsumerRecord, TopicInfo
+from .archive import Archive, ArchivedPartition, ArchivedTopic, Manifest
+from .copied import Copied
+from .cut import LogCut, Logs
+from .manifest_history import with_logs
+from .reader import Reader, check_exists
+from .repair import repair
+
+_REPARTITION_SUFFIX: Final = "-repartition"
+"""Kafka Streams deletes the records of topics with such names as soon as it has processed them."""
+_ROUNDS_MAX: Final = 20
+
+
+class TopicCopier:
+    """One per backup. It notes its results in `copied`, and the state of the files in `manifest`."""
+
+    def __init__(
+        self,
+        archive: Archive,
+        manifest: Manifest,
+        reader: Reader,
+        logs: Mapping[str, Logs],
+        errors: Mapping[str, KafkaError],
+        copied: Copied,
+    ) -> None:
+        """Creates the copier. `errors` say why topics are missing from `logs`, or must not be continued now."""
+        self._archive = archive
+        self._manifest = manifest
+        self._reader = reader
+        self._logs = logs
+        self._errors = errors
+        self._copied = copied
+        self._archived = {topic.name: topic for topic in manifest.topics}
+        self._new_ladders: dict[str, tuple[str, int]] = {}  # the ladder of a topic, and where its new copy begins
+        self._with_moves: set[str] = set()  # topics whose delayed records have moved since the cut
+        self.lacks_results = False
+        """True if records of the cut are missing from a topic that exists, and that the user may read."""
+
+    @property
+    def manifest(self) -> Manifest:
+        return replace(self._manifest, topics=list(self._archived.values()))
+
+    async def copy_all(
+        self, topics: list[TopicInfo], sources: Mapping[str, list[TopicInfo]], on_progress: Callable[[str], None]
+    ) -> None:
+        """Copies the topics. `sources` has the inbox and the ladder of those that have delayed records."""
+
+        def can_wait(topic: TopicInfo) -> bool:
+            """Returns False if the cluster may soon remove records of the cut."""
+            if topic.main_topic in sources or topic.name.endswith(_REPARTITION_SUFFIX):
+                return False
+            return topic.name == SCHEMAS_TOPIC or not _is_compacted(self._archived[topic.name])
+
+        copied = self._copied
+        for topic in sorted(topics, key=can_wait):
+            already = copied.records
+            skipped = len(copied.skipped)
+            missed = copied.missed
+            try:
+                logs = await self._copy(topic, sources)
+            except KafkaError as error:
+                await self._reader.admin.check_connection()  # raises if the whole cluster is gone
+                copied.records = already
+                copied.skipped.append(f"{topic.name}: {error}")
+                self.lacks_results |= not isinstance(
+                    error, TopicAuthorizationFailedError | UnknownTopicOrPartitionError
+                )
+            else:
+                copied.topics += 1
+                on_progress(f"{topic.name}: {copied.records - already} new records")
+                if len(copied.skipped) == skipped:
+                    self._complete(topic.name, logs)
+                else:
+                    self.lacks_results = True
+            if copied.missed > missed and not topic.name.endswith(_REPARTITION_SUFFIX):
+                copied.gaps[topic.name] = copied.missed - missed
+
+    def _save(self, known: ArchivedTopic) -> None:
+        self._archived[known.name] = known
+        self._archive.write(self.manifest)
+
+    def _logs_of(self, topic: TopicInfo) -> Logs:
+        if topic.name in self._errors:
+            raise self._errors[topic.name]
+        return self._logs[topic.name]
+
+    def _complete(self, name: str, logs: Logs) -> None:
+        """Notes that the files of a topic have everything up to the ends of `logs`."""
+        known = self._archive.with_file_ends(self._archived[name])
+        self._archived[name] = replace(
+            known,
+            is_complete=True,
+            complete_at=self._manifest.time,
+            sizes_bytes=self._archive.sizes_bytes(known),
+            start_offsets=[log.start for log in logs.values()],
+            end_offsets=[log.end for log in logs.values()],
+            open_from={str(number): log.stable for (_, number), log in logs.items() if log.stable < log.end},
+        )
+        if name in self._new_ladders:  # only now does the archive have the records that have left it
+            ladder, begin = self._new_ladders[name]
+            self._archive.drop_files(self._archived[ladder], begin, self._save)
+
+    async def _copy(self, topic: TopicInfo, sources: Mapping[str, list[TopicInfo]]) -> Logs:
+        """Copies one topic, and returns how far. The result is empty for a ladder, whose files have other offsets."""
+        if topic.delays_for:
+            files = self._archive.partition_of(self._archived[topic.name], 0)
+            self._new_ladders[topic.main_topic] = (
+                topic.name,
+                await self._copy_scheduled(files, sources[topic.main_topic]),
+            )
+            return {}
+        logs = await self._current(topic, self._logs_of(topic))
+        self._copied.skipped += [
+            f"{topic.name}-{info.partition}: it has no leader"
+            for info in topic.partitions
+            if (topic.name, info.partition) not in logs
+        ]
+        await self._repair(topic, logs)
+        known = with_logs(self._archived[topic.name], logs)
+        if known.open_from != self._archived[topic.name].open_from:
+            self._save(known)
+        has_until = {
+            partition: self._archive.partition_of(known, partition.partition).end_offset() for partition in logs
+        }
+        copied_until = {}
+        if _is_compacted(known):
+            copied_until = {name: _read_until(known, name, end) for name, end in has_until.items() if end is not None}
+        if await self._tombstones_may_be_gone(copied_until):
+            # Saved first: after an interruption, the next backup would not see the gaps any more.
+            self._save(replace(known, may_lack_deletions=True))
+        has_gaps = await self._copy_new(known, topic, logs, has_until)
+        if has_gaps and await self._tombstones_may_be_gone(copied_until):
+            self._copied.may_lack_deletions.append(topic.name)
+            known = replace(known, may_lack_deletions=True)
+        self._archived[topic.name] = known
+        return logs
+
+    async def _current(self, topic: TopicInfo, logs: Logs) -> Logs:
+        """Returns the cut of a topic without what was deleted since, and with the delayed records that have arrived."""
+        if topic.name in self._with_moves:
+            now = await self._reader.current_logs(topic)
+            logs = {name: log._replace(end=max(log.end, now.get(name, log).end)) for name, log in logs.items()}
+        ends = self._archived[topic.name].end_offsets
+        if all(log.end in (log.start, *ends[number : number + 1]) for (_, number), log in logs.items()):
+            return logs  # nothing is new, which saves a request for each quiet topic
+        starts = await self._reader.consumer.beginning_offsets(list(logs))
+        return {name: log.since(starts[name]) for name, log in logs.items()}
+
+    async def _tombstones_may_be_gone(self, copied_until: Mapping[TopicPartition, int]) -> bool:
+        """Returns True unless the leaders say that compaction has kept all uncopied tombstones and markers."""
+        marks = await removal_marks(self._reader.admin, copied_until)
+        return any(partition not in marks or marks[partition] > end for partition, end in copied_until.items())
+
+    async def _repair(self, topic: TopicInfo, logs: Logs) -> None:
+        """Checks the files of earlier backups, and repairs them."""
+
+        async def read(partition: TopicPartition, begin: int, end: int) -> AsyncIterator[ConsumerRecord]:
+            left_out = Copied()
+            log = logs[partition]._replace(stable=min(logs[partition].stable, end), end=end)
+            async for record in self._reader.all_records(topic, {partition: begin}, {partition: log}, left_out):
+                yield record
+            if left_out.skipped or left_out.missed:
+                raise KafkaTimeoutError(f"a file of {partition} is damaged, and its records cannot all be read now")
+            await check_exists(self._reader.admin, topic)
+
+        def save_repaired(repaired: ArchivedTopic) -> None:
+            self._save(replace(repaired, sizes_bytes=()))  # they change now
+
+        repaired, lost = await repair(self._archive, self._archived[topic.name], logs, read, save_repaired)
+        self._copied.repaired += [damage.describe(topic.name) for damage in repaired]
+        self._copied.lost += [damage.describe(topic.name) for damage in lost]
+
+    async def _copy_scheduled(self, files: ArchivedPartition, sources: list[TopicInfo]) -> int:
+        """Copies all records of an inbox and then of its ladder into new files. Returns the offset of the first one.
+
+        A mover appends a record elsewhere before it deletes it. So if one was deleted before it could be read, the
+        backup follows it beyond the cut: another round reads what the ladder has got since, and so does the copy of the
+        topic, where due records have gone.
+        """
+        offsets = count(first_offset := files.free_offset())
+        try:
+            for topic in sources:
+                logs = self._logs_of(topic)
+                begins = {partition: log.start for partition, log in logs.items()}
+                for _ in range(_ROUNDS_MAX):
+                    if topic.main_topic in self._with_moves:
+                        logs = await self._reader.current_logs(topic)
+                    if not len(begins) == len(logs) == len(topic.partitions):
+                        raise KafkaError(f"a partition of {topic.name} has no leader")
+                    left_out = Copied()
+                    async for record in self._reader.all_records(topic, begins, logs, left_out):
+                        files.add(record._replace(offset=next(offsets), leader_epoch=0))
+                        self._copied.records += 1
+                    if left_out.skipped:
+                        raise KafkaError("; ".join(left_out.skipped))
+                    if left_out.missed:
+                        self._with_moves.add(topic.main_topic)
+                    if not left_out.missed or topic.name.endswith(INBOX_SUFFIX):  # nothing moves into an inbox
+                        break
+                    begins = {partition: log.end for partition, log in logs.items()}
+                else:
+                    raise KafkaError("its records are moved faster than they can be read; try again later")
+            files.finish()
+        finally:
+            files.abandon()
+        return first_offset
+
+    async def _copy_new(
+        self, known: ArchivedTopic, topic: TopicInfo, logs: Logs, has_until: Mapping[TopicPartition, int | None]
+    ) -> bool:
+        """Copies the records of the cut that the files lack.
+
+        Returns True if offsets after the records of earlier backups had no record.
+
+        :param has_until: the offset after the last record in the files of each partition, if they have one
+        :raises UnknownTopicOrPartitionError: the topic was deleted meanwhile
+        """
+        copied = self._copied
+        begins: dict[TopicPartition, int] = {}
+        gaps: Counter[TopicPartition] = Counter()  # offsets without a record, in partitions that were copied before
+        changed = set()
+        for partition, log in logs.items():
+            end = has_until[partition]
+            if end is not None or known.end_offsets:
+                copied.missed += max(0, log.start - _read_until(known, partition, end or 0))
+            if end is not None:
+                gaps[partition] = log.end - min(end, known.open_from.get(str(partition.partition), end))
+                if await self._add_late_commits(known, topic, partition, log):
+                    changed.add(partition)
+            if (begin := max(end or 0, log.start)) < log.end:
+                begins[partition] = begin
+
+        skipped = len(copied.skipped)
+        files = {partition: self._archive.partition_of(known, partition.partition) for partition in begins}
+        try:
+            async for record in self._reader.before_open(topic, begins, logs, copied):
+                partition = TopicPartition(topic.name, record.partition)
+                files[partition].add(record)
+                copied.records += 1
+                gaps[partition] -= 1
+            if files:
+                await check_exists(self._reader.admin, topic)  # another one of this name would have other records
+            for archived in files.values():
+                archived.finish()
+        finally:
+            for archived in files.values():
+                archived.abandon()
+        if len(copied.skipped) == skipped:  # or the files would have a hole
+            for partition, begin in begins.items():
+                await self._copy_after_open(files[partition], topic, partition, begin, logs[partition])
+        if _is_compacted(known):
+            await self._check_compaction({partition: logs[partition].end for partition in {*begins, *changed}})
+        return any(number > 0 for number in gaps.values())
+
+    async def _copy_after_open(
+        self, files: ArchivedPartition, topic: TopicInfo, partition: TopicPartition, begin: int, log: LogCut
+    ) -> None:
+        """Copies the committed records after an open transaction into their own file, which has room for it."""
+        if wanted := range(max(begin, log.stable), log.end):
+            with files.replacing(files.path_at(wanted.start)) as writer:
+                async for record in self._reader.committed(topic, partition, wanted, log, self._copied):
+                    writer.add(record)
+                    self._copied.records += 1
+
+    async def _add_late_commits(
+        self, known: ArchivedTopic, topic: TopicInfo, partition: TopicPartition, log: LogCut
+    ) -> bool:
+        """Adds the transactions that were open at an earlier backup, and have committed, to the files around them.
+
+        Returns True if there are such files. Their records stay, even if the cluster has deleted them.
+        """
+        open_from = known.open_from.get(str(partition.partition))
+        if open_from is None:
+            return False
+        files = self._archive.partition_of(known, partition.partition)
+        ranges = {int(name.removesuffix(".log")): end for name, end in files.file_ends().items() if end > open_from}
+        for first_offset, end in ranges.items():
+            path = files.path_at(first_offset)
+            wanted = range(max(first_offset, open_from, log.start), min(end, log.end))
+            saved = files.records_in(path, partition)
+            following = next(saved, None)
+            with files.replacing(path) as writer:
+                async for record in self._reader.committed(topic, partition, wanted, log, self._copied):
+                    while following is not None and following.offset < record.offset:
+                        writer.add(following)
+                        following = next(saved, None)
+                    if following is None or record.offset < following.offset:
+                        writer.add(record)
+                        self._copied.records += 1
+                while following is not None:
+                    writer.add(following)
+                    following = next(saved, None)
+        return bool(ranges)
+
+    async def _check_compaction(self, ends: Mapping[TopicPartition, int]) -> None:
+        """Notes the partitions in which compaction may have replaced a record of the cut with one after it."""
+        marks = await compaction_marks(self._reader.admin, ends)
+        self._copied.skipped += [
+            f"{partition}: it was compacted during the backup, so keys may be missing; run the backup again"
+            for partition, end in sorted(ends.items())
+            if partition not in marks or marks[partition] > end
+        ]
+
+
+def _is_compacted(topic: ArchivedTopic) -> bool:
+    return "compact" in topic.lifetime["cleanup.policy"]
+
+
+def _read_until(known: ArchivedTopic, partition: TopicPartition, has_until: int) -> int:
+    """Returns the offset up to which earlier backups have copied everything, given the end of their records."""
+    until = max([has_until, *known.end_offsets[partition.partition : partition.partition + 1]])
+    return min(until, known.open_from.get(str(partition.partition), until))
