@@ -289,7 +289,8 @@ def test_klamms_commands_read_both_tiers(local: LocalCluster, history: Topic, tm
     assert list(map(int, klamm("consume", history.name, "--from-beginning", "--exit-at-end").split())) == ALL
     klamm("backup", str(tmp_path), "--topic", history.name)
     with LocalCluster(1, 1, combined=True) as other:  # it has no bucket
-        done = run_klamm("restore", str(tmp_path), "--bootstrap-servers", other.bootstrap_servers, is_known=True)
+        command = ("restore", str(tmp_path), "--fewer-replicas", "--bootstrap-servers", other.bootstrap_servers)
+        done = run_klamm(*command, is_known=True)
         assert done.returncode == 0, done.stdout + done.stderr
         assert topic_of(other, history.name).read(len(ALL)) == [ALL]
 

@@ -280,13 +280,18 @@ def test_an_interrupted_first_backup_can_be_restored_and_goes_on(
     assert manifest is not None and manifest.topics[0].is_complete
 
 
-def test_a_cluster_without_an_authorizer_gets_all_but_acls(source: str, tmp_path: Path) -> None:
+def test_a_cluster_without_an_authorizer_gets_all_but_acls_on_request(source: str, tmp_path: Path) -> None:
     asyncio.run(back_up(tmp_path, ["orders"], bootstrap_servers=source))
     with LocalCluster(brokers=1, controllers=1, combined=True) as target:
-        done = run_klamm("restore", str(tmp_path), "--bootstrap-servers", target.bootstrap_servers)
-        assert done.returncode == 1
+        command = ("restore", str(tmp_path), "--bootstrap-servers", target.bootstrap_servers)
+        refused = run_klamm(*command)
+        assert refused.returncode != 0
+        assert "--without-acls" in refused.stderr
+        done = run_klamm(*command, "--without-acls")
+        assert done.returncode == 0
+        assert "Restored 10" in done.stdout, "the first run has written nothing"
         assert "1 group, 0 ACLs, 2 quotas" in done.stdout
-        assert "Left out 1 ACL," in done.stderr
+        assert "Left out 1 ACL," in done.stdout
         again = ("backup", str(tmp_path / "again"), "--with-credentials", "--bootstrap-servers")
         assert "No user has a password" in run_klamm(*again, target.bootstrap_servers).stdout
 
