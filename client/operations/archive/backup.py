@@ -36,6 +36,7 @@ from .topic_copier import TopicCopier
 
 READING: Final[dict[str, Any]] = {"isolation_level": "read_committed", "auto_offset_reset": "none", **WITH_RETRIES}
 """No automatic offset reset: a consumer that jumped to another offset would silently leave records out."""
+_READING_UNCOMMITTED: Final[dict[str, Any]] = READING | {"isolation_level": "read_uncommitted"}
 _THROTTLED: Final = ".replication.throttled."
 _PERMISSIONS: Final = (
     "A backup needs the operations Describe and DescribeConfigs on the cluster, Read and DescribeConfigs on all "
@@ -68,7 +69,7 @@ async def back_up(
     async with (
         AsyncAdmin(**settings) as admin,
         AsyncConsumer(**settings | READING) as consumer,
-        AsyncConsumer(**settings | READING | {"isolation_level": "read_uncommitted"}) as uncommitted,
+        AsyncConsumer(**settings | _READING_UNCOMMITTED) as uncommitted,
     ):
         cluster = await admin.describe_cluster()
         if before is not None and before.cluster_id != cluster.cluster_id:
@@ -140,6 +141,7 @@ def _with_offsets_if_safe(
     copied: Copied,
 ) -> Manifest:
     """Returns the final manifest. It keeps the earlier offsets if the new ones could be ahead of their results."""
+    copier.check_repartitions(groups)
     if copier.lacks_results and (groups or any(share_groups.values())):
         copied.skipped.append("the offsets of groups: they would be ahead of the records that are missing")
         return copier.manifest

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Mapping
 from dataclasses import replace
-from itertools import count
+from itertools import chain, count
 from typing import Final
 
 from ....proto.delays import INBOX_SUFFIX
@@ -47,6 +47,7 @@ class TopicCopier:
         self._archived = {topic.name: topic for topic in manifest.topics}
         self._new_ladders: dict[str, tuple[str, int]] = {}  # the ladder of a topic, and where its new copy begins
         self._with_moves: set[str] = set()  # topics whose delayed records have moved since the cut
+        self._copied_from: dict[TopicPartition, int] = {}  # the starts of repartition topics after their copy
         self.lacks_results = False
         """True if records of the cut are missing from a topic that exists, and that the user may read."""
 
@@ -88,6 +89,22 @@ class TopicCopier:
                     self.lacks_results = True
             if copied.missed > missed and not topic.name.endswith(_REPARTITION_SUFFIX):
                 copied.gaps[topic.name] = copied.missed - missed
+
+    def check_repartitions(self, groups: Mapping[str, list[tuple[str, int, int]]]) -> None:
+        """Notes the records that Kafka Streams has processed and deleted since the cut, before they were copied.
+
+        The backup has neither them nor their results, so these offsets must not be saved.
+        """
+        for topic, number, offset in chain.from_iterable(groups.values()):
+            partition = TopicPartition(topic, number)
+            log = self._logs.get(topic, {}).get(partition)
+            if log is not None and topic.endswith(_REPARTITION_SUFFIX):
+                copied_from = self._copied_from.get(partition, log.start)
+                if max(offset, log.start) < copied_from:
+                    self._copied.skipped.append(
+                        f"{partition}: its records were deleted during the backup; run it again"
+                    )
+                    self.lacks_results = True
 
     def _save(self, known: ArchivedTopic) -> None:
         self._archived[known.name] = known
@@ -147,6 +164,9 @@ class TopicCopier:
             self._copied.may_lack_deletions.append(topic.name)
             known = replace(known, may_lack_deletions=True)
         self._archived[topic.name] = known
+        if topic.name.endswith(_REPARTITION_SUFFIX):
+            starts = await self._reader.consumer.beginning_offsets(list(logs))
+            self._copied_from |= {partition: log.since(starts[partition]).start for partition, log in logs.items()}
         return logs
 
     async def _current(self, topic: TopicInfo, logs: Logs) -> Logs:

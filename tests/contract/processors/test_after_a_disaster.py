@@ -125,8 +125,8 @@ def outcome(
         for name in commands:
             read_again = orders_after_offsets_of(cluster, name)
             assert read_again.keys() <= recent, "the offsets are older than the last commit before the backup"
-            # Only the bucket saves all topics and offsets as they were at one moment.
-            surplus_max[name] = Counter() if is_bucket else read_again + Counter(recent - restored)
+            # A standby does not have all topics and offsets as they were at one moment.
+            surplus_max[name] = read_again + Counter(recent - restored) if save is recoveries.standby else Counter()
 
         # There are more new orders than lost ones, so that an old position would be in range again.
         new = send(cluster, "new", range(len((recent | lost) - restored) + 30))

@@ -206,3 +206,28 @@ def test_a_backup_fails_if_compaction_has_passed_its_cut(tmp_path: Path, monkeyp
         assert b"new" in values_in(tmp_path, totals)
 
     run(tmp_path, test)
+
+
+def test_a_backup_fails_if_streams_purges_records_of_its_cut(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    shuffled = TopicPartition("counts-repartition", 0)
+    repair = topic_copier.repair
+
+    async def test(me: Operator) -> None:
+        async def process_and_purge_first(*arguments: Any) -> Any:
+            await me.admin.alter_consumer_group_offsets("billing", {shuffled: 1})
+            await me.admin.delete_records({shuffled: 1})
+            return await repair(*arguments)
+
+        await me.admin.create_topics([NewTopic(shuffled.topic, 1, 1)])
+        await me.admin.alter_consumer_group_offsets("billing", {shuffled: 0})
+        async with AsyncProducer(**me.settings) as producer:
+            await producer.send_and_wait(shuffled.topic, b"record")
+        monkeypatch.setattr(topic_copier, "repair", process_and_purge_first)
+
+        copied = await back_up(tmp_path, **me.settings)
+
+        assert copied.skipped[0] == "counts-repartition-0: its records were deleted during the backup; run it again"
+        assert manifest_in(tmp_path).groups == {}
+        assert (await back_up(tmp_path, **me.settings)).skipped == []
+
+    run(tmp_path, test)
