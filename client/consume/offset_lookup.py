@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Collection, Mapping
-from contextlib import suppress
 
 from ...proto.broker_pb2 import (
     ListOffsetsRequest,
@@ -12,7 +11,7 @@ from ...proto.broker_pb2 import (
     PartitionListOffsetsRequest,
     PartitionListOffsetsResponse,
 )
-from ...proto.errors import ErrorCode, KafkaError, KafkaTimeoutError, RequestTimedOutError, error_for
+from ...proto.errors import ErrorCode, IllegalStateError, KafkaError, KafkaTimeoutError, RequestTimedOutError, error_for
 from ...proto.identifiers import NONE_ID, TopicPartition
 from ..network.backoff import client_backoff
 from ..network.cluster_client import ClusterClient
@@ -152,5 +151,9 @@ def _take_responses(
 
 async def _before_retry(cluster: ClusterClient, pending: Collection[TopicPartition], wait_ms: float) -> None:
     await asyncio.sleep(wait_ms / 1000)
-    with suppress(KafkaError):
+    try:
         await cluster.refresh({topic_partition.topic for topic_partition in pending})
+    except IllegalStateError:
+        raise  # another thread or task has closed the client
+    except KafkaError:
+        pass  # `refresh` has logged it

@@ -195,7 +195,7 @@ def test_a_read_that_is_left_early_disconnects(cluster: FakeCluster) -> None:
 
 
 @pytest.mark.timeout(30)  # a thread that went on waiting would keep the event loop from ending
-@pytest.mark.parametrize("fault", ["silence"])
+@pytest.mark.parametrize("fault", ["no leader", "silence"])
 def test_async_read_can_be_cancelled_in_an_outage(cluster: FakeCluster, fault: str) -> None:
     async def main() -> None:
         with pytest.raises(TimeoutError):
