@@ -158,7 +158,7 @@ def test_only_a_named_index_of_pandas_is_written(klamm: Kit) -> None:
     frame = pd.DataFrame({"id": [0, 1, 2], "count": [7, 9, 8]})
     write("named", frame.set_index("id")[:1], registry_url="")
     write("named", frame.set_index(["id", "count"], drop=False)[:1], registry_url="")
-    write("unnamed", frame.iloc[[1, 2, 0]][:1].set_axis(["x"]), registry_url="")
+    write("unnamed", frame.iloc[[1, 2, 0]][:1].set_axis([7]), registry_url="")
     assert [each.json for each in klamm.topic("named").records()] == [{"id": 0, "count": 7}] * 2
     assert [each.json for each in klamm.topic("unnamed").records()] == [{"id": 1, "count": 9}]
 
