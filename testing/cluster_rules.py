@@ -50,7 +50,7 @@ def read_rules(client: KitClient) -> Rules:
     names = (_ALL_BROKERS, *(str(spec.node_id) for spec in layout.brokers))
     described = admin.describe_configs(ConfigResource(ConfigResourceType.BROKER, name) for name in names)
     others = admin.list_config_resources([ConfigResourceType.GROUP])
-    has_authorizer = layout.is_secure or bool(layout.broker_config.get("authorizer.class.name"))
+    has_authorizer = layout.checks_acls
     return Rules(
         {
             resource.name: {
