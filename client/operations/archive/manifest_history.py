@@ -1,4 +1,4 @@
-"""Joins what a backup sees with the manifest of the earlier ones. Pure."""
+"""Joins what a backup sees with the manifest of the earlier ones."""
 
 from __future__ import annotations
 

@@ -77,9 +77,8 @@ class TopicCopier:
                 await self._reader.admin.check_connection()  # raises if the whole cluster is gone
                 copied.records = already
                 copied.skipped.append(f"{topic.name}: {error}")
-                self.lacks_results |= not isinstance(
-                    error, TopicAuthorizationFailedError | UnknownTopicOrPartitionError
-                )
+                if not isinstance(error, TopicAuthorizationFailedError) and await self._exists(topic):
+                    self.lacks_results = True
             else:
                 copied.topics += 1
                 on_progress(f"{topic.name}: {copied.records - already} new records")
@@ -105,6 +104,13 @@ class TopicCopier:
                         f"{partition}: its records were deleted during the backup; run it again"
                     )
                     self.lacks_results = True
+
+    async def _exists(self, topic: TopicInfo) -> bool:
+        try:
+            await check_exists(self._reader.admin, topic)
+        except (UnknownTopicOrPartitionError, TopicAuthorizationFailedError):
+            return False
+        return True
 
     def _save(self, known: ArchivedTopic) -> None:
         self._archived[known.name] = known
@@ -177,6 +183,7 @@ class TopicCopier:
         ends = self._archived[topic.name].end_offsets
         if all(log.end in (log.start, *ends[number : number + 1]) for (_, number), log in logs.items()):
             return logs  # nothing is new, which saves a request for each quiet topic
+        await check_exists(self._reader.admin, topic)  # or the consumer would wait for it
         starts = await self._reader.consumer.beginning_offsets(list(logs))
         return {name: log.since(starts[name]) for name, log in logs.items()}
 

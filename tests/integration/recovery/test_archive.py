@@ -242,7 +242,8 @@ def test_limits_of_a_topic_do_not_keep_its_records_from_coming_back(source: str,
         (topic,) = manifest.topics  # limits are often changed later; and this cluster has one broker only
         Archive(tmp_path).write(replace(manifest, topics=[replace(topic, settings=limits, replication_factor=3)]))
         said: list[str] = []
-        assert asyncio.run(restore(tmp_path, ["strict"], said.append, bootstrap_servers=source)).records == 2
+        restoring = restore(tmp_path, ["strict"], said.append, fewer_replicas=True, bootstrap_servers=source)
+        assert asyncio.run(restoring).records == 2
         assert said[0] == "strict: the replication factor is 1, not 3: the cluster has no more brokers"
         resource = ConfigResource(ConfigResourceType.TOPIC, "strict")
         entries = admin.describe_configs([resource])[resource]
@@ -287,9 +288,10 @@ def test_a_cluster_without_an_authorizer_gets_all_but_acls_on_request(source: st
         refused = run_klamm(*command)
         assert refused.returncode != 0
         assert "--without-acls" in refused.stderr
+        with Admin(bootstrap_servers=target.bootstrap_servers) as admin:
+            assert admin.list_topics() == []
         done = run_klamm(*command, "--without-acls")
         assert done.returncode == 0
-        assert "Restored 10" in done.stdout, "the first run has written nothing"
         assert "1 group, 0 ACLs, 2 quotas" in done.stdout
         assert "Left out 1 ACL," in done.stdout
         again = ("backup", str(tmp_path / "again"), "--with-credentials", "--bootstrap-servers")
@@ -343,7 +345,10 @@ def test_a_backup_does_not_wait_for_records_that_cannot_come(
     monkeypatch.setattr(AsyncConsumer, "poll", hear_nothing)
     monkeypatch.setattr(reader, "SILENT_S_MAX", 0)
     copied = asyncio.run(back_up(tmp_path / "silent", ["orders"], bootstrap_servers=source))
-    assert sorted(copied.skipped) == [f"orders-{number}: its leader has sent nothing for 0 s" for number in (0, 1)]
+    assert sorted(copied.skipped) == [
+        *(f"orders-{number}: its leader has sent nothing for 0 s" for number in (0, 1)),
+        "the offsets of groups: they would be ahead of the records that are missing",
+    ]
 
 
 @pytest.mark.hole("19-restored-permissions")

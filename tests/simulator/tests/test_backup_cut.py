@@ -3,39 +3,22 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any
 
 import pytest
 from klamm.broker.cuts.backup import BackupCuts
-from klamm.client import AsyncAdmin, AsyncProducer, KafkaError, NewTopic, TopicPartition
+from klamm.client import AsyncProducer, KafkaError, NewTopic, TopicPartition
 from klamm.client.operations.archive import topic_copier
-from klamm.client.operations.archive.archive import Archive, Manifest
+from klamm.client.operations.archive.archive import Archive
 from klamm.client.operations.archive.backup import back_up
 from klamm.client.operations.archive.cut import take_cut
 from klamm.client.operations.archive.reader import Reader
 from klamm.client.operations.archive.restore import restore
 from klamm.proto.rounds_pb2 import RoundRequest
-from simulator.lone_client import simulate_client
-from simulator.worlds.folder_backup import ORDERS, Operator
+from simulator.worlds.folder_backup import ORDERS, Operator, manifest_in, run
 
 INVOICES = [TopicPartition("invoices", number) for number in range(3)]
-
-
-def run(folder: Path, test: Callable[[Operator], Awaitable[None]], brokers: int = 1) -> None:
-    async def client(settings: dict[str, Any], _: object) -> None:
-        async with AsyncAdmin(**settings) as admin:
-            await admin.create_topics([NewTopic("orders", 1, brokers), NewTopic("invoices", 3, brokers)])
-            await test(Operator(settings, admin, folder))
-
-    simulate_client(client, brokers)
-
-
-def manifest_in(folder: Path) -> Manifest:
-    manifest = Archive(folder).read()
-    assert manifest is not None
-    return manifest
 
 
 def values_in(folder: Path, partition: TopicPartition) -> list[bytes | None]:

@@ -13,8 +13,7 @@ from klamm.client import KafkaConfigurationError, NewTopic
 from klamm.client.operations.archive.archive import MANIFEST, Archive, _checksum
 from klamm.client.operations.archive.backup import back_up
 from klamm.client.operations.archive.restore import restore
-from simulator.tests.test_backup_cut import manifest_in, run
-from simulator.worlds.folder_backup import ORDERS, Operator
+from simulator.worlds.folder_backup import ORDERS, Operator, manifest_in, run
 
 ACL = {
     "resource_type": "TOPIC",

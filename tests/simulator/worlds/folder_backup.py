@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from pathlib import Path
 from typing import Any
 
 import pytest
-from klamm.client import AsyncAdmin, AsyncConsumer, AsyncProducer
+from klamm.client import AsyncAdmin, AsyncConsumer, AsyncProducer, NewTopic
 from klamm.client import TopicPartition as Partition
+from klamm.client.operations.archive.archive import Archive, Manifest
 from klamm.client.operations.archive.backup import back_up
 from klamm.client.operations.archive.restore import restore
+from simulator.lone_client import simulate_client
 
 ORDERS = Partition("orders", 0)
 APPEND_COPY = AsyncAdmin.append_copy
@@ -62,3 +64,20 @@ class Operator:
         with pytest.MonkeyPatch.context() as patch, pytest.raises(InterruptedError):
             patch.setattr(AsyncAdmin, "append_copy", append)
             await self.restore()
+
+
+def run(folder: Path, test: Callable[[Operator], Awaitable[None]], brokers: int = 1) -> None:
+    """Runs a test in a cluster with the topics `orders` and `invoices`."""
+
+    async def client(settings: dict[str, Any], _: object) -> None:
+        async with AsyncAdmin(**settings) as admin:
+            await admin.create_topics([NewTopic("orders", 1, brokers), NewTopic("invoices", 3, brokers)])
+            await test(Operator(settings, admin, folder))
+
+    simulate_client(client, brokers)
+
+
+def manifest_in(folder: Path) -> Manifest:
+    manifest = Archive(folder).read()
+    assert manifest is not None
+    return manifest
