@@ -68,7 +68,7 @@ DenyHosts = Annotated[
     Names, typer.Option("--deny-host", help="An address or network from which it is denied. Default: all.")
 ]
 Operations = Annotated[
-    Names, typer.Option("--operation", help="Read, Write, Create, Describe, ... Can be repeated. Default: All.")
+    Names, typer.Option("--operation", help="Read, Write, Create, Describe, ... or All. Can be repeated.")
 ]
 IsProducer = Annotated[
     bool,
@@ -135,7 +135,10 @@ def add_acls(
     bootstrap_servers: BootstrapServers = None,
     as_json: Json = False,
 ) -> None:
-    """Allow or deny something."""
+    """Allow or deny something.
+
+    An allow needs --operation, --producer or --consumer. Without them, a deny is for all operations.
+    """
     chosen = resources(topic, group, cluster or idempotent, transactional_id)
     new = entries(
         chosen,
@@ -146,6 +149,10 @@ def add_acls(
     if not new:
         raise typer.BadParameter("no principal was given; use --allow-principal or --deny-principal")
     check_new(new)
+    if allow_principal and not (operation or producer or consumer):
+        raise typer.BadParameter(
+            "say what to allow: use --producer, --consumer or --operation; `--operation All` allows everything"
+        )
     with connected_admin(bootstrap_servers) as admin:
         admin.create_acls(new)
     _print(new, as_json)

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import os
-import shlex
 import sys
 from pathlib import Path
 from typing import Annotated, Final
 
 import typer
 
+from ..client.operations.user_acls import OPENS_WITHOUT_ACLS, UserAllows, allows_of, remove_allows
 from ..client.security import FILE_VARIABLE, settings_in_file
 from ..proto.spelling import did_you_mean
 from .commands import command_group
@@ -102,7 +102,8 @@ def delete_user(
 ) -> None:
     """Delete a user, or with --mechanism only one way to log in.
 
-    Its clients are disconnected. Its ACLs stay: remove them with `klamm acls remove`.
+    Its clients are disconnected. With its last password, the ACLs that allow it something are removed too.
+    Denies stay, and so does an ACL whose removal would open its resource to everybody.
     """
     with connected_admin(bootstrap_servers) as admin:
         known = admin.describe_user_scram_credentials()
@@ -110,12 +111,24 @@ def delete_user(
         if not mechanisms:
             fail(f"user {name!r} does not exist{did_you_mean(name, {credential.user for credential in known})}")
         what = f"user {name}" if mechanism is None else f"the {mechanism.upper()} login of user {name}"
-        confirm(f"Delete {what}", bootstrap_servers, yes=yes)
+        is_last = mechanism is None or mechanisms == [mechanism.upper()]
+        allows = allows_of(admin, name) if is_last else UserAllows([], [])
+        if allows.include_administration and settings_in_file().get("sasl_plain_username") == name:
+            fail(f"this command logs in as {name}, and would lose its own permission half-way; log in as another user")
+        question = f"Delete {what} and these ACLs" if allows.removable else f"Delete {what}"
+        confirm(question, bootstrap_servers, yes=yes, details=allows.removable)
+        remove_allows(admin, allows)
+        for entry in allows.removable:
+            print(f"Removed: {entry}")
         admin.delete_password(name, mechanism.upper() if mechanism else None)
     say(f"Deleted {what} on {cluster_at(bootstrap_servers)}.")
-    if mechanism is None or len(mechanisms) == 1:
-        command = f"klamm acls list --principal {shlex.quote(f'User:{name}')}"
-        say(f"Remove its ACLs, if it has any, or a new user of this name will inherit them. To see them: {command}")
+    for entry in allows.kept:
+        print(f"Kept: {entry}")
+    if allows.kept:
+        say(
+            f"With {OPENS_WITHOUT_ACLS}=true, everybody could use these resources without them. A new user of this "
+            "name would inherit them, so give each resource another ACL, and then remove them."
+        )
 
 
 @commands.command("replace-secret")

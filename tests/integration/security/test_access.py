@@ -88,9 +88,36 @@ def test_users_are_created_and_deleted_and_their_passwords_come_from_files_or_st
     assert "password for SCRAM-SHA-512 has not changed" in only
     assert "did you mean 'ann'" in klamm(cluster, "users", "delete", "anne", code=1)
     assert "the password is empty" in klamm(cluster, "users", "set", "bob", code=1)
-    deleted = klamm(cluster, "users", "delete", "ann")
-    assert f"klamm acls list --bootstrap-servers {cluster.bootstrap_servers} --principal User:ann" in deleted
+    assert "Deleted user ann" in klamm(cluster, "users", "delete", "ann")
     assert "There are no users" in klamm(cluster, "users", "list")
+
+
+def test_an_allow_needs_an_operation_or_a_role(cluster: LocalCluster) -> None:
+    refusal = klamm(cluster, "acls", "add", "--allow-principal", "User:ann", "--topic", "wages", code=2)
+    assert "say what to allow" in refusal
+    assert json.loads(klamm(cluster, "acls", "list", "--topic", "wages", "--json")) == []
+
+
+@pytest.mark.parametrize("opens", [True, False])
+def test_the_allows_of_a_user_leave_with_its_last_password(opens: bool) -> None:
+    def acls() -> set[str]:
+        listed = json.loads(klamm(cluster, "acls", "list", "--json"))
+        return {f"{row['principal']} {row['permission']} {row['name']}" for row in listed}
+
+    settings = SETTINGS | {"allow.everyone.if.no.acl.found": str(opens).lower(), "super.users": "User:ANONYMOUS"}
+    with LocalCluster(1, 1, combined=True, broker_config=settings, controller_config=settings) as cluster:
+        with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
+            admin.set_password("ann", "one", "SCRAM-SHA-256")
+            admin.set_password("ann", "two", "SCRAM-SHA-512")
+        allow = "--allow-principal User:ann --operation Read --topic shared --topic own"
+        for options in (allow, "--deny-principal User:ann --topic wages", "--deny-principal User:bob --topic shared"):
+            klamm(cluster, "acls", "add", *options.split())
+        before = acls()
+        klamm(cluster, "users", "delete", "ann", "--mechanism", "scram-sha-256")
+        assert acls() == before
+        deleted = klamm(cluster, "users", "delete", "ann", "--mechanism", "scram-sha-512")
+        assert before - acls() == {"User:ann allow shared"} | (set() if opens else {"User:ann allow own"})
+        assert (deleted.count("Removed: "), deleted.count("Kept: ")) == ((1, 1) if opens else (2, 0))
 
 
 def test_the_first_user_and_acls_of_the_documentation(cluster: LocalCluster) -> None:
