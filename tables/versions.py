@@ -226,7 +226,7 @@ class Column:
         if key in self._wrapped:
             structs = pa.StructArray.from_arrays([structs], [self._wrapped[key]])
         by_key = {key: structs}
-        branches = {}
+        branches: dict[Hashable, pa.StructArray] = {}
         for name in self._flattened.get(key, ()):
             branch = branches[key, name] = structs.field(name)
             # Unlike `field`, `flatten` gives null in the rows of the other branches.

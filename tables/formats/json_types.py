@@ -14,6 +14,7 @@ from typing import Any, Final, NamedTuple
 
 import pyarrow as pa
 
+from ...schemas.json_schema.alternatives import Unions
 from ...schemas.json_schema.cases import Case, Cases
 from ...schemas.json_schema.findings import Budget, TooComplexError
 from ...schemas.json_schema.graph import COMBINATIONS, NO_FRACTION, NOTHING, Node
@@ -119,7 +120,7 @@ def _part(alternatives: Alternatives, path: str, outer: tuple[set[Node], ...], d
     budget.spend()
     try:
         own_budget = Budget(100_000)
-        cases = [case for nodes in dict.fromkeys(alternatives) for case in Cases(own_budget).of(nodes)]
+        cases = [case for nodes in dict.fromkeys(alternatives) for case in Cases(own_budget, Unions()).of(nodes)]
         not_null = [case for case in cases if case.type != "null"]
         members = _members(not_null, own_budget)
     except (TooComplexError, RecursionError):
@@ -192,7 +193,7 @@ def _members(cases: list[Case], budget: Budget) -> list[Member]:
 def _member(case: Case, budget: Budget) -> Member:
     member = Member(set(_property_names(case)), set(), {})
     for name in member.names:
-        inner_cases = list(Cases(budget).of(case.property(name)))
+        inner_cases = list(Cases(budget, Unions()).of(case.property(name)))
         if any(inner.type == "null" for inner in inner_cases):
             member.nullable_names.add(name)
         if all(inner.values is not None for inner in inner_cases):
