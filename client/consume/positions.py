@@ -87,6 +87,7 @@ class PartitionPosition:
         self.checkpoint: Checkpoint | None = None
         self.began_at: int | None = None  # the log's start, if reading began there and nothing was committed since
         self.committed_offset = 0  # the last commit of this consumer since its last seek
+        self.has_left_uncommitted = False  # True if a seek has left records behind, and no commit has followed
         # True if the partition starts at the group's committed offset, which is not known yet
         self.awaits_committed = False
         # The offset in the transaction whose end it waits for, if known. Any other committed offset means that the
@@ -157,6 +158,7 @@ class PartitionPosition:
             self.origin = None
             self._needs_seek = False
         self.committed_offset = 0
+        self.has_left_uncommitted |= self.is_uncommitted
         self.began_at = None
         self._move(offset, reset, checkpoint)
         self.topic_id = topic_id

@@ -66,6 +66,12 @@ class UnseenFailures:
         """Returns those of them whose futures it no longer has."""
         return self._sum_up(includes_held=False) if self._held else self._gone
 
+    def held(self) -> set[Failure]:
+        """Returns the failures with a future that the program still has, and has not looked at."""
+        with self._lock:
+            self._sum_up(includes_held=False)
+            return set(self._held)
+
     def _sum_up(self, *, includes_held: bool) -> Unseen | None:
         with self._lock:
             total = gone = self._gone

@@ -15,7 +15,7 @@ from typing import Final, Protocol
 
 from ...proto.errors import IllegalStateError
 from ...proto.identifiers import TopicPartition
-from .unseen import Unseen, UnseenFailures
+from .unseen import Failure, Unseen, UnseenFailures
 
 _FIRST_PAUSE_S: Final = 0.001
 _PAUSE_S_MAX: Final = 0.05
@@ -63,7 +63,7 @@ class ResultWatch:
         self._wake = wake
         self._loss: str | None = None
         self._cause: BaseException | None = None
-        self._has_held_back = False
+        self._held_at_last_commit: set[Failure] = set()
         _abandon_stranded()
         _watches[weakref.ref(self, _forget)] = None
 
@@ -107,9 +107,10 @@ class ResultWatch:
             return
         unseen = self.failures.all()
         # The program still has these futures, and may be about to look at them. It has until the next commit.
-        if self._has_held_back:
+        held = self.failures.held()
+        if not held.isdisjoint(self._held_at_last_commit):
             self._note_failure(unseen)
-        self._has_held_back = unseen is not None
+        self._held_at_last_commit = held
         self.check()
         if unseen is not None:
             raise IllegalStateError(f"{_described(unseen)}, so nothing is committed") from unseen.error

@@ -152,7 +152,8 @@ class GroupOffsets:
     def _has_uncommitted(self) -> bool:
         if not self.auto_commits:
             return False
-        has_moved = any(position.is_uncommitted for position in list(self._positions.values()))
+        positions = list(self._positions.values())
+        has_moved = any(position.is_uncommitted or position.has_left_uncommitted for position in positions)
         return has_moved or self.has_dropped_partitions or bool(self._unsent)
 
     def _progress(self) -> dict[TopicPartition, int]:
@@ -181,6 +182,7 @@ class GroupOffsets:
                 if position is not None:
                     position.checkpoint = Checkpoint(entry.offset, entry.leader_epoch)
                     position.began_at = None
+                    position.has_left_uncommitted = False
                     if entry.offset <= (position.position or 0):  # or the program has gone back since
                         position.committed_offset = entry.offset
 

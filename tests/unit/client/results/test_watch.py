@@ -130,6 +130,37 @@ def test_a_failure_that_somebody_has_handled_stops_nothing(handling):
     run(body, records=3)
 
 
+def test_each_failure_may_stay_unseen_until_the_next_commit():
+    async def body(world):
+        producer, consumer = await start(world, interval_ms=60_000)
+        offsets = consumer._core.group.offsets
+        for _ in range(3):
+            world.cluster.faults.append(ProduceFault(error=REFUSAL))
+            future = await producer.send("invoices", b"0")
+            await producer.flush()
+            with pytest.raises(IllegalStateError, match="so nothing is committed"):
+                await offsets.begin_automatic(offsets.finished())
+            assert future.failed()
+        await consumer.close()
+        assert await committed(world) == 1
+
+    run(body, records=1)
+
+
+def test_a_seek_past_a_record_does_not_hide_the_failure_of_an_earlier_result():
+    async def body(world):
+        world.cluster.faults.append(ProduceFault(error=REFUSAL))
+        producer, consumer = await start(world, linger_ms=60_000, interval_ms=60_000)
+        await producer.send("invoices", b"0")
+        consumer.seek(INPUT, 2)
+        with pytest.raises(InvalidRecordError):
+            await producer.flush()
+        await consumer.close()
+        assert await committed(world) == 0
+
+    run(body, records=3)
+
+
 def test_a_consumer_without_uncommitted_records_is_not_concerned():
     async def body(world):
         consumer = await world.consumer("orders", group_id="billing", auto_commit_interval_ms=1)
