@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from ...client import Consumer, ConsumerRebalanceListener, DeliveryFuture, Producer, RecordMetadata
+from ...client.producer import mark_internal
 from ...proto.identifiers import TopicPartition
 from .check import SentRecord, encode_value, number_of
 
@@ -140,6 +141,7 @@ class LoadProducer:
         with Producer(
             bootstrap_servers=bootstrap_servers, acks="all", linger_ms=5, batch_size=65536, delivery_timeout_ms=60_000
         ) as producer:
+            mark_internal(producer)  # the ledger reports failed records
             while self.sent < len(self._body) and not self._stop.is_set():
                 until = time.monotonic() + PACE_SLICE_SECONDS
                 self._send_some(producer, topic, self._allowance())

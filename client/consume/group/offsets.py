@@ -165,7 +165,11 @@ class GroupOffsets:
         for position in list(self._positions.values()):
             end = in_progress.get(position, position.position)
             checkpoint = position.checkpoint
-            if end is not None and checkpoint is not None and end > checkpoint.offset:
+            if (
+                end is not None
+                and checkpoint is not None
+                and (end > checkpoint.offset or position.has_left_uncommitted)
+            ):
                 ends[position.topic_partition] = end
         return ends
 

@@ -236,6 +236,21 @@ def test_a_failed_block_holds_back_only_the_records_that_were_finished_in_it(rea
     run(body, records=3)
 
 
+def test_a_seek_does_not_hide_the_records_that_were_finished_in_a_failed_block():
+    async def body(world):
+        producer, consumer = await start(world, transactional_id="t", interval_ms=60_000)
+        with suppress(ZeroDivisionError):
+            async with producer.transaction():
+                await producer.send("invoices", b"0")
+                consumer.seek(INPUT, 2)
+                await consumer.getone()
+                raise ZeroDivisionError
+        await consumer.close()
+        assert await committed(world) == 0
+
+    run(body, records=3)
+
+
 def test_a_commit_that_has_waited_does_not_overwrite_a_later_one():
     async def body(world):
         producer, consumer = await start(world, linger_ms=60_000)
