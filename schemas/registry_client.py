@@ -19,6 +19,7 @@ from typing import Any, Final, NamedTuple
 from urllib.parse import quote, urlencode, urlsplit
 
 from ..proto.severity import Severity
+from ..transport.tls.trust import trusting_context
 
 READY_PATH: Final = "/readyz"
 """Klamm's registry says here, without a login, whether it can serve."""
@@ -39,6 +40,9 @@ _WARNINGS: Final = {
 """For each of those fields, the end of a sentence and the page that says more."""
 _CONTENT_TYPE: Final = "application/vnd.schemaregistry.v1+json"
 _MESSAGE_MAX: Final = 4000
+_BUSY: Final = (408, 429)
+"""The registry has not carried out the request, and asks for it again later."""
+_FIRST_PAUSE_S: Final = 0.25
 _PORTS: Final = {"http": 80, "https": 443}
 
 
@@ -67,7 +71,14 @@ class RegistryError(Exception):
 
 
 class RegistryUnavailableError(RegistryError):
-    """No instance of the registry has answered, or each has reported a failure of its own."""
+    """No instance of the registry has answered, or each has reported that it fails or is too busy."""
+
+
+class RegistryBusyError(RegistryUnavailableError):
+    """The registry limits the rate of requests, or has timed out while reading one."""
+
+    retry_after_s = 0
+    """The pause that it asks for."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -91,7 +102,7 @@ class RegistrySettings:
     """Added to the message if the registry asks for a login."""
     user_agent: str = "klamm"
     timeout_s: float = 5.0
-    """The time limit for each instance."""
+    """The time limit for each instance, and for the pauses before a throttled request is repeated."""
     response_bytes_max: int = 4 << 20
 
 
@@ -185,12 +196,28 @@ class RegistryClient:
     def request(self, method: str, path: str, body: Mapping[str, Any] | None = None, **query: object) -> Any:
         """Returns the JSON of the response. Parameters that are None or False are left out.
 
+        A request that gets 408 or 429 is repeated, with growing pauses.
+
         :raises RegistryError: the request was refused; `RegistryUnavailableError` if no instance could answer it
         """
         given = {name: value for name, value in query.items() if value is not None and value is not False}
         if given:
             path += "?" + urlencode({name: "true" if value is True else value for name, value in given.items()})
         content = None if body is None else json.dumps(body).encode()
+        pause_s = _FIRST_PAUSE_S
+        left_s = self.settings.timeout_s
+        while True:
+            try:
+                return self._ask_any(method, path, content)
+            except RegistryBusyError as error:
+                pause_s = min(max(pause_s, error.retry_after_s), left_s)
+                if pause_s <= 0:
+                    raise
+            time.sleep(pause_s)
+            left_s -= pause_s
+            pause_s *= 2
+
+    def _ask_any(self, method: str, path: str, content: bytes | None) -> Any:
         first = self._first
         count = len(self._urls)
         for step in range(count):
@@ -214,7 +241,7 @@ class RegistryClient:
             try:
                 readiness = self._readiness(url)
             except RegistryUnavailableError as error:
-                problems[str(error)] = Severity.CRITICAL if error.status else Severity.WARNING
+                problems[str(error)] = Severity.CRITICAL if error.status >= 500 else Severity.WARNING
             except RegistryError as error:
                 problems[f"it is not known whether the schema registry can serve: {error}"] = Severity.WARNING
             else:
@@ -234,7 +261,7 @@ class RegistryClient:
     def _ask(self, url: str, method: str, path: str, content: bytes | None) -> Any:
         name = f"the registry at {without_login(url)}"
         try:
-            status, received = self._exchange(url, method, path, content)
+            status, retry_after, received = self._exchange(url, method, path, content)
         except (OSError, ValueError, http.client.HTTPException) as error:
             reason = getattr(error, "strerror", None) or (error if isinstance(error, OSError) else type(error).__name__)
             raise RegistryUnavailableError(f"{name} does not answer ({reason})") from None
@@ -245,10 +272,10 @@ class RegistryClient:
                 raise RegistryError(f"{name} does not answer with JSON; is this the URL of a registry?") from None
             document = None
         if status >= 300:
-            raise self._refusal(name, status, document if isinstance(document, dict) else {})
+            raise self._refusal(name, status, document if isinstance(document, dict) else {}, retry_after)
         return document
 
-    def _exchange(self, url: str, method: str, path: str, content: bytes | None) -> tuple[int, bytes]:
+    def _exchange(self, url: str, method: str, path: str, content: bytes | None) -> tuple[int, str, bytes]:
         parts = urlsplit(url)
         timeout_s = self.settings.timeout_s
         host = str(parts.hostname)
@@ -270,9 +297,9 @@ class RegistryClient:
                         raise RegistryError("the response of the registry is too long")
                     if time.monotonic() > deadline_s:
                         raise TimeoutError("timed out")
-                return response.status, bytes(received)
+                return response.status, response.getheader("Retry-After", ""), bytes(received)
 
-    def _refusal(self, name: str, status: int, document: dict[str, Any]) -> RegistryError:
+    def _refusal(self, name: str, status: int, document: dict[str, Any], retry_after: str) -> RegistryError:
         code = document.get("error_code")
         code = code if isinstance(code, int) else status
         message = printable(str(document.get("message") or "")[:_MESSAGE_MAX])
@@ -282,6 +309,10 @@ class RegistryClient:
             advice = self.settings.login_advice
             what = "has refused the login" if "Authorization" in self._headers else "asks for a login"
             return RegistryError(f"{name} {what}{'; ' + advice if advice else ''}", status, code)
+        if status in _BUSY:
+            busy = RegistryBusyError(f"{name} asks to try again later: {message or f'HTTP {status}'}", status, code)
+            busy.retry_after_s = int(retry_after[:9]) if retry_after.isdecimal() else 0
+            return busy
         if status >= 500:
             return RegistryUnavailableError(f"{name} has failed: {message or f'HTTP {status}'}", status, code)
         return RegistryError(message or f"{name} answers with HTTP {status}", status, code)
@@ -301,9 +332,7 @@ def without_login(url: str) -> str:
 
 
 def _tls_context(settings: RegistrySettings) -> ssl.SSLContext:
-    context = ssl.create_default_context(cafile=settings.ca_file)
-    if settings.adds_system_cas:
-        context.load_default_certs()
+    context = trusting_context(ca_file=settings.ca_file, adds_system_cas=settings.adds_system_cas)
     if settings.certificate_file:
         # With a function, OpenSSL never asks for the password on the terminal.
         context.load_cert_chain(settings.certificate_file, settings.key_file, lambda: settings.key_password or "")

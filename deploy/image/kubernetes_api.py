@@ -9,13 +9,14 @@ from __future__ import annotations
 
 import json
 import os
-import ssl
 from collections.abc import Mapping
 from contextlib import closing
 from http import HTTPStatus
 from http.client import HTTPException, HTTPSConnection
 from pathlib import Path
 from typing import Any, Final, Literal
+
+from ...transport.tls.trust import trusting_context
 
 _ACCOUNT: Final = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 _TIMEOUT_S: Final = 30
@@ -51,9 +52,7 @@ class KubernetesObject:
 def _request(method: str, path: str, body: str | None, *, expected_error: HTTPStatus) -> dict[str, Any]:
     host = os.environ.get("KUBERNETES_SERVICE_HOST", "kubernetes.default.svc")
     port = int(os.environ.get("KUBERNETES_SERVICE_PORT", "443"))
-    # Not the default context: since Python 3.13, that refuses the certificates of many older clusters.
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.load_verify_locations(_ACCOUNT / "ca.crt")
+    context = trusting_context(ca_file=_ACCOUNT / "ca.crt")
     token = (_ACCOUNT / "token").read_text().strip()
     headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/apply-patch+yaml"}
     with closing(HTTPSConnection(host, port, timeout=_TIMEOUT_S, context=context)) as connection:

@@ -58,11 +58,11 @@ def _in_python(login: Login | None) -> dict[str, Any]:
 
 
 def _aiokafka(layout: ClusterLayout, login: Login | None) -> dict[str, Any]:
-    import ssl  # imported here, because it would slow down every command
+    from ...transport.tls.trust import trusting_context  # imported here, because ssl would slow down every command
 
     settings = _kafka_python(layout, login)
     authority = settings.pop("ssl_cafile", None)
-    return settings if authority is None else {**settings, "ssl_context": ssl.create_default_context(cafile=authority)}
+    return settings if authority is None else {**settings, "ssl_context": trusting_context(ca_file=authority)}
 
 
 def _confluent_kafka(layout: ClusterLayout, login: Login | None) -> dict[str, Any]:

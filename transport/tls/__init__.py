@@ -10,6 +10,7 @@
 
     ssl_contexts.ServerContexts(certificates)       an `ssl.SSLContext` for each connection of a server
     ssl_contexts.client_context(certificates)       one for a single connection of a client
+    trust.trusting_context(ca_file=...)             what that and every other client's context starts from
     grpc_credentials.server_credentials(...)        the same for gRPC; channels are opened in ../channels.py
     names.certificate_names(der_or_pem)             who the other side is
     authority.CertificateAuthority                  makes certificates, for `klamm certs` and for tests

@@ -11,7 +11,13 @@ from typing import Any
 from uuid import UUID
 
 import pytest
-from klamm.schemas.registry_client import RegistryClient, RegistryError, RegistrySettings, parse_urls
+from klamm.schemas.registry_client import (
+    RegistryClient,
+    RegistryError,
+    RegistrySettings,
+    RegistryUnavailableError,
+    parse_urls,
+)
 from klamm.schemas.resolver import LOOKUPS_S, RETRY_AFTER_S, Resolver
 from klamm.schemas.schema import Import, Schema, SchemaType
 from klamm.schemas.text_diff import diff_lines, readable_text
@@ -24,7 +30,7 @@ class Server(HTTPServer):
     def __init__(self) -> None:
         super().__init__(("127.0.0.1", 0), Handler)
         self.url = f"http://127.0.0.1:{self.server_port}"
-        self.responses: dict[str, Any] = {}  # JSON, or a status
+        self.responses: dict[str, Any] = {}  # JSON, a status, or an iterator of those
         self.requests: list[tuple[str, str | None]] = []
 
     def client(self, **settings: Any) -> RegistryClient:
@@ -37,8 +43,11 @@ class Handler(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
         self.server.requests.append((self.path, self.headers["Authorization"]))
         response = self.server.responses.get(self.path, 404)
+        response = next(response) if isinstance(response, Iterator) else response
         self.send_response(response if isinstance(response, int) else 200)
         self.send_header("Location", "/elsewhere")
+        if response == 429:
+            self.send_header("Retry-After", "2")
         self.end_headers()
         self.wfile.write(json.dumps(response).encode())
 
@@ -63,6 +72,20 @@ def test_a_redirect_is_not_followed(server: Server) -> None:
     with pytest.raises(RegistryError, match="redirects"):
         server.client(user="ann", password="secret").get("/subjects")
     assert server.requests == [("/subjects", "Basic YW5uOnNlY3JldA==")]
+
+
+def test_a_throttled_request_is_repeated_until_the_time_limit(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+    pauses: list[float] = []
+    monkeypatch.setattr("time.sleep", pauses.append)
+    server.responses["/subjects"] = iter([408, 408, 429, ["a"]])
+    assert server.client().get("/subjects") == ["a"]
+    assert pauses == [0.25, 0.5, 2]
+
+    pauses.clear()
+    server.responses["/subjects"] = 429
+    with pytest.raises(RegistryUnavailableError, match="try again later"):
+        server.client(timeout_s=10).get("/subjects")
+    assert pauses == [2, 4, 4]
 
 
 def test_the_next_instance_is_asked_if_one_is_down(server: Server) -> None:
