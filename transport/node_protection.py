@@ -63,7 +63,7 @@ class NodeProtection:
 
         # Until the server's certificate is known, no other process can complete a handshake.
         certificate = _own_certificate() if server is None else server.certificate
-        trust = TrustStore(ssl.DER_cert_to_PEM_cert(certificate).encode(), (), float("inf"))
+        trust = TrustStore(ssl.DER_cert_to_PEM_cert(certificate).encode(), (), float("inf"), float("inf"))
         return CallerSide(TlsStores(None, trust), self.token and _bound(self.token, certificate), _ANONYMOUS_HOST)
 
     def why_refused(self, subject: str | None, token: str) -> str | None:

@@ -27,7 +27,9 @@ def check_certificates(expiries: Sequence[Expiry], errors: Sequence[str], now_s:
     """
     expired = [_sentence(expiry, "expired") for expiry in expiries if expiry.expires_at_s <= now_s]
     expiring = [
-        _sentence(expiry, "expires") for expiry in expiries if now_s < expiry.expires_at_s < now_s + NOTICE_BEFORE_S
+        _sentence(expiry, "expires")
+        for expiry in expiries
+        if now_s < expiry.expires_at_s and expiry.is_near(now_s, NOTICE_BEFORE_S)
     ]
     refused = [f"Its files of certificates cannot be used ({error})." for error in errors]
     for kind, details, advice in (

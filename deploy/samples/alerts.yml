@@ -98,6 +98,7 @@ groups:
       - alert: KafkaCertificateExpires
         expr: >-
           klamm_certificate_expiry_seconds - time() < 14 * 86400
+          unless klamm_certificate_expiry_seconds - time() >= klamm_certificate_lifetime_seconds / 4
           unless on (kafka_cluster, instance) (klamm_broker_problems{kind="certificate_expired"} > 0
           or klamm_controller_problems{kind="certificate_expired"} > 0)
         labels: {severity: warning, kind: certificate_expires}

@@ -94,6 +94,14 @@ def test_one_incident_raises_one_alert(tmp_path: Path, history: dict[str, str], 
     assert firing(tmp_path, history, "alertname") == {(name,)}
 
 
+@pytest.mark.parametrize(("life_days", "alerts"), [(2, set()), (6, {("KafkaCertificateExpires",)})])
+def test_a_certificate_raises_an_alert_in_its_last_quarter(
+    tmp_path: Path, life_days: int, alerts: set[tuple[str]]
+) -> None:
+    lifetime = {f'klamm_certificate_lifetime_seconds{{{NODE},file="node.pem"}}': f"{life_days * 86400}x60"}
+    assert firing(tmp_path, EXPIRY | lifetime, "alertname") == alerts
+
+
 def test_a_short_problem_raises_no_warning(tmp_path: Path) -> None:
     history = {'klamm_broker_problems{kind="damaged",severity="warning"}': "0x9 1x2 0x50"}
     assert firing(tmp_path, history, "alertname") == set()

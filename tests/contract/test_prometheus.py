@@ -196,6 +196,7 @@ def test_each_alert_asks_for_metrics_that_exist(prometheus: Prometheus) -> None:
     (group,) = prometheus.ask("rules")["groups"]
     names = {name for rule in group["rules"] for name in re.findall(r"\b(?:kafka|klamm)_\w+", rule["query"])}
     names -= {"kafka_cluster", "klamm_certificate_expiry_seconds"}  # a label; only nodes with certificates have it
+    names -= {"klamm_certificate_lifetime_seconds"}
     names -= {"klamm_group_stall_seconds", "klamm_group_stall_limit_seconds"}  # only while a group stands still
     assert len(names) >= 8
     assert prometheus.lacks(sorted(names)) == []

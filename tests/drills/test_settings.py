@@ -42,7 +42,7 @@ def test_a_certificate_ends_after_a_failed_renewal(tmp_path: Path) -> None:
         file.write_bytes(authority.issue("node", hosts=["127.0.0.1"], days=2))
         return now_s + left_s
 
-    write_certificate(left_s=DAY_S)
+    write_certificate(left_s=DAY_S / 4)
     with Drill(secure=True) as drill:
 
         def reload() -> None:

@@ -63,6 +63,11 @@ class TlsStores:
         stores = (self.key_store, self.trust_store)
         return min((store.expires_at_s for store in stores if store is not None), default=float("inf"))
 
+    @property
+    def trusted_pem(self) -> bytes | None:
+        """The certificates of the trust store, if there is one."""
+        return None if self.trust_store is None else self.trust_store.certificates
+
 
 class Expiry(NamedTuple):
     """When a certificate in use expires."""
@@ -70,6 +75,11 @@ class Expiry(NamedTuple):
     expires_at_s: float  # Unix time
     source: str  # its files, for operators
     is_authority: bool
+    lifetime_s: float = float("inf")
+
+    def is_near(self, now_s: float, notice_s: float) -> bool:
+        """Returns True if less than `notice_s` is left. A short-lived certificate must also be in its last quarter."""
+        return self.expires_at_s - now_s < min(notice_s, self.lifetime_s / 4)
 
 
 _IN_USE: Final[weakref.WeakSet[Certificates]] = weakref.WeakSet()
@@ -81,14 +91,13 @@ def look_at_all() -> None:
         certificates.look()
 
 
-def expiry_times() -> dict[str, float]:
-    """Returns when the certificates in use expire, in Unix time, by the files that they are in."""
-    times: dict[str, float] = {}
+def first_expiries() -> dict[str, Expiry]:
+    """Returns the earliest expiry of the certificates in use, by the files that they are in."""
+    first: dict[str, Expiry] = {}
     for certificates in list(_IN_USE):
-        expires_at_s = certificates.current.expires_at_s
-        if expires_at_s < float("inf"):
-            times[certificates.name] = min(expires_at_s, times.get(certificates.name, expires_at_s))
-    return times
+        for expiry in certificates.expiries_of(certificates.current):
+            first[certificates.name] = min(expiry, first.get(certificates.name, expiry))
+    return first
 
 
 def expiries() -> list[Expiry]:
@@ -179,13 +188,16 @@ class Certificates:
     @property
     def expiries(self) -> list[Expiry]:
         """The expiry of the key store and of the trust store, as they were last seen."""
-        stores = self._current
-        ends = []
-        if stores.key_store is not None:
-            ends.append(Expiry(stores.key_store.expires_at_s, _names(self._files.key_store), is_authority=False))
-        if stores.trust_store is not None:
-            ends.append(Expiry(stores.trust_store.expires_at_s, _names(self._files.trust_store), is_authority=True))
-        return ends
+        return self.expiries_of(self._current)
+
+    def expiries_of(self, stores: TlsStores) -> list[Expiry]:
+        """Returns the expiry of the key store and of the trust store in one state of these files."""
+        parts = ((stores.key_store, self._files.key_store, False), (stores.trust_store, self._files.trust_store, True))
+        return [
+            Expiry(store.expires_at_s, _names(sources), is_authority, store.lifetime_s)
+            for store, sources, is_authority in parts
+            if store is not None
+        ]
 
     @property
     def name(self) -> str:
@@ -234,7 +246,8 @@ class Certificates:
 
     def _warn_before_expiry(self) -> None:
         left_s = self._current.expires_at_s - self._now_s()
-        if left_s < WARNING_BEFORE_S and self._monotonic_s() - self._warned_at_s >= _WARN_EVERY_S:
+        is_near = any(expiry.is_near(self._now_s(), WARNING_BEFORE_S) for expiry in self.expiries)
+        if is_near and self._monotonic_s() - self._warned_at_s >= _WARN_EVERY_S:
             self._warned_at_s = self._monotonic_s()
             logger.warning(
                 "certificates_expire days=%d files=%s; write new ones to these files, no restart is needed",
@@ -247,7 +260,7 @@ class Certificates:
 
     def _load(self, texts: tuple[bytes, bytes], may_be_expired: bool = False) -> TlsStores:
         from .java_stores import key_store_as_pem, trust_store_as_pem
-        from .pem import issuer_expires_at_s, read_key_store, read_trust_store  # never imported without TLS
+        from .pem import issuer_validity, read_key_store, read_trust_store  # never imported without TLS
 
         files = self._files
         now_s = self._now_s()
@@ -261,8 +274,9 @@ class Certificates:
 
         own = _named(files.key_store, key_store)
         trust = _named(files.trust_store, trust_store)
-        if own is not None and trust is not None and (issuer_end_s := issuer_expires_at_s(own, trust)) is not None:
-            trust = replace(trust, expires_at_s=issuer_end_s)  # a newer authority beside it does not help
+        if own is not None and trust is not None and (issuer := issuer_validity(own, trust)) is not None:
+            expires_at_s, lifetime_s = issuer  # a newer authority beside it does not help
+            trust = replace(trust, expires_at_s=expires_at_s, lifetime_s=lifetime_s)
         stores = TlsStores(own, trust)
         return (self._check and self._check(stores)) or stores
 

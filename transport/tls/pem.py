@@ -39,6 +39,8 @@ class KeyStore:
     names: CertificateNames
     expires_at_s: float
     """Unix time at which the first certificate of the chain expires."""
+    lifetime_s: float
+    """For how long that certificate was issued."""
     key_type: str = ""
     """The algorithm of the key, such as "RSA" or "secp256r1" (a curve)."""
 
@@ -55,6 +57,8 @@ class TrustStore:
 
     While a CA is being replaced, there are two.
     """
+    lifetime_s: float
+    """For how long that certificate was issued."""
 
 
 def read_key_store(data: bytes, password: str | None, now_s: float, may_be_expired: bool = False) -> KeyStore:
@@ -77,6 +81,7 @@ def read_key_store(data: bytes, password: str | None, now_s: float, may_be_expir
                 "behind the key must come its certificate, and then that of each issuer"
             )
     _check_time(chain[0], now_s, may_be_expired)
+    expires_at_s, lifetime_s = min(map(_validity, chain))
     from cryptography.hazmat.primitives import serialization
 
     return KeyStore(
@@ -85,7 +90,8 @@ def read_key_store(data: bytes, password: str | None, now_s: float, may_be_expir
         ),
         certificate_chain=_joined(certificates),
         names=names_of(chain[0]),
-        expires_at_s=min(_time(certificate, "not_valid_after") for certificate in chain),
+        expires_at_s=expires_at_s,
+        lifetime_s=lifetime_s,
         key_type=_key_type(key),
     )
 
@@ -106,15 +112,17 @@ def read_trust_store(data: bytes, now_s: float, may_be_expired: bool = False) ->
         raise KafkaConfigurationError(
             f"the certificate of {names_of(loaded[0])} has expired at {_shown(max(ends))}; add that of the new CA"
         )
+    expires_at_s, lifetime_s = max(map(_validity, loaded))
     return TrustStore(
         certificates=_joined([texts[number] for number in valid]),
         subjects=tuple(str(names_of(loaded[number])) for number in valid),
-        expires_at_s=max(ends),
+        expires_at_s=expires_at_s,
+        lifetime_s=lifetime_s,
     )
 
 
-def issuer_expires_at_s(key_store: KeyStore, trust_store: TrustStore) -> float | None:
-    """Returns when the trusted authority that has issued a key store expires, or None if no trusted one has.
+def issuer_validity(key_store: KeyStore, trust_store: TrustStore) -> tuple[float, float] | None:
+    """Returns the expiry and the lifetime of the trusted authority that has issued a key store, or None if none has.
 
     An old and a new authority often have the same subject, so only the signature tells them apart.
     """
@@ -125,7 +133,7 @@ def issuer_expires_at_s(key_store: KeyStore, trust_store: TrustStore) -> float |
     for authority in _load_certificates(_blocks(trust_store.certificates)[1]):
         with suppress(ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
             last_of_chain.verify_directly_issued_by(authority)
-            ends.append(_time(authority, "not_valid_after"))
+            ends.append(_validity(authority))
     return max(ends, default=None)
 
 
@@ -203,6 +211,12 @@ def _check_owner(key: PrivateKeyTypes, chain: Sequence[x509.Certificate]) -> Non
         raise KafkaConfigurationError(f"the private key does not belong to the certificate of {names_of(chain[0])}")
     if fitting[0] != 1:
         raise KafkaConfigurationError(f"the private key belongs to certificate {fitting[0]}; put this one first")
+
+
+def _validity(certificate: x509.Certificate) -> tuple[float, float]:
+    """Returns the Unix time at which a certificate expires, and its lifetime in seconds."""
+    end_s = _time(certificate, "not_valid_after")
+    return end_s, end_s - _time(certificate, "not_valid_before")
 
 
 def _check_time(certificate: x509.Certificate, now_s: float, may_be_expired: bool) -> None:

@@ -5,11 +5,17 @@ from __future__ import annotations
 import secrets
 import ssl
 import tempfile
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import replace
+from typing import Final
 
 from ...proto.errors import KafkaConfigurationError
 from .certificates import Certificates, TlsStores
 from .pem import KeyStore
+from .trust import trusting_context
+
+_TRUSTED: Final = "a certificate in the trust store"
 
 Configure = Callable[[ssl.SSLContext], None]
 """Sets what certificates do not say, such as versions and ciphers."""
@@ -21,10 +27,9 @@ def client_context(certificates: Certificates, configure: Configure = lambda con
     It checks the server's certificate and the name of its host.
     """
     stores = certificates.current
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    load_stores(context, stores)
-    if stores.trust_store is None:
-        context.load_default_certs(ssl.Purpose.SERVER_AUTH)
+    with _refusals(_TRUSTED):
+        context = trusting_context(ca_pem=stores.trusted_pem)
+    load_stores(context, replace(stores, trust_store=None))
     configure(context)
     return context
 
@@ -85,15 +90,20 @@ def load_stores(context: ssl.SSLContext, stores: TlsStores) -> None:
 
     :raises KafkaConfigurationError: OpenSSL refuses them, for example because a key is too short
     """
-    loading = "a certificate in the trust store"
-    try:
-        if stores.trust_store is not None:
+    if stores.trust_store is not None:
+        with _refusals(_TRUSTED):
             context.load_verify_locations(cadata=stores.trust_store.certificates.decode("ascii"))
-            # As in Java and gRPC, each of them is an anchor: also an issuing authority, or a client's own certificate.
-            context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
-        if stores.key_store is not None:
-            loading = f"the certificate of {stores.key_store.names} in the key store"
+        # As in Java and gRPC, each of them is an anchor: also an issuing authority, or a client's own certificate.
+        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    if stores.key_store is not None:
+        with _refusals(f"the certificate of {stores.key_store.names} in the key store"):
             _load_key_store(context, stores.key_store)
+
+
+@contextmanager
+def _refusals(loading: str) -> Iterator[None]:
+    try:
+        yield
     except ssl.SSLError as error:
         reason = (error.reason or str(error)).lower().replace("_", " ")
         reason = "it or its issuer is signed with SHA-1 or MD5" if error.reason == "CA_MD_TOO_WEAK" else reason

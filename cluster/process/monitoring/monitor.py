@@ -11,7 +11,7 @@ from typing import Final
 
 from .... import __version__
 from ....proto.build_info import BUILD
-from ....transport.tls.certificates import expiry_times
+from ....transport.tls.certificates import first_expiries
 from ...memory_scale import MEMORY_SCALE
 from ..pauses import PAUSES
 from ..process_watch import count_descriptors
@@ -109,10 +109,16 @@ class ProcessMetrics:
             read, written = disk
             yield counter("kafka_server_kafkaserver_linux_disk_read_bytes", "Bytes read from disks.", read)
             yield counter("kafka_server_kafkaserver_linux_disk_write_bytes", "Bytes written to disks.", written)
+        expiries = first_expiries().items()
         yield gauge(
             "klamm_certificate_expiry_seconds",
             "When a certificate in use expires, in Unix time.",
-            *(Sample(expires_at_s, label("file", name)) for name, expires_at_s in expiry_times().items()),
+            *(Sample(expiry.expires_at_s, label("file", name)) for name, expiry in expiries),
+        )
+        yield gauge(
+            "klamm_certificate_lifetime_seconds",
+            "For how long that certificate was issued.",
+            *(Sample(expiry.lifetime_s, label("file", name)) for name, expiry in expiries),
         )
         yield from PAUSES.families()
         idle = self.idle()

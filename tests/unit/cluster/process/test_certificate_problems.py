@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 from harness.fake_clock import FakeClock
 from klamm.cluster.problems import Problems
 from klamm.cluster.process.certificate_problems import check_certificates
 from klamm.proto.problems import is_fault
 from klamm.proto.problems_pb2 import ProblemKind
-from klamm.transport.tls.certificates import Expiry
+from klamm.transport.tls.authority import CertificateAuthority
+from klamm.transport.tls.certificates import Certificates, Expiry, TlsFiles
 
 NOW_S = 1_800_000_000.0
 DAY_S = 86_400
@@ -52,3 +55,14 @@ def test_the_message_stays_the_same_while_time_passes() -> None:
     first = problems.summary()
     problems.update("certificates", check_certificates(expiries, [], NOW_S + DAY_S))
     assert problems.summary() is first
+
+
+@pytest.mark.parametrize(("life_days", "left_days", "count"), [(6, 5, 0), (6, 1, 1), (90, 15, 0), (90, 13, 1)])
+def test_a_certificate_is_reported_only_in_its_last_quarter(
+    life_days: int, left_days: int, count: int, tmp_path: Path
+) -> None:
+    issued_at_s = NOW_S - (life_days - left_days) * DAY_S
+    file = tmp_path / "node.pem"
+    file.write_bytes(CertificateAuthority.create("shop", issued_at_s).issue("node", days=life_days))
+    certificates = Certificates(TlsFiles((file,)), now_s=lambda: NOW_S)
+    assert len(list(check_certificates(certificates.expiries, [], NOW_S))) == count

@@ -95,7 +95,8 @@ def test_the_log_warns_each_day_from_30_days_before_the_expiry(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level(logging.WARNING)
-    files = Files(tmp_path, days=50)
+    files = Files(tmp_path, days=365)
+    files.time.passed_s = 315 * DAY_S
     days = []
     for day in range(1, 24):
         files.subject_after(DAY_S)
@@ -149,6 +150,7 @@ def test_a_process_that_opens_no_connections_still_notices_changes(
 
     async def main() -> None:
         files = Files(tmp_path, days=10)
+        files.time.passed_s = 9 * DAY_S
         watching = asyncio.create_task(watch_all(asyncio.Event()))
 
         def is_logged(event: str) -> bool:
