@@ -112,6 +112,7 @@ class GrpcPorts:
         self, listener: ListenerConfig, components: BrokerComponents, certificates: Certificates | None
     ) -> grpc.aio.Server:
         services = components.grpc_services[listener.name]
+        services.logins.certificates = certificates
         connections_max = grpc_connections_max()
         if connections_max is not None:
             connections_max //= len(components.grpc_services)

@@ -13,6 +13,7 @@ from urllib.request import Request, url2pathname, urlopen
 
 from ..proto.errors import KafkaConfigurationError
 from ..schemas.registry_client import is_private
+from ..transport.tls.trust import trusting_context
 
 _URL: Final = "sasl.oauthbearer.token.endpoint.url"
 _CREDENTIALS: Final = "sasl.oauthbearer.client.credentials.client"
@@ -20,10 +21,11 @@ _TIMEOUT_S: Final = 20
 _RESPONSE_BYTES_MAX: Final = 1 << 20
 
 
-def bearer_token(properties: Mapping[str, str], options: Mapping[str, str]) -> str:
+def bearer_token(properties: Mapping[str, str], options: Mapping[str, str], ca_pem: bytes | None = None) -> str:
     """Returns a token from the file or the provider that the properties name.
 
     `options` are those of the JAAS module. The properties of Kafka 4.1 take precedence over them (KIP-1139).
+    `ca_pem` has authorities that may sign the provider's certificate, besides those of the system.
 
     :raises KafkaConfigurationError: a setting is missing, or the provider refuses the credentials
     :raises OSError: the file or the provider cannot be reached
@@ -45,8 +47,10 @@ def bearer_token(properties: Mapping[str, str], options: Mapping[str, str]) -> s
     request.add_unredirected_header(
         "Authorization", f"Basic {base64.b64encode(f'{client}:{secret}'.encode()).decode()}"
     )
+    request.add_header("User-Agent", "klamm")  # Cloudflare refuses that of urllib
+    context = trusting_context(ca_pem=ca_pem, adds_system_cas=True)
     try:
-        with urlopen(request, timeout=_TIMEOUT_S) as response:
+        with urlopen(request, timeout=_TIMEOUT_S, context=context) as response:
             return str(json.loads(response.read(_RESPONSE_BYTES_MAX))["access_token"])
     except (HTTPError, ValueError, LookupError, TypeError) as error:
         if isinstance(error, HTTPError):

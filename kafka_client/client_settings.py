@@ -124,12 +124,14 @@ class ClientSettings:
         """Gets a new token. Returns None unless the mechanism is OAUTHBEARER. See `bearer_token` for the errors."""
         if not self.protocol.startswith("SASL") or self.properties.get("sasl.mechanism") != OAUTHBEARER:
             return None
+        from ..transport.tls.certificates import Certificates
         from .bearer_token import bearer_token
 
         options = next((module.options for module in self._login_modules()), {})
         named = {name.removeprefix("extension_"): value for name, value in options.items()}
         extensions = "".join(f"{name}={value}\1" for name, value in named.items() if name not in options)
-        return Login(OAUTHBEARER, extensions, bearer_token(self.properties, options))
+        ca_pem = Certificates(self.tls_files()).current.trusted_pem if self.protocol.endswith("SSL") else None
+        return Login(OAUTHBEARER, extensions, bearer_token(self.properties, options, ca_pem))
 
     def for_aiokafka(self) -> dict[str, Any]:
         """Returns the arguments that aiokafka's producer and consumer share."""

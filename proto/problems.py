@@ -55,6 +55,7 @@ _FAULTS: Final = {
     ProblemKind.LINK_BROKEN: Urgency(WARNING, "reference/problems.md#a-link-is-broken"),
     ProblemKind.SECURITY_WEAKENED: Urgency(CRITICAL, "reference/problems.md#a-broker-has-become-less-secure"),
     ProblemKind.CERTIFICATE_EXPIRED: Urgency(CRITICAL, "reference/problems.md#a-certificate-expires"),
+    ProblemKind.TOKEN_KEYS_MISSING: Urgency(WARNING, "reference/problems.md#no-token-can-log-in"),
     ProblemKind.COPY_BEHIND: Urgency(WARNING, "operations/standby.md#monitor-the-standby"),
     ProblemKind.LOG_OUTDATED: Urgency(WARNING, "internals/durability.md#compaction-waits-for-every-replica"),
     ProblemKind.COMPACTION_BEHIND: Urgency(WARNING, "reference/problems.md#compaction-falls-behind"),

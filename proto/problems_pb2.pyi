@@ -80,6 +80,8 @@ class _ProblemKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ProblemKi
     """the bucket has a restore point that the metadata do not know, so the nodes have older folders"""
     SWEEP_FAILS: _ProblemKind.ValueType  # 27
     """objects that are no longer needed cannot be deleted from the bucket"""
+    TOKEN_KEYS_MISSING: _ProblemKind.ValueType  # 28
+    """a broker has no keys of a token issuer, so no token can log in"""
     SETTINGS_REJECTED: _ProblemKind.ValueType  # 29
     """a broker cannot use settings that were changed while the cluster ran"""
     TASK_FAILED: _ProblemKind.ValueType  # 30
@@ -99,7 +101,7 @@ class _ProblemKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ProblemKi
     CLIENT_LIMIT_NEAR: _ProblemKind.ValueType  # 37
     """a broker will soon refuse new groups, transactional ids, sessions or connections"""
     CERTIFICATE_EXPIRES: _ProblemKind.ValueType  # 38
-    """a node uses a certificate that expires within two weeks, or whose authority does"""
+    """a node uses a certificate that expires soon, or whose authority does"""
     CERTIFICATE_NOT_RENEWED: _ProblemKind.ValueType  # 39
     """a node cannot use its files of certificates, and keeps those that it read before"""
     SINGLE_CONTROLLER: _ProblemKind.ValueType  # 40
@@ -219,6 +221,8 @@ BUCKET_AHEAD: ProblemKind.ValueType  # 26
 """the bucket has a restore point that the metadata do not know, so the nodes have older folders"""
 SWEEP_FAILS: ProblemKind.ValueType  # 27
 """objects that are no longer needed cannot be deleted from the bucket"""
+TOKEN_KEYS_MISSING: ProblemKind.ValueType  # 28
+"""a broker has no keys of a token issuer, so no token can log in"""
 SETTINGS_REJECTED: ProblemKind.ValueType  # 29
 """a broker cannot use settings that were changed while the cluster ran"""
 TASK_FAILED: ProblemKind.ValueType  # 30
@@ -238,7 +242,7 @@ TRANSACTION_HANGS: ProblemKind.ValueType  # 36
 CLIENT_LIMIT_NEAR: ProblemKind.ValueType  # 37
 """a broker will soon refuse new groups, transactional ids, sessions or connections"""
 CERTIFICATE_EXPIRES: ProblemKind.ValueType  # 38
-"""a node uses a certificate that expires within two weeks, or whose authority does"""
+"""a node uses a certificate that expires soon, or whose authority does"""
 CERTIFICATE_NOT_RENEWED: ProblemKind.ValueType  # 39
 """a node cannot use its files of certificates, and keeps those that it read before"""
 SINGLE_CONTROLLER: ProblemKind.ValueType  # 40

@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     from ...transport.tls.certificates import Certificates
     from ...transport.tls.ssl_contexts import ServerContexts
     from ..security.sasl.config import SaslConfig
+    from ..security.sasl.key_set import KeySet
     from ..security.sasl.mechanisms import Mechanisms
 
 _SOCKET_BUFFER_BYTES: Final = 2 * 1024 * 1024
@@ -132,7 +133,7 @@ class KafkaListener:
             )
         from .sasl_login import SaslLogin
 
-        mechanisms = _mechanisms(settings, broker)
+        mechanisms = self._mechanisms(config.name, settings)
         # A listener may have several sockets.
         sasl = self._sasl.setdefault(
             config.name,
@@ -140,6 +141,22 @@ class KafkaListener:
         )
         context = ListenerContext(broker, self.limits, config.name, rules, sasl, self._routes)
         return partial(self._new_connection, context)
+
+    def _mechanisms(self, name: str, settings: SaslConfig) -> Mechanisms:
+        from ..security.sasl.credentials import Credentials
+        from ..security.sasl.mechanisms import Mechanisms
+
+        def trusted_pem() -> bytes | None:
+            return self._tls[name].certificates.current.trusted_pem if name in self._tls else None
+
+        broker = self.broker
+        return Mechanisms(
+            Credentials(broker.image), broker.password_checker, settings.oauth, settings.users, trusted_pem
+        )
+
+    def key_sets(self) -> list[KeySet]:
+        """Returns the keys of the token issuers of all listeners."""
+        return [sasl.mechanisms.key_set for sasl in self._sasl.values() if sasl.mechanisms.key_set is not None]
 
     def _new_connection(self, context: ListenerContext) -> Connection:
         frames = FrameReader(self._read_buffer, self._config.request_bytes_max)
@@ -169,7 +186,7 @@ class KafkaListener:
             settings = listener.security.sasl
             if context is not None and settings is not None and settings != context.config:
                 context.config = settings
-                context.mechanisms = _mechanisms(settings, self.broker)
+                context.mechanisms = self._mechanisms(listener.name, settings)
                 self._close_revoked()
 
     def metadata_applied(self, image: MetadataImage) -> None:
@@ -229,13 +246,6 @@ def _open_tls(tls: TlsConfig, replacing: Certificates | None = None) -> ServerCo
     from ...transport.tls.ssl_contexts import ServerContexts
 
     return ServerContexts(tls.open(replacing), tls.client_auth, tls.configure)
-
-
-def _mechanisms(settings: SaslConfig, broker: BrokerContext) -> Mechanisms:
-    from ..security.sasl.credentials import Credentials
-    from ..security.sasl.mechanisms import Mechanisms
-
-    return Mechanisms(Credentials(broker.image), broker.password_checker, settings.oauth, settings.users)
 
 
 def _limit_socket_buffers(bound: socket.socket) -> None:

@@ -7,7 +7,7 @@ where they happen, because no check should visit all partitions.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 from ...cluster.clock import Clock
@@ -32,9 +32,11 @@ from .producer_watch import ProducerWatch
 from .reader_watch import ReaderWatch, Search
 from .share_metrics import QueueMetrics
 from .sync_check import check_syncs
+from .token_keys import check_token_keys
 from .transaction_watch import TransactionWatch
 
 if TYPE_CHECKING:
+    from ..security.sasl.key_set import KeySet
     from ..tiering.tiering import Tiering
 
 _DISK_HANGS: Final = (
@@ -76,7 +78,7 @@ class BrokerChecks:
         problems.run(self._check_log_dirs)  # a full disk can be the reason why the start does not get any further
         self._check_syncs(partitions.image)  # `settings_changed` is not called while the metadata has no settings
 
-    def start(self, tiering: Tiering | None) -> list[asyncio.Task[None]]:
+    def start(self, tiering: Tiering | None, key_sets: Callable[[], Iterable[KeySet]]) -> list[asyncio.Task[None]]:
         """Starts the periodic checks, and the tasks that observe for them. The caller must cancel the tasks."""
         partitions = self._partitions
         now_ms = partitions.clock.monotonic_ms
@@ -90,6 +92,7 @@ class BrokerChecks:
             Check("follower-watch", lambda: partitions.unstable_followers.check(now_ms()), pause_s=1),
             Check("transaction-watch", self._check_transactions, pause_s=lambda: 1 + len(partitions.by_key) / 1000),
             Check("limit-watch", lambda: check_limits(self._budgets), pause_s=2),
+            Check("token-keys-check", lambda: check_token_keys(key_sets()), pause_s=2),
             Check("copy-watch", self.copies.check, pause_s=2),
             Check("compaction-watch", lambda: self.compaction.check(loop.time()), pause_s=10),
             Check("producer-watch", self.producers.check, pause_s=10),

@@ -35,7 +35,9 @@ from .errors import Context, abort
 from .peer import client_host
 
 if TYPE_CHECKING:
+    from ...transport.tls.certificates import Certificates
     from ..security.cluster_secret import Submit
+    from ..security.sasl.key_set import KeySet
 
 logger = logging.getLogger(__name__)
 
@@ -90,6 +92,8 @@ class GrpcLogins:
         # From `extend`, by the id of a stream's context. Each entry keeps that alive, so no other call gets the id.
         self._later_tokens: dict[int, tuple[Context, str]] = {}
         self.on_extended: Callable[[Context, float], None] = lambda _context, _seconds: None
+        self.certificates: Certificates | None = None  # of the listener, once it is bound
+        self.key_set: KeySet | None = None
         if security.sasl is not None:
             self._prepare_sasl(security.sasl, submit)
 
@@ -104,7 +108,13 @@ class GrpcLogins:
             self._image, has_provider=settings.oauth is not None, jaas_users=settings.users, listener=self.listener
         )
         self._secret = ClusterSecret(self._image, submit)
-        self._mechanisms = Mechanisms(Credentials(self._image), PasswordChecker(), settings.oauth, settings.users)
+        self._mechanisms = Mechanisms(
+            Credentials(self._image), PasswordChecker(), settings.oauth, settings.users, self._trusted_pem
+        )
+        self.key_set = self._mechanisms.key_set
+
+    def _trusted_pem(self) -> bytes | None:
+        return None if self.certificates is None else self.certificates.current.trusted_pem
 
     @property
     def asks(self) -> bool:

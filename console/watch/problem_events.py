@@ -301,6 +301,13 @@ _STORIES: Final = {
         "words",
         "{who} has valid certificates again",
     ),
+    "token_keys_missing": _Story(
+        "bad",
+        "{who} has no keys of the identity provider",
+        "No token can log in there.",
+        "words",
+        "{who} has the keys of the identity provider",
+    ),
     "certificate_expires": _Story("info", "a certificate of {who} expires soon", "", "words"),
     "certificate_not_renewed": _Story("info", "{who} cannot use its new certificates", "", "words"),
     "single_controller": _Story("info", "all brokers depend on one controller", "", "controllers"),

@@ -83,7 +83,7 @@ def publishing(key_set: bytes, certificate: Path) -> Iterator[str]:
 
     class Handler(BaseHTTPRequestHandler):
         def do_GET(self) -> None:
-            self.send_response(200)
+            self.send_response(200 if self.headers["User-Agent"] == "klamm" else 403)
             self.end_headers()
             self.wfile.write(key_set)
 
@@ -110,8 +110,7 @@ def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SecureBroker]:
     (folder / "ca.pem").write_bytes(authority.certificate)
     (folder / "broker.pem").write_bytes(authority.issue("broker", hosts=["127.0.0.1", "localhost"]))
     provider = IdentityProvider()
-    with pytest.MonkeyPatch.context() as patched, publishing(provider.key_set, folder / "broker.pem") as url:
-        patched.setenv("SSL_CERT_FILE", str(folder / "ca.pem"))  # the broker trusts the provider, too
+    with publishing(provider.key_set, folder / "broker.pem") as url:
         yield from _start(folder, provider, url)
 
 
@@ -119,6 +118,7 @@ def _start(folder: Path, provider: IdentityProvider, url: str) -> Iterator[Secur
     config = {
         "listener.security.protocol.map": "KAFKA:SASL_SSL,GRPC:SASL_SSL",
         "ssl.keystore.location": str(folder / "broker.pem"),
+        "ssl.truststore.location": str(folder / "ca.pem"),  # for the provider's certificate
         "sasl.enabled.mechanisms": ",".join((*MECHANISMS, "OAUTHBEARER")),
         "sasl.oauthbearer.jwks.endpoint.url": url,
         "sasl.oauthbearer.expected.audience": AUDIENCE,

@@ -8,14 +8,16 @@ from __future__ import annotations
 import asyncio
 import json
 import logging
+import re
 import time
 import urllib.request
 from collections.abc import Callable, Sequence
 from http.client import HTTPException
 from typing import Any, Final
-from urllib.error import HTTPError
+from urllib.error import HTTPError, URLError
 
 from ....transport.background import start_task
+from ....transport.tls.trust import trusting_context
 from .exchange import LoginError, LoginPostponedError
 from .web_token import Json, SignedToken, has_signature_of
 
@@ -23,6 +25,7 @@ logger = logging.getLogger(__name__)
 
 _BYTES_MAX: Final = 1024 * 1024
 _KEYS_MAX: Final = 1000
+_REASON_LENGTH_MAX: Final = 150
 _TIMEOUT_SECONDS: Final = 5.0
 _AGAIN_SECONDS: Final = 60.0
 """An unknown key is looked for at most once in this time: anybody can invent names of keys."""
@@ -38,12 +41,14 @@ class _NoRedirect(urllib.request.HTTPRedirectHandler):
         return None
 
 
-def read_url(url: str) -> bytes:
-    """Reads an address, within limits.
+def read_url(url: str, ca_pem: bytes | None = None) -> bytes:
+    """Reads an address, within limits. It trusts the system's authorities, and those in `ca_pem`.
 
     :raises OSError: that is not possible
     """
-    opener = urllib.request.build_opener(_NoRedirect())
+    context = trusting_context(ca_pem=ca_pem, adds_system_cas=True)
+    opener = urllib.request.build_opener(_NoRedirect(), urllib.request.HTTPSHandler(context=context))
+    opener.addheaders = [("User-Agent", "klamm")]  # Cloudflare refuses that of urllib
     try:
         with opener.open(url, timeout=_TIMEOUT_SECONDS) as response:
             data: bytes = response.read(_BYTES_MAX + 1)
@@ -62,7 +67,7 @@ class KeySet:
         self,
         url: str,
         refresh_s: float,
-        read: Callable[[str], bytes] = read_url,
+        read: Callable[[str], bytes],
         monotonic_s: Callable[[], float] = time.monotonic,
     ) -> None:
         self._url = url
@@ -72,7 +77,7 @@ class KeySet:
         self._keys: tuple[Json, ...] = ()
         self._read_at_s = float("-inf")
         self._next_read_s = float("-inf")  # not before
-        self._is_unreachable = False  # at the last attempt
+        self._failure = ""  # of the last attempt
         self._reading: asyncio.Task[None] | None = None
 
     async def check(self, token: SignedToken) -> None:
@@ -83,10 +88,16 @@ class KeySet:
         is_known = bool(self._fitting(token))
         if not is_known or self._monotonic_s() - self._read_at_s >= self._refresh_s:
             await self._refresh(_WAIT_SECONDS if is_known else None)
-        if self._is_unreachable and not self._fitting(token):
+        if self._failure and not self._fitting(token):
             raise LoginPostponedError("the keys of the issuer cannot be read at the moment")
         if not any(has_signature_of(key, token) for key in self._fitting(token)):
             raise LoginError("the token was not signed by a key of the issuer")
+
+    async def why_empty(self) -> str:
+        """Reads the keys if there are none and it is time. Returns why there are still none, or an empty string."""
+        if not self._keys:
+            await self._refresh(None)
+        return "" if self._keys else f"{_without_secrets(self._url)} ({self._failure or 'it lists no keys'})"
 
     def _fitting(self, token: SignedToken) -> Sequence[Json]:
         return [key for key in self._keys if token.key_id is None or key.get("kid") == token.key_id]
@@ -105,11 +116,27 @@ class KeySet:
             keys = key_set["keys"]
             self._keys = tuple(key for key in keys if isinstance(key, dict))[:_KEYS_MAX]
             self._read_at_s = self._monotonic_s()
-            self._is_unreachable = False
+            self._failure = ""
             self._next_read_s = self._read_at_s + min(_AGAIN_SECONDS, self._refresh_s)
         except (OSError, HTTPException, ValueError, KeyError, TypeError, RecursionError) as error:
             self._next_read_s = self._monotonic_s() + _AFTER_FAILURE_SECONDS
-            self._is_unreachable = True
-            logger.warning("jwks_not_read url=%s error=%r", self._url, error)
+            failure = _reason(error)
+            if failure != self._failure:
+                logger.warning("jwks_not_read url=%s error=%s", _without_secrets(self._url), failure)
+            self._failure = failure
         finally:
             self._reading = None
+
+
+def _reason(error: Exception) -> str:
+    """Describes a failure. Errors other than those of the network may quote the address or the response."""
+    if isinstance(error, HTTPError):
+        return f"HTTP {error.code}"
+    if isinstance(error, OSError):
+        return str(error.reason if isinstance(error, URLError) else error)[:_REASON_LENGTH_MAX] or type(error).__name__
+    return f"no usable keys: {type(error).__name__}"
+
+
+def _without_secrets(url: str) -> str:
+    """Removes the login and the query."""
+    return re.sub(r"(?<=//)[^/]*@|[?#].*", "", url)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from functools import partial
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from ....cluster.security.scram_credential import ScramCredential, ScramMechanism
 from .config import OAUTHBEARER, PLAIN, OAuthConfig
@@ -12,6 +12,9 @@ from .credentials import Credentials
 from .exchange import Exchange, Login
 from .plain import JaasPlainExchange, PasswordChecker, PlainExchange
 from .scram import ScramExchange
+
+if TYPE_CHECKING:
+    from .key_set import KeySet
 
 _SCRAM: Final = {mechanism.sasl_name: mechanism for mechanism in ScramMechanism}
 
@@ -25,13 +28,27 @@ class Mechanisms:
         checker: PasswordChecker,
         oauth: OAuthConfig | None = None,
         jaas_users: Mapping[str, str] | None = None,
+        trusted_pem: Callable[[], bytes | None] = lambda: None,
     ) -> None:
-        """Sets up the mechanisms. With `jaas_users`, PLAIN checks these passwords alone."""
+        """Sets up the mechanisms.
+
+        :param jaas_users: if there are any, PLAIN checks these passwords alone
+        :param trusted_pem: returns the listener's trust store, which also counts for the token issuer's certificate
+        """
         self._jaas_users = jaas_users
         oauth = oauth or OAuthConfig()
         self._credentials = credentials
         self._checker = checker
-        self._begin_oauth = _prepare_oauth(oauth)
+        self.key_set: KeySet | None = None
+        self._begin_oauth: Callable[[], Exchange] | None = None
+        if oauth.key_set_url is not None:
+            # Imported here, when the listener starts: they bring a client for HTTP, which other brokers do not need.
+            from . import key_set, oauth_bearer
+
+            self.key_set = key_set.KeySet(
+                oauth.key_set_url, oauth.refresh_ms / 1000, lambda url: key_set.read_url(url, trusted_pem())
+            )
+            self._begin_oauth = partial(oauth_bearer.OAuthBearerExchange, self.key_set, oauth.rules)
 
     def begin(self, name: str) -> Exchange:
         """Returns a new exchange by one of `MECHANISMS`. OAUTHBEARER needs its settings."""
@@ -53,13 +70,3 @@ class Mechanisms:
         if isinstance(used, ScramCredential):
             return self._credentials.find(login.user, used.mechanism) != used
         return used is not None and (self._jaas_users or {}).get(login.user) != used
-
-
-def _prepare_oauth(oauth: OAuthConfig) -> Callable[[], Exchange] | None:
-    if oauth.key_set_url is None:
-        return None
-    # Imported here, when the listener starts: they bring a client for HTTP, which other brokers do not need.
-    from .key_set import KeySet
-    from .oauth_bearer import OAuthBearerExchange
-
-    return partial(OAuthBearerExchange, KeySet(oauth.key_set_url, oauth.refresh_ms / 1000), oauth.rules)

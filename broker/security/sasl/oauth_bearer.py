@@ -20,9 +20,11 @@ from .web_token import LENGTH_MAX, ClaimRules, check_claims, read_token
 
 LIFETIME_MS_MIN: Final = 2_000
 """Clocks differ, so a token is taken for a while after its end. A client must be able to use such a login, too."""
+_OTHER_PAIRS: Final = r"(?:(?!auth=)[A-Za-z]+=[^\x00\x01]*\x01)*"
+"""Such as `host` and `port`. They may come in any order, and are ignored."""
 _FIRST: Final = re.compile(
-    r"n,(?:a=(?P<as>[^,\x00\x01]+))?,\x01auth=[Bb]earer +(?P<token>[A-Za-z0-9._~+/=-]+)\x01"
-    r"(?:[A-Za-z]+=[^\x00\x01]*\x01)*\x01"
+    r"n,(?:a=(?P<as>[^,\x00\x01]+))?,\x01"
+    rf"{_OTHER_PAIRS}auth=[Bb]earer +(?P<token>[A-Za-z0-9._~+/=-]+)\x01{_OTHER_PAIRS}\x01"
 )
 _MESSAGE_BYTES_MAX: Final = 2 * LENGTH_MAX
 _REFUSED: Final = b'{"status":"invalid_token"}'

@@ -19,7 +19,7 @@ from unittest.mock import patch
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.asymmetric.utils import decode_dss_signature
-from klamm.broker.security.sasl.key_set import KeySet
+from klamm.broker.security.sasl import key_set
 from klamm.broker.security.sasl.scram import ScramExchange
 from klamm.cluster.security.scram_credential import ITERATIONS_MIN, ScramCredential, ScramMechanism
 
@@ -46,8 +46,7 @@ def predictable_logins() -> Iterator[None]:
     with ExitStack() as patches:
         patches.enter_context(patch.object(ScramCredential, "of_password", credential))
         patches.enter_context(patch.object(ScramExchange.__init__, "__defaults__", (lambda: _NONCE,)))
-        clock = KeySet.__init__.__defaults__[1]  # type: ignore[index]
-        patches.enter_context(patch.object(KeySet.__init__, "__defaults__", (lambda _: _issuer()[0], clock)))
+        patches.enter_context(patch.object(key_set, "read_url", lambda *_: _issuer()[0]))
         yield
 
 

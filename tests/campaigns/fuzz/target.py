@@ -55,7 +55,7 @@ _BROKER: Final = {
     "listener.security.protocol.map": "KAFKA:SASL_PLAINTEXT",
     "sasl.enabled.mechanisms": "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512,OAUTHBEARER",
     "sasl.plain.without.tls.enable": "true",
-    "sasl.oauthbearer.jwks.endpoint.url": "https://keys.invalid/",
+    "sasl.oauthbearer.jwks.endpoint.url": "https://127.0.0.1:1/",
     "sasl.oauthbearer.expected.audience": "kafka",
     "sasl.oauthbearer.expected.issuer": "https://keys.invalid/",
     "log.retention.check.interval.ms": "10000",

@@ -81,7 +81,7 @@ def marked_settings(folder: Path) -> dict[str, str]:
 def file_with_secrets(folder: Path) -> dict[str, str]:
     settings = broker_config(folder) | marked_settings(folder)
     del settings["ssl.keystore.location"]  # a broker takes either this or ssl.keystore.key
-    settings["sasl.oauthbearer.jwks.endpoint.url"] = f"https://example.org/keys?key={MARKER}"
+    settings["sasl.oauthbearer.jwks.endpoint.url"] = f"https://127.0.0.1:1/keys?key={MARKER}"
     return settings
 
 

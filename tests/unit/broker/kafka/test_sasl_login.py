@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import logging
 import struct
-import time
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
 from dataclasses import replace
@@ -25,8 +24,8 @@ from klamm.broker.kafka.connection import Connection
 from klamm.broker.kafka.messages import NO_THROTTLE
 from klamm.broker.kafka.typed.heartbeat import HeartbeatResponse
 from klamm.broker.listeners import KafkaConfig, ListenerConfig, ListenerSecurity
+from klamm.broker.security.sasl import key_set
 from klamm.broker.security.sasl.config import OAuthConfig, SaslConfig
-from klamm.broker.security.sasl.key_set import KeySet
 from klamm.cluster.process import scheduler
 from klamm.cluster.security.scram_credential import ScramCredential, ScramMechanism
 from klamm.cluster.settings.node_config import Address
@@ -228,7 +227,7 @@ def test_a_refused_token_is_answered_with_an_error_code_if_the_client_takes_one(
 @pytest.mark.parametrize("version", [0, 1])
 def test_a_token_that_cannot_be_checked_now_is_not_called_wrong(version: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Clients would give up. After a closed connection they try again, and the provider may be back by then."""
-    monkeypatch.setattr(KeySet.__init__, "__defaults__", (unreachable, time.monotonic))
+    monkeypatch.setattr(key_set, "read_url", lambda url, _: unreachable(url))
 
     async def test(served: Serving) -> None:
         token = f"n,,\1auth=Bearer {IdentityProvider().token()}\1\1".encode()

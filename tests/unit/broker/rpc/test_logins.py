@@ -36,8 +36,8 @@ from klamm.broker.listeners import ListenerSecurity
 from klamm.broker.rpc import client_memory, login_guard, logins
 from klamm.broker.rpc.login_guard import LoginGuard
 from klamm.broker.rpc.logins import GrpcLogins
+from klamm.broker.security.sasl import key_set
 from klamm.broker.security.sasl.config import OAuthConfig, SaslConfig
-from klamm.broker.security.sasl.key_set import KeySet
 from klamm.client import Admin, NewTopic
 from klamm.client.admin import AsyncAdmin
 from klamm.client.consumer import Consumer
@@ -111,7 +111,7 @@ def test_requests_are_decompressed_only_after_a_login(tmp_path: Path, monkeypatc
 @pytest.mark.job("slow")
 def test_users_of_an_identity_provider_have_no_password(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     provider = IdentityProvider()
-    monkeypatch.setattr(KeySet.__init__, "__defaults__", (lambda _: provider.key_set, time.monotonic))
+    monkeypatch.setattr(key_set, "read_url", lambda *_: provider.key_set)
     settings = SaslConfig(("OAUTHBEARER",), failure_delay_ms=1, oauth=OAuthConfig("https://login.example.org"))
     login = {"security_protocol": "SASL_PLAINTEXT", "sasl_mechanism": "OAUTHBEARER"}
     path, nobody = tmp_path / "token", SimpleNamespace(token=lambda: provider.token("eve", exp=1))
@@ -141,7 +141,7 @@ def test_a_first_login_that_cannot_be_finished_is_not_taken_for_a_wrong_one(
     """The controllers create the secret that tokens are signed with. Clients give up if their token is wrong."""
     provider = IdentityProvider()
     read = unreachable if down == "provider" else lambda _: provider.key_set
-    monkeypatch.setattr(KeySet.__init__, "__defaults__", (read, time.monotonic))
+    monkeypatch.setattr(key_set, "read_url", lambda url, _: read(url))
     security = ListenerSecurity(sasl=SaslConfig(("OAUTHBEARER",), oauth=OAuthConfig("https://login.example.org")))
 
     async def submit(_: Command, __: int) -> CommandResponse:

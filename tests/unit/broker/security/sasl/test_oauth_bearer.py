@@ -15,6 +15,7 @@ from typing import Any
 
 import pytest
 from harness.identity_provider import AUDIENCE, ISSUER, IdentityProvider, encoded
+from klamm.broker.monitoring.token_keys import check_token_keys
 from klamm.broker.security.sasl import key_set
 from klamm.broker.security.sasl.exchange import Login, LoginError
 from klamm.broker.security.sasl.key_set import KeySet
@@ -241,3 +242,34 @@ def test_a_token_that_is_only_taken_because_clocks_differ_gives_a_login_that_can
     provider = IdentityProvider("ES256")
     login = asyncio.run(log_in(provider.token(exp=int(time.time()) - 1), keys_of(provider)))
     assert login is not None and login.lifetime_ms == 2_000
+
+
+def test_the_token_need_not_be_the_first_pair() -> None:
+    def login(pairs: str) -> Login | None:
+        exchange = OAuthBearerExchange(keys_of(PROVIDER), RULES)
+        return asyncio.run(exchange.take(f"n,,\x01{pairs}\x01".encode())).login
+
+    auth = f"auth=Bearer {PROVIDER.token()}\x01"
+    assert login(f"host=kafka\x01port=9092\x01{auth}") is not None
+    assert login(auth + auth) is None
+
+
+def test_a_broker_without_keys_reports_it_until_it_has_some() -> None:
+    async def test(server: Server, keys: KeySet) -> None:
+        server.is_down = True
+        (finding,) = await check_token_keys([keys, keys_of(PROVIDER)])
+        assert "https://login.example.org/keys (down)" in finding.message
+        server.is_down = False
+        server.now_s = 5
+        assert await check_token_keys([keys]) == []
+        server.is_down = True
+        server.now_s = 9000
+        assert await check_token_keys([keys]) == []
+        assert server.reads == 2
+
+    run(test)
+
+
+def test_the_report_has_no_secret_of_the_address() -> None:
+    keys = KeySet("https://ann:sesame@login.example.org/keys?key=sesame", 3600, lambda _: b'{"keys": []}')
+    assert asyncio.run(keys.why_empty()) == "https://login.example.org/keys (it lists no keys)"
