@@ -32,6 +32,7 @@ from .terminal.output import (
     print_table,
     reachable_servers,
     say,
+    say_if_groups_are_hidden,
     without_empty_columns,
 )
 
@@ -113,6 +114,8 @@ def send_back(
     servers = reachable_servers(bootstrap_servers)
     with connected_admin(servers) as admin:
         dead_letters = _dead_letters_of(admin, servers, queue, topic)
+        if not force:
+            say_if_groups_are_hidden(admin)
         try:
             result = dead_letters.send_back(
                 execute=execute, limit=limit, trust_copies=trust_copies, again=again, skip_lost=skip_lost, force=force

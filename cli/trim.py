@@ -25,6 +25,7 @@ from .terminal.output import (
     print_json,
     print_table,
     say,
+    say_if_groups_are_hidden,
     suggesting,
 )
 
@@ -93,6 +94,7 @@ def _warn_of_stopped_groups(admin: Admin, plan: Sequence[Trim]) -> list[str] | N
     except KafkaError as error:  # a trim may be what frees the coordinator's disk
         say(f"Cannot tell which groups have not read these records: {error}", sys.stderr)
         return None
+    say_if_groups_are_hidden(admin)
     if groups:
         say(
             f"This stops {count_of(len(groups), 'group')} with unread records: {', '.join(groups)}. The SDK's "

@@ -173,6 +173,12 @@ def confirm(action: str, bootstrap_servers: str | None, *, yes: bool, details: I
         typer.confirm(f"{action} on {cluster_at(bootstrap_servers)}?", abort=True, err=True)
 
 
+def say_if_groups_are_hidden(admin: Admin) -> None:
+    """Tells the user if a command's look at other groups may have missed some."""
+    if not admin.describe_cluster().may_describe_cluster:
+        say("Only the groups that you may describe were checked. Describe on the cluster shows all.", sys.stderr)
+
+
 def is_interactive() -> bool:
     """Returns True if somebody can answer a question."""
     return sys.stdin is not None and sys.stdin.isatty()

@@ -214,7 +214,8 @@ def test_sending_dead_letters_back(secure_node: LocalCluster, admin: Admin, new_
     user = new_user("Sending dead letters back", without="klamm-sent-back.parcels")
     secure_node.allow(user.name, "all", group="*", transactional_id="*")
     assert "an ACL for * counts only" in klamm_as(user, "queues send-back parcels --execute", exit_code=1)
-    klamm_as(new_user("Sending dead letters back"), "queues send-back parcels --execute")
+    sent = klamm_as(new_user("Sending dead letters back"), "queues send-back parcels --execute")
+    assert "Only the groups that you may describe were checked" in sent
     wait_for(lambda: items("parcels", **owner) == ["vase", "vase"])
 
 
