@@ -19,6 +19,7 @@ from ....proto.errors import (
     GroupAuthorizationFailedError,
     KafkaConfigurationError,
     KafkaError,
+    UnsupportedVersionError,
 )
 from ...admin import AsyncAdmin
 from ...arguments import WITH_RETRIES
@@ -111,7 +112,9 @@ async def back_up(
             if cut is None:
                 archive.write(copier.manifest)
             else:
-                archive.write(_with_offsets_if_safe(copier, chosen, offsets_in(cut, chosen), share_groups, copied))
+                groups = offsets_in(cut, chosen)
+                await copier.check_processed(groups)
+                archive.write(_with_offsets_if_safe(copier, chosen, groups, share_groups, copied))
         copied.passwords = len({credential.user for credential in credentials})
         return copied
 
@@ -127,6 +130,9 @@ async def _cut(admin: AsyncAdmin, copied: Copied) -> tuple[TakeCutResponse | Non
         return await take_cut(admin), share_groups
     except ClusterAuthorizationFailedError as error:
         raise _with_advice(error) from None
+    except UnsupportedVersionError:
+        copied.skipped.append("the offsets of groups: the brokers cannot take a consistent cut; upgrade them")
+        return None, {}
     except KafkaError as error:
         await admin.check_connection()  # raises if the whole cluster is gone
         copied.skipped.append(f"the offsets of groups: {error}")
@@ -141,7 +147,6 @@ def _with_offsets_if_safe(
     copied: Copied,
 ) -> Manifest:
     """Returns the final manifest. It keeps the earlier offsets if the new ones could be ahead of their results."""
-    copier.check_repartitions(groups)
     if copier.lacks_results and (groups or any(share_groups.values())):
         copied.skipped.append("the offsets of groups: they would be ahead of the records that are missing")
         return copier.manifest
@@ -156,7 +161,7 @@ async def _logs(
     reader: Reader, cut: TakeCutResponse | None, topics: list[TopicInfo]
 ) -> tuple[dict[str, Logs], dict[str, KafkaError]]:
     """Returns what to copy of each topic, and why that is unknown for others. Inboxes and ladders must come first."""
-    logs = {} if cut is None else logs_in(cut, topics)
+    logs = {} if cut is None else logs_in(cut, (topic for topic in topics if not topic.is_internal))
     # A record may be younger than the cut's end of the schemas, because each broker notes its own ends.
     logs.pop(SCHEMAS_TOPIC, None)
     errors = {}

@@ -20,7 +20,7 @@ from ....proto.errors import KafkaConfigurationError, KafkaError
 from ....proto.identifiers import TopicPartition
 from ...admin import AsyncAdmin
 from ...async_consumer import AsyncConsumer
-from ...structs import LATEST, SCHEMAS_TOPIC, TopicInfo
+from ...structs import EARLIEST, LATEST, SCHEMAS_TOPIC, TopicInfo
 from .comparison import content_of
 from .copied import Copied
 from .reader import read_range
@@ -104,6 +104,10 @@ class _Comparison:
     async def _check_resumable(self, source_name: str) -> None:
         if source_name != self._saved.source_name or await self._has_other_records():
             raise refusal(self._saved, f"as a copy of something else ({source_name})")
+        # A copy has no retention, so the interrupted restore has left these records out.
+        starts = await offsets_at(self._admin, self._saved.offsets, EARLIEST)
+        if any(starts[partition] > offsets.start for partition, offsets in self._saved.offsets.items()):
+            raise refusal(self._saved, "without the oldest records of the backup, which cannot be added")
 
     async def _check_complete(self) -> None:
         if self._saved.has_schemas:

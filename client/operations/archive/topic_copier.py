@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Mapping
 from dataclasses import replace
-from itertools import chain, count
+from itertools import count
 from typing import Final
 
 from ....proto.delays import INBOX_SUFFIX
@@ -47,7 +47,7 @@ class TopicCopier:
         self._archived = {topic.name: topic for topic in manifest.topics}
         self._new_ladders: dict[str, tuple[str, int]] = {}  # the ladder of a topic, and where its new copy begins
         self._with_moves: set[str] = set()  # topics whose delayed records have moved since the cut
-        self._copied_from: dict[TopicPartition, int] = {}  # the starts of repartition topics after their copy
+        self._copied_from: dict[TopicPartition, int] = {}  # nothing was deleted before its copy from here on
         self.lacks_results = False
         """True if records of the cut are missing from a topic that exists, and that the user may read."""
 
@@ -89,21 +89,29 @@ class TopicCopier:
             if copied.missed > missed and not topic.name.endswith(_REPARTITION_SUFFIX):
                 copied.gaps[topic.name] = copied.missed - missed
 
-    def check_repartitions(self, groups: Mapping[str, list[tuple[str, int, int]]]) -> None:
-        """Notes the records that Kafka Streams has processed and deleted since the cut, before they were copied.
+    async def check_processed(self, groups: Mapping[str, list[tuple[str, int, int]]]) -> None:
+        """Notes the records that a group has processed since the cut, and that were deleted before they were copied.
 
         The backup has neither them nor their results, so these offsets must not be saved.
         """
-        for topic, number, offset in chain.from_iterable(groups.values()):
-            partition = TopicPartition(topic, number)
-            log = self._logs.get(topic, {}).get(partition)
-            if log is not None and topic.endswith(_REPARTITION_SUFFIX):
-                copied_from = self._copied_from.get(partition, log.start)
-                if max(offset, log.start) < copied_from:
+        for group_id, rows in groups.items():
+            for topic, number, offset in rows:
+                partition = TopicPartition(topic, number)
+                if partition not in self._copied_from:
+                    continue
+                unread = max(offset, self._logs[topic][partition].start)
+                if unread < self._copied_from[partition] and await self._may_have_passed(group_id, partition, unread):
                     self._copied.skipped.append(
                         f"{partition}: its records were deleted during the backup; run it again"
                     )
                     self.lacks_results = True
+
+    async def _may_have_passed(self, group_id: str, partition: TopicPartition, offset: int) -> bool:
+        try:
+            committed = await self._reader.admin.list_consumer_group_offsets(group_id, [partition])
+        except KafkaError:
+            return True
+        return partition in committed and committed[partition].offset > offset
 
     async def _exists(self, topic: TopicInfo) -> bool:
         try:
@@ -165,14 +173,16 @@ class TopicCopier:
         if await self._tombstones_may_be_gone(copied_until):
             # Saved first: after an interruption, the next backup would not see the gaps any more.
             self._save(replace(known, may_lack_deletions=True))
+        missed = self._copied.missed
         has_gaps = await self._copy_new(known, topic, logs, has_until)
         if has_gaps and await self._tombstones_may_be_gone(copied_until):
             self._copied.may_lack_deletions.append(topic.name)
             known = replace(known, may_lack_deletions=True)
         self._archived[topic.name] = known
-        if topic.name.endswith(_REPARTITION_SUFFIX):
+        starts = {partition: log.start for partition, log in logs.items()}
+        if self._copied.missed > missed:
             starts = await self._reader.consumer.beginning_offsets(list(logs))
-            self._copied_from |= {partition: log.since(starts[partition]).start for partition, log in logs.items()}
+        self._copied_from |= {partition: log.since(starts[partition]).start for partition, log in logs.items()}
         return logs
 
     async def _current(self, topic: TopicInfo, logs: Logs) -> Logs:
@@ -336,11 +346,14 @@ class TopicCopier:
     async def _check_compaction(self, ends: Mapping[TopicPartition, int]) -> None:
         """Notes the partitions in which compaction may have replaced a record of the cut with one after it."""
         marks = await compaction_marks(self._reader.admin, ends)
-        self._copied.skipped += [
-            f"{partition}: it was compacted during the backup, so keys may be missing; run the backup again"
-            for partition, end in sorted(ends.items())
-            if partition not in marks or marks[partition] > end
-        ]
+        for partition, end in sorted(ends.items()):
+            if partition not in marks:
+                problem = "its leader cannot say whether it was compacted during the backup; upgrade the brokers"
+            elif marks[partition] > end:
+                problem = "it was compacted during the backup, so keys may be missing; run the backup again"
+            else:
+                continue
+            self._copied.skipped.append(f"{partition}: {problem}")
 
 
 def _is_compacted(topic: ArchivedTopic) -> bool:

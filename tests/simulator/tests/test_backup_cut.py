@@ -5,16 +5,18 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 from klamm.broker.cuts.backup import BackupCuts
 from klamm.client import AsyncProducer, KafkaError, NewTopic, TopicPartition
-from klamm.client.operations.archive import topic_copier
+from klamm.client.operations.archive import backup, topic_copier
 from klamm.client.operations.archive.archive import Archive
 from klamm.client.operations.archive.backup import back_up
 from klamm.client.operations.archive.cut import take_cut
 from klamm.client.operations.archive.reader import Reader
 from klamm.client.operations.archive.restore import restore
+from klamm.proto.errors import UnsupportedVersionError
 from klamm.proto.rounds_pb2 import RoundRequest
 from simulator.worlds.folder_backup import ORDERS, Operator, manifest_in, run
 
@@ -212,5 +214,65 @@ def test_a_backup_fails_if_streams_purges_records_of_its_cut(tmp_path: Path, mon
         assert copied.skipped[0] == "counts-repartition-0: its records were deleted during the backup; run it again"
         assert manifest_in(tmp_path).groups == {}
         assert (await back_up(tmp_path, **me.settings)).skipped == []
+
+    run(tmp_path, test)
+
+
+@pytest.mark.parametrize("is_processed", [True, False])
+def test_records_that_are_trimmed_after_the_cut_fail_a_backup_only_if_a_group_has_processed_them(
+    is_processed: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    compare = backup.compare
+
+    async def test(me: Operator) -> None:
+        async def trim_first(*arguments: Any) -> Any:
+            if is_processed:
+                async with AsyncProducer(**me.settings, transactional_id="billing") as producer:
+                    await bill(producer, 0)
+            await me.admin.delete_records({ORDERS: 1})
+            return await compare(*arguments)
+
+        await me.write([0, 1])
+        await me.admin.alter_consumer_group_offsets("billing", {ORDERS: 0})
+        monkeypatch.setattr(backup, "compare", trim_first)
+
+        copied = await back_up(tmp_path, **me.settings)
+
+        if is_processed:
+            assert copied.skipped[0] == "orders-0: its records were deleted during the backup; run it again"
+            assert manifest_in(tmp_path).groups == {}
+        else:
+            assert (copied.skipped, list(manifest_in(tmp_path).groups)) == ([], ["billing"])
+
+    run(tmp_path, test)
+
+
+def test_an_internal_topic_is_copied_if_it_is_named(tmp_path: Path) -> None:
+    async def test(me: Operator) -> None:
+        await me.admin.alter_consumer_group_offsets("billing", {ORDERS: 0})
+
+        copied = await back_up(tmp_path, ["__consumer_offsets"], **me.settings)
+
+        assert copied.skipped == []
+        assert copied.records > 0
+
+    run(tmp_path, test)
+
+
+def test_a_backup_of_older_brokers_asks_for_their_upgrade(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def test(me: Operator) -> None:
+        await me.admin.create_topics([NewTopic("totals", 1, 1, topic_configs={"cleanup.policy": "compact"})])
+        async with AsyncProducer(**me.settings) as producer:
+            await producer.send_and_wait("totals", b"total", b"key")
+        monkeypatch.setattr(backup, "take_cut", AsyncMock(side_effect=UnsupportedVersionError("unknown call")))
+        monkeypatch.setattr(topic_copier, "compaction_marks", AsyncMock(return_value={}))
+
+        copied = await back_up(tmp_path, **me.settings)
+
+        assert copied.skipped == [
+            "the offsets of groups: the brokers cannot take a consistent cut; upgrade them",
+            "totals-0: its leader cannot say whether it was compacted during the backup; upgrade the brokers",
+        ]
+        assert values_in(tmp_path, TopicPartition("totals", 0)) == [b"total"]
 
     run(tmp_path, test)

@@ -13,6 +13,7 @@ from klamm.client import KafkaConfigurationError, NewTopic
 from klamm.client.operations.archive.archive import MANIFEST, Archive, _checksum
 from klamm.client.operations.archive.backup import back_up
 from klamm.client.operations.archive.restore import restore
+from klamm.client.operations.archive.topic_restore import TopicRestore
 from simulator.worlds.folder_backup import ORDERS, Operator, manifest_in, run
 
 ACL = {
@@ -113,5 +114,26 @@ def test_a_backup_in_the_previous_format_is_restored_and_continued(tmp_path: Pat
         assert (await restore(tmp_path, **me.settings)).manifest_damage is None
         await me.write([2])
         assert (await back_up(tmp_path, **me.settings)).records == 1
+
+    run(tmp_path, test)
+
+
+def test_erased_records_cannot_be_added_to_an_interrupted_restore(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def interrupt(*_: object) -> None:
+        raise InterruptedError
+
+    async def test(me: Operator) -> None:
+        await erase_between_two_backups(me)
+        with monkeypatch.context() as patch, pytest.raises(InterruptedError):
+            patch.setattr(TopicRestore, "finish", interrupt)
+            await me.restore()
+
+        with pytest.raises(KafkaConfigurationError, match="orders exists without the oldest records of the backup"):
+            await restore(tmp_path, with_deleted=True, **me.settings)
+
+        await me.restore()
+        assert (await me.log())[:2] == (3, 5)
 
     run(tmp_path, test)
