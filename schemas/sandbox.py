@@ -43,6 +43,8 @@ class Decoded:
 
     text: str = ""
     problem: str = ""
+    branch_names: frozenset[str] = frozenset()
+    """The keys in the text that name a branch of an Avro union."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,7 +92,10 @@ class BlockingSandbox:
 
     def decode(self, jobs: Sequence[Job | tuple[Schema, bytes]]) -> list[Decoded]:
         """Returns a result for each record, in order."""
-        return [Decoded(text, problem) for text, problem in self._batch("decode", jobs)]
+        return [
+            Decoded(problem=problem) if problem else Decoded(result[0], branch_names=frozenset(result[1]))
+            for result, problem in self._batch("decode", jobs)
+        ]
 
     def encode(self, jobs: Sequence[Job | tuple[Schema, bytes]]) -> list[Encoded]:
         """Returns a result for each JSON text, in order."""
@@ -112,8 +117,8 @@ class BlockingSandbox:
             raise InvalidSchemaError(problem)
         return result
 
-    def _batch(self, action: str, jobs: Sequence[Job | tuple[Schema, bytes]]) -> list[tuple[str, str]]:
-        results: dict[int, tuple[str, str]] = {}
+    def _batch(self, action: str, jobs: Sequence[Job | tuple[Schema, bytes]]) -> list[tuple[Any, str]]:
+        results: dict[int, tuple[Any, str]] = {}
         rest = {place: Job(*job) for place, job in enumerate(jobs)}
         for _ in range(ENDS_MAX):
             if rest:
@@ -144,12 +149,12 @@ class BlockingSandbox:
                 self._changed.notify_all()
 
 
-def _until_worker_ends(worker: WorkerProcess, action: str, jobs: dict[int, Job]) -> dict[int, tuple[str, str]]:
+def _until_worker_ends(worker: WorkerProcess, action: str, jobs: dict[int, Job]) -> dict[int, tuple[Any, str]]:
     """Returns results for all jobs, or for those up to the one that ended the worker."""
     numbers = {schema: number for number, schema in enumerate(dict.fromkeys(job.schema for job in jobs.values()))}
     records = [(numbers[job.schema], base64.b64encode(job.content).decode(), job.message) for job in jobs.values()]
     worker.send(action, list(numbers), {"records": records})
-    results: dict[int, tuple[str, str]] = {}
+    results: dict[int, tuple[Any, str]] = {}
     for place, job in jobs.items():
         try:
             results[place] = worker.receive()

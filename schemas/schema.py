@@ -25,6 +25,12 @@ def placeholder_text(schema_id: int) -> str:
     return f'{{"type":"fixed","name":"{PLACEHOLDER}_{schema_id}","size":1}}'
 
 
+class BranchName(str):
+    """A key that the Avro decoder has added to name the branch of a union. It is not a field of the record."""
+
+    __slots__ = ()
+
+
 class InvalidSchemaError(ValueError):
     """The schema cannot be used. The message says where and why."""
 

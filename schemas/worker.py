@@ -20,7 +20,7 @@ from functools import lru_cache, partial
 from typing import IO, Any, Final
 
 from .formats import Codec, format_of
-from .schema import Direction, Import, InvalidRecordError, InvalidSchemaError, Schema, SchemaType
+from .schema import BranchName, Direction, Import, InvalidRecordError, InvalidSchemaError, Schema, SchemaType
 from .worker_limits import confine, folder_for_request
 
 RESULT_BYTES_MAX: Final = 32 << 20
@@ -95,12 +95,26 @@ class _Worker:
         self._target.flush()
 
 
-def _decode(codec: Codec, data: bytes) -> str:
-    text = json.dumps(codec.decode(data), ensure_ascii=False)
+def _decode(codec: Codec, data: bytes) -> tuple[str, list[str]]:
+    value = codec.decode(data)
+    text = json.dumps(value, ensure_ascii=False)
     if len(text) > _TEXT_ALLOWANCE + _TEXT_PER_BYTE_MAX * len(data):
         raise InvalidRecordError("it is too large as JSON")
     # Half of a surrogate pair cannot be printed, and its escape means the same in JSON.
-    return text.encode(errors="backslashreplace").decode()
+    return text.encode(errors="backslashreplace").decode(), _branch_names(value)
+
+
+def _branch_names(value: Any) -> list[str]:
+    names: set[str] = set()
+    waiting = [value]
+    while waiting:
+        content = waiting.pop()
+        if isinstance(content, dict):
+            names.update(name for name in content if isinstance(name, BranchName))
+            waiting.extend(content.values())
+        elif isinstance(content, list):
+            waiting.extend(content)
+    return list(names)
 
 
 def _encode(codec: Codec, text: bytes) -> str:

@@ -38,6 +38,8 @@ class Content:
     """The page of the schema, if it has one."""
     warning: str = ""
     """Names the rules of the schema that were not applied."""
+    branch_names: frozenset[str] = frozenset()
+    """The keys in the text that name a branch of an Avro union."""
 
     @property
     def data(self) -> Any:
@@ -180,7 +182,8 @@ class Contents:
         for content, job in prepared:
             if content is not None and job is not None:
                 decoded = next(results)
-                content = replace(content, text=decoded.text or content.text, problem=decoded.problem)
+                text = decoded.text or content.text
+                content = replace(content, text=text, problem=decoded.problem, branch_names=decoded.branch_names)
             contents.append(content)
         return contents
 
@@ -218,7 +221,7 @@ def _number(text: str) -> float | str:
 def _masked(content: Content | None, fields: frozenset[str]) -> Content | None:
     if content is None or not fields:
         return content
-    hidden = hide(HIDDEN if content.problem else content.data, fields)
+    hidden = hide(HIDDEN if content.problem else content.data, fields, content.branch_names)
     text = hidden if isinstance(hidden, str) else json.dumps(hidden, ensure_ascii=False)
     # The path of a field that does not fit can have the keys of a map in it.
     problem = "the reason is hidden, too" if content.problem and content.schema else content.problem

@@ -2,14 +2,14 @@
 
 A mask names topics, and for the value, the key and the headers either fields or `*`, which means all of it. `email` is
 a field of this name at any depth, `card.number` one that is directly in a field `card`. Upper and lower case are the
-same.
+same. A step that only the decoder adds to a path, such as the branch of an Avro union, may be named or left out.
 """
 
 from __future__ import annotations
 
 import json
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
 from typing import Any, Final
 
@@ -19,6 +19,20 @@ from ...proto.delays import names_for_rules
 HIDDEN: Final = "***"
 ALL: Final = "*"
 _DEPTH_MAX: Final = 200
+_ORIGIN_HEADERS: Final = frozenset(
+    {
+        dead_letter_headers.TOPIC,
+        dead_letter_headers.PARTITION,
+        dead_letter_headers.OFFSET,
+        dead_letter_headers.GROUP,
+        dead_letter_headers.DELIVERY_COUNT,
+        dead_letter_headers.COPY_MISSING,
+        dead_letter_headers.EARLIER_TOPICS,
+    }
+)
+"""Pages find dead letters by these headers, so `*` leaves them visible."""
+
+_Paths = frozenset[tuple[str, ...]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,7 +55,8 @@ class TopicMask:
 
     def header(self, name: str, text: str) -> str:
         """Returns the header as it may be shown."""
-        return HIDDEN if ALL in self.headers or name.lower() in self.headers else text
+        is_hidden = name.lower() in self.headers or (ALL in self.headers and name not in _ORIGIN_HEADERS)
+        return HIDDEN if is_hidden else text
 
 
 def mask_of(topic: str, masks: tuple[Mask, ...]) -> TopicMask:
@@ -55,58 +70,83 @@ def mask_of(topic: str, masks: tuple[Mask, ...]) -> TopicMask:
 
 
 def mask_of_record(topic: str, headers: Sequence[tuple[str, bytes | None]], masks: tuple[Mask, ...]) -> TopicMask:
-    """Returns the mask of a record. A dead letter is a copy, so the rules of its source topics also apply. They
-    leave its origin visible, but hide its reason, which may quote the record.
+    """Returns the mask of a record. A dead letter is a copy, so the rules of its source topics also apply. Any rule
+    hides its reason, which may quote the record.
     """
-    sources = dead_letter_headers.source_topics(headers)
-    own = mask_of(topic, masks)
-    for source in (mask_of(source, masks) for source in sources):
-        if source != TopicMask():
-            names = (name.lower() for name, _ in headers if not name.startswith(dead_letter_headers.PREFIX))
-            hidden = {*(names if ALL in source.headers else source.headers), dead_letter_headers.MESSAGE}
-            own = TopicMask(own.value | source.value, own.key | source.key, own.headers | hidden)
-    return own
+    joined = mask_of(topic, masks)
+    for source in (mask_of(source, masks) for source in dead_letter_headers.source_topics(headers)):
+        joined = TopicMask(joined.value | source.value, joined.key | source.key, joined.headers | source.headers)
+    if joined == TopicMask():
+        return joined
+    return replace(joined, headers=joined.headers | {dead_letter_headers.MESSAGE})
 
 
-def hide(content: Any, fields: frozenset[str]) -> Any:
+def hide(content: Any, fields: frozenset[str], branch_names: frozenset[str] = frozenset()) -> Any:
     """Returns JSON content without the values of these fields.
 
     Anything outside a field, such as a text or the plain values of a list, is hidden: it could be anything.
+
+    :param branch_names: the keys in the content that name a branch of an Avro union
     """
-    return HIDDEN if ALL in fields else _hide(content, fields, "", 0)
-
-
-def _hide(content: Any, fields: frozenset[str], path: str, depth: int) -> Any:
-    if depth > _DEPTH_MAX:
+    if ALL in fields:
         return HIDDEN
-    if isinstance(content, dict):
-        kept = {}
-        for name, member in content.items():
-            inner = f"{path}.{name.lower()}"
-            kept[name] = HIDDEN if _is_hidden(inner, fields) else _hide(member, fields, inner, depth + 1)
-        return kept
-    if isinstance(content, list):
-        return [_hide(element, fields, path, depth + 1) for element in content]
-    if not path:
-        return HIDDEN
-    return _hide_in_text(content, fields, path, depth) if isinstance(content, str) else content
+    paths = frozenset(tuple(field.split(".")) for field in fields)
+    return _Hiding(paths, branch_names).hide(content, None, 0)
 
 
-def _hide_in_text(text: str, fields: frozenset[str], path: str, depth: int) -> str:
-    """Hides fields inside a text.
-
-    A text can be JSON itself, as in envelopes. If that is broken, it is hidden if it may have one of the fields.
+@dataclass(frozen=True, slots=True)
+class _Hiding:
+    """Walks through one record. `begun` holds the rest of each path whose beginning leads to the content, and is None
+    outside of all fields.
     """
-    if not text.lstrip().startswith(("{", "[", '"')):
-        return text
-    try:
-        inner = json.loads(text)
-    except (ValueError, RecursionError):
-        lower = text.lower()
-        return HIDDEN if any(field.rpartition(".")[2] in lower for field in fields) else text
-    return json.dumps(_hide(inner, fields, path, depth + 1), ensure_ascii=False)
 
+    paths: _Paths
+    branch_names: frozenset[str]
 
-def _is_hidden(path: str, fields: frozenset[str]) -> bool:
-    """Returns True if the field at `path`, which begins with a dot, is hidden."""
-    return any(path.endswith(f".{field}") for field in fields)
+    def hide(self, content: Any, begun: _Paths | None, depth: int) -> Any:
+        if depth > _DEPTH_MAX:
+            return HIDDEN
+        if isinstance(content, dict):
+            kept = {}
+            for name, member in content.items():
+                inner = self._enter(content, name, begun)
+                kept[name] = HIDDEN if inner and () in inner else self.hide(member, inner, depth + 1)
+            return kept
+        if isinstance(content, list):
+            return [self.hide(element, begun, depth + 1) for element in content]
+        if begun is None:
+            return HIDDEN
+        return self._hide_in_text(content, begun, depth) if isinstance(content, str) else content
+
+    def _enter(self, content: dict[str, Any], name: str, begun: _Paths | None) -> _Paths | None:
+        """Returns `begun` for one member of an object."""
+        inner = self._after(name, begun)
+        if name.startswith("["):  # a Protobuf extension, such as [shop.number]
+            inner |= self._after(name.strip("[]").rpartition(".")[2], begun)
+        is_branch = len(content) == 1 and name in self.branch_names
+        is_content_of_any = name == "value" and content.keys() == {"@type", "value"}  # Protobuf's Any
+        if not is_branch and not is_content_of_any:
+            return inner
+        if begun is None:
+            return inner or None
+        return inner | begun
+
+    def _after(self, name: str, begun: _Paths | None) -> _Paths:
+        rests = begun or frozenset()
+        for step in name.lower().split("."):
+            rests = frozenset(path[1:] for path in rests | self.paths if path[:1] == (step,))
+        return rests
+
+    def _hide_in_text(self, text: str, begun: _Paths, depth: int) -> str:
+        """Hides fields inside a text.
+
+        A text can be JSON itself, as in envelopes. If that is broken, it is hidden if it may have one of the fields.
+        """
+        if not text.lstrip().startswith(("{", "[", '"')):
+            return text
+        try:
+            inner = json.loads(text)
+        except (ValueError, RecursionError):
+            lower = text.lower()
+            return HIDDEN if any(path[-1] in lower for path in self.paths) else text
+        return json.dumps(self.hide(inner, begun, depth + 1), ensure_ascii=False)

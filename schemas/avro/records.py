@@ -17,7 +17,7 @@ import fastavro
 from fastavro.io.binary_decoder import BinaryDecoder
 from fastavro.io.binary_encoder import BinaryEncoder
 
-from ..schema import InvalidRecordError
+from ..schema import BranchName, InvalidRecordError
 from .bare_bytes import from_avro, to_avro
 from .model import INTEGERS, NO_DEFAULT, Field, Type, is_default_of
 from .printer import text_of
@@ -112,7 +112,7 @@ class _Reader:
             case "union":
                 branch = schema.members[self._index(len(schema.members), "branch", path)]
                 value = self.value(branch, path)
-                return value if _stands_alone(value, branch, schema) else {branch.branch_name: value}
+                return value if _stands_alone(value, branch, schema) else {BranchName(branch.branch_name): value}
         return self._scalar(schema, path)
 
     def _items(self, path: str) -> Iterator[int]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from klamm.client.operations.dead_letters import origin_of
 from klamm.console.records.masks import ALL, HIDDEN, Mask, TopicMask, hide, mask_of, mask_of_record
 from klamm.proto.dead_letter_headers import dead_letter_headers
 
@@ -59,3 +60,27 @@ def test_a_mask_covers_delayed_records_and_dead_letters_of_dead_letters() -> Non
             headers, topic=topic, partition=0, offset=0, group_id="g", delivery_count=1, reason=""
         )
         assert mask_of_record("dlq.next", headers, masks).value == {"sum"}
+
+
+@pytest.mark.parametrize(
+    "card",
+    [
+        {"[shop.number]": "4111"},
+        {"@type": "type.googleapis.com/google.protobuf.Struct", "value": {"number": "4111"}},
+    ],
+)
+def test_protobufs_extensions_and_any_do_not_change_a_path(card):
+    assert "4111" not in str(hide({"card": card}, frozenset(["card.number"])))
+
+
+@pytest.mark.parametrize("topics", ["pay", "dlq.pay", "*"])
+@pytest.mark.parametrize("part", [{"value": frozenset(["sum"])}, {"headers": frozenset([ALL])}])
+def test_a_dead_letter_keeps_its_origin_and_loses_its_reason(topics, part):
+    headers = dead_letter_headers(
+        [("token", b"secret")], topic="pay", partition=1, offset=2, group_id="g", delivery_count=3, reason="sum is 7"
+    )
+    headers.append(("__dlq.errors.other", b"secret"))
+    mask = mask_of_record("dlq.pay", headers, (Mask(topics, **part),))
+    shown = [(name, mask.header(name, data.decode())) for name, data in headers]
+    assert origin_of(shown) == ("g", "pay", 1, 2, 3, HIDDEN)
+    assert ("secret" in str(shown)) == ("headers" not in part)
