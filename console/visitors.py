@@ -21,10 +21,11 @@ import secrets
 import time
 from collections import Counter
 from collections.abc import AsyncIterator, Mapping
-from functools import partial
+from functools import cached_property, partial
 from typing import Any, Final, NamedTuple
 
 from ..client import AsyncAdmin
+from ..client.config import admin_config
 from ..proto.errors import KafkaError
 from ..transport.background import keep_running, start_task
 from ..transport.cancellation import end_tasks
@@ -77,6 +78,11 @@ class Workspace:
         self.load: Final = Load(settings, self.admin)
         self.verifier: Final = Verifier(self.settings)
         self._tasks: dict[str, asyncio.Task[None]] = {}
+
+    @cached_property
+    def user(self) -> str:
+        """The user in the client's settings, or in the file that they come from. Empty if there is none."""
+        return admin_config(self.settings).sasl_plain_username or ""
 
     def admin(self) -> AsyncAdmin:
         if self._admin is None:
@@ -135,6 +141,11 @@ class Visit:
         for until_end, task in self._requests.items():
             if task is not asyncio.current_task():
                 until_end.reschedule(0)
+
+    @property
+    def login(self) -> str:
+        """The user whose password the visit works with: the visitor, or whoever started the console. May be empty."""
+        return self.user or self.workspace.user
 
     @property
     def idle_s(self) -> float:

@@ -93,7 +93,7 @@ async def _set_password(request: Request, form: FormData) -> str:
     user, password = text_of(form, "user"), str(form["password"])  # spaces at its ends are part of it
     visit = visit_of(request)
     await visit.admin().set_password(user, password)
-    return f"{user} can log in with the new password.{' Log in again with it.' if user == visit.user else ''}"
+    return f"{user} can log in with the new password.{' Log in again with it.' if user == visit.login else ''}"
 
 
 async def _delete_user(request: Request, form: FormData) -> str:

@@ -33,8 +33,9 @@ async def listing(request: Request) -> Response:
     async def ask(group_id: str) -> None:
         with suppress(KafkaError):  # the row then has question marks
             offsets = await admin.list_share_group_offsets(group_id)
-            backlogs[group_id] = backlog_of(offsets.values())
-            scheduled[group_id] = await admin.count_scheduled({partition.topic for partition in offsets})
+            if offsets:  # brokers leave out the topics that the visitor may not see
+                backlogs[group_id] = backlog_of(offsets.values())
+                scheduled[group_id] = await admin.count_scheduled({partition.topic for partition in offsets})
             dead[group_id] = await admin.count_dead_letters(group_id)
 
     with suppress(TimeoutError):

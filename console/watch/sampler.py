@@ -72,7 +72,10 @@ class Sampler:
                 try:
                     if self.group_types[name] != SHARE:
                         committed[name] = await admin.list_consumer_group_offsets(name)
-                    elif not (jobs := backlog_of((await admin.list_share_group_offsets(name)).values())).unknown:
+                        continue
+                    partitions = await admin.list_share_group_offsets(name)  # without topics that the user may not see
+                    jobs = backlog_of(partitions.values())
+                    if partitions and not jobs.unknown:
                         lags[name] = Lag(jobs.lag, jobs.deleted)
                 except GroupAuthorizationFailedError:
                     self._refused_s[name] = time.monotonic()
