@@ -137,12 +137,17 @@ def settings_path(folder: Path, client: str, user: str = APP) -> Path:
 
 
 def write_settings(layout: ClusterLayout) -> None:
-    """Writes the files with the settings of both first users. Their passwords need no escapes."""
+    """Writes the files with the settings of both first users."""
+    import javaproperties  # here, because it would slow down every command
+
     for user in (ADMIN, APP):
         login = Login(user, read_password(layout.folder, user), authority_path(layout.folder))
         for client in clients_with_files(layout):
             settings = client_settings(layout, client, login)
             if client == "klamm":
                 del settings["bootstrap_servers"]  # which KLAMM_CLIENT_CONFIG does not take
-            text = "".join(f"{key}={value}\n" for key, value in settings.items())
+            if client == "java":  # Java takes a backslash for an escape, and the file for Latin-1
+                text = javaproperties.dumps(settings, timestamp=False)
+            else:
+                text = "".join(f"{key}={value}\n" for key, value in settings.items())
             write_private(settings_path(layout.folder, client, user), text)

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import grpc
+import javaproperties
 import psutil
 import pytest
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
@@ -82,8 +83,7 @@ def test_java(secure_cluster: LocalCluster, allowed: str) -> None:
     except NoKafkaToolsError as error:
         pytest.skip(str(error))
     settings = settings_path(secure_cluster.data_folder, "java")
-    lines = settings.read_text(encoding="utf-8").splitlines()
-    assert dict(line.split("=", 1) for line in lines) == secure_cluster.client_settings("java")
+    assert javaproperties.loads(settings.read_bytes()) == secure_cluster.client_settings("java")
     at = ("--bootstrap-server", secure_cluster.kafka_bootstrap_servers, "--command-config", str(settings))
     tools.run("kafka-console-producer", *at, "--topic", allowed, given="1\n")
     consume = ("--topic", allowed, "--group", allowed, "--from-beginning", "--max-messages", "1")

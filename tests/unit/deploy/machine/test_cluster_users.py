@@ -5,9 +5,10 @@ from __future__ import annotations
 import contextlib
 from pathlib import Path
 
+import javaproperties
 import pytest
 from klamm.deploy.local import LocalCluster
-from klamm.deploy.machine.client_settings import Login, client_settings
+from klamm.deploy.machine.client_settings import Login, client_settings, settings_path, write_settings
 from klamm.deploy.machine.cluster_users import access_control_entries
 from klamm.deploy.machine.errors import ClusterStateError
 from klamm.deploy.machine.layout import ClusterLayout, lay_out
@@ -43,6 +44,18 @@ def test_java_gets_the_password_in_quotes(layout: ClusterLayout) -> None:
     settings = client_settings(layout, "java", Login("ann", 'a"b\\c', Path("/ca.pem")))
     assert settings["sasl.jaas.config"].endswith('ScramLoginModule required username="ann" password="a\\"b\\\\c";')
     assert settings["bootstrap.servers"] == "[::1]:3"
+
+
+def test_java_reads_the_same_path_from_its_file(tmp_path):
+    folder = tmp_path / "Zoë\\test"
+    folder.mkdir()
+    layout = lay_out(
+        folder, host="::1", controller_ports=[1], broker_ports=[2], kafka_ports=[3], quorum_id="q", secure=True
+    )
+    create_secrets(folder, "::1")
+    write_settings(layout)
+    settings = javaproperties.loads(settings_path(folder, "java").read_bytes())
+    assert settings["ssl.truststore.location"].startswith(str(folder))
 
 
 def test_a_plain_cluster_hands_out_its_addresses_alone(layout: ClusterLayout) -> None:
