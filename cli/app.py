@@ -22,6 +22,7 @@ from ..deploy.machine.errors import DeployError
 from ..proto.build_info import VERSION_LINE
 from .commands import CommandLineError, Commands, LazyCommand
 from .terminal.output import describe_os_error, say
+from .terminal.streams import escaped_output
 
 SECTIONS: Final = {
     "Run a local cluster": (
@@ -95,6 +96,10 @@ class _TopLevelCommands(Commands):
         for command in COMMANDS:
             self.add_command(command)
 
+    def invoke(self, ctx: Any) -> Any:
+        with escaped_output():  # also for a caller that runs the app without `main`
+            return super().invoke(ctx)
+
     def format_commands(self, ctx: Any, formatter: Any) -> None:
         """Lists the commands under headings. typer's own headings need rich, which is slow to import."""
         width = max(map(len, self.commands))
@@ -119,6 +124,11 @@ def main() -> None:
         if isinstance(stream, io.TextIOWrapper):
             stream.reconfigure(errors="backslashreplace")  # for names that the terminal's encoding lacks
     atexit.register(gc.freeze)  # otherwise Python looks for garbage among all objects before it ends
+    _run()
+
+
+@escaped_output()
+def _run() -> None:
     try:
         with _signals_as_ctrl_c():
             sys.exit(app(prog_name="klamm", obj=_chosen_servers, standalone_mode=False))

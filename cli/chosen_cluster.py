@@ -10,6 +10,7 @@ Commands that start, stop or delete nodes do not use this rule. They act only on
 from __future__ import annotations
 
 import os
+import shlex
 from itertools import combinations
 from pathlib import Path
 from typing import NamedTuple
@@ -108,7 +109,9 @@ def _without_options(current: Profile | None) -> Path | str:
     variable = os.environ.get(SERVERS_VARIABLE) or None
     sources = [] if variable is None else [_of_variable(variable)]
     if current is not None:
-        sources.append(_Source(f"the profile {current.name}", current.bootstrap_servers, f"--profile {current.name}"))
+        sources.append(
+            _Source(f"the profile {current.name}", current.bootstrap_servers, shlex.join(["--profile", current.name]))
+        )
     if sources and exists(folder):
         sources.append(_of_folder(folder))
     if not all(_are_one(*pair) for pair in combinations(sources, 2)):

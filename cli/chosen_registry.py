@@ -26,7 +26,6 @@ from ..schemas.registry_client import (
     RegistrySettings,
     is_private,
     parse_urls,
-    printable,
     without_login,
 )
 from ..schemas.registry_login import TIMEOUT_S, addresses, with_login
@@ -54,7 +53,7 @@ def registry_errors() -> Iterator[None]:
         try:
             yield
         except (RegistryError, InvalidSchemaError) as error:
-            fail(printable(str(error)))
+            fail(str(error))
 
 
 @contextmanager
@@ -71,7 +70,7 @@ def subject_errors(client: RegistryClient, subject: str | None) -> Iterator[None
 def note_similar_subject(client: RegistryClient, subject: str | None) -> None:
     """Points out a similar subject. Some commands accept a new subject, so a typo would go unnoticed."""
     if subject and (question := suggestion(client, subject)):
-        say(printable(f"Note: {subject} has no versions. {question}"), sys.stderr)
+        say(f"Note: {subject} has no versions. {question}", sys.stderr)
 
 
 def required_registry(context: typer.Context, url: str | None) -> RegistryClient:

@@ -20,7 +20,6 @@ from ..client.operations.units import timestamp_text
 from ..client.structs import ConsumerRecord
 from ..proto.install_advice import install_advice
 from ..schemas import wire_format
-from ..schemas.registry_client import printable
 from ..schemas.sandbox import BlockingSandbox
 from ..schemas.schema import InvalidRecordError
 from .arguments import now_ms, reading_option
@@ -253,7 +252,7 @@ def _table_errors() -> Iterator[None]:
     except ModuleNotFoundError as error:
         fail(f"--output needs the package {error.name}: {install_advice('klamm[tables]')}")
     except InvalidRecordError as error:
-        fail(f"{printable(str(error)).rstrip('.')}. Nothing was written; to keep such records, use --keep-bad")
+        fail(f"{str(error).rstrip('.')}. Nothing was written; to keep such records, use --keep-bad")
 
 
 def _shown_parts(output_format: str | None, as_json: bool) -> list[wire_format.Part]:

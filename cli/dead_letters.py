@@ -21,6 +21,7 @@ from ..client.operations.dead_letters import (
 )
 from ..client.operations.record_json import json_line
 from ..client.operations.units import timestamp_text
+from ..proto.escaping import printable
 from .completion import complete_queue
 from .terminal.output import (
     BootstrapServers,
@@ -121,10 +122,10 @@ def send_back(
                 execute=execute, limit=limit, trust_copies=trust_copies, again=again, skip_lost=skip_lost, force=force
             )
         except OtherReadersError as error:
-            fail(f"{_printable(str(error))}. To send them anyway, add --force")
+            fail(f"{printable(str(error))}. To send them anyway, add --force")
         except LostJobError as error:
             advice = f". {_TRUST_ADVICE}" if isinstance(error, UnverifiedCopyError) else ""
-            fail(f"{_printable(str(error))}. To skip it, add --skip-lost{advice}")
+            fail(f"{printable(str(error))}. To skip it, add --skip-lost{advice}")
     if as_json:
         print_json(
             {
@@ -150,7 +151,8 @@ def _print_result(result: SentBack, dead_letter_topic: str, *, execute: bool) ->
     if lost:
         heading = "were passed over" if execute else "cannot be sent back, and need --skip-lost"
         more = [f"and {len(lost) - _LOST_SHOWN_MAX} more"] if lost[_LOST_SHOWN_MAX:] else []
-        say("\n  ".join((f"These {heading}:", *map(_printable, lost[:_LOST_SHOWN_MAX]), *more)))
+        # Anybody may have written these headers, and a line break in them must not begin another item.
+        say("\n  ".join((f"These {heading}:", *map(printable, lost[:_LOST_SHOWN_MAX]), *more)))
     if result.has_unverified_copies and not execute:
         say(_TRUST_ADVICE)
     targets = targets_text(result.jobs_by_topic)
@@ -160,7 +162,7 @@ def _print_result(result: SentBack, dead_letter_topic: str, *, execute: bool) ->
         say(f"Sent back {targets}.")
     elif result.other_readers:
         say(f"This would send back {targets}.")
-        say(f"{_printable(other_readers_text(result.other_readers, dead_letter_topic))}.")
+        say(f"{other_readers_text(result.other_readers, dead_letter_topic)}.")
         say("Nothing was changed. To send them anyway, add --execute and --force.")
     else:
         say(f"This would send back {targets}.")
@@ -173,8 +175,8 @@ def _dead_letters_of(admin: Admin, servers: str | None, queue: str, topic: str |
 
 def _row(dead_letter: DeadLetter) -> tuple[object, ...]:
     record, origin, is_sent_back = dead_letter
-    place = _printable(origin.topic), origin.partition, origin.offset
-    reason = _printable(origin.reason) or None
+    place = origin.topic, origin.partition, origin.offset
+    reason = origin.reason or None
     key, value = _beginning(record.key), _beginning(record.value)
     time = timestamp_text(record.timestamp)
     return (time, *place, origin.delivery_count, reason, key, value, "yes" if is_sent_back else None)
@@ -183,13 +185,8 @@ def _row(dead_letter: DeadLetter) -> tuple[object, ...]:
 def _beginning(data: bytes | None) -> str | None:
     if data is None:
         return None
-    text = _printable(data[: 4 * _TEXT_LENGTH_MAX + 4].decode(errors="backslashreplace"))
+    text = data[: 4 * _TEXT_LENGTH_MAX + 4].decode(errors="backslashreplace")
     return text if len(text) <= _TEXT_LENGTH_MAX else f"{text[: _TEXT_LENGTH_MAX - 3]}..."
-
-
-def _printable(text: str) -> str:
-    """Makes untrusted text safe to print: it must not control the terminal."""
-    return "".join(character if character.isprintable() else repr(character)[1:-1] for character in text)
 
 
 def _document(dead_letter: DeadLetter) -> dict[str, Any]:

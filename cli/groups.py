@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -18,6 +17,7 @@ from ..client.operations.units import parse_duration_ms, parse_iso_duration_ms
 from ..client.operations.wording import count_of
 from ..client.structs import EARLIEST, LATEST, GroupDescription, MemberDescription
 from ..proto.errors import GroupIdNotFoundError
+from ..proto.suggested_command import klamm_command
 from .arguments import parse_scope, parse_state, parse_time
 from .commands import command_group
 from .completion import complete_group
@@ -30,6 +30,7 @@ from .terminal.output import (
     cluster_at,
     confirm,
     connected_admin,
+    print_heading,
     print_json,
     print_table,
     say,
@@ -121,14 +122,14 @@ def describe_groups(
     if not described:
         print("There are no groups.")
     for group in described:
-        print(f"group {group.group_id}   {group.state}   {count_of(len(group.members), 'member')}")
+        print_heading(f"group {group.group_id}", group.state, count_of(len(group.members), "member"))
         if state:
             row = (group.coordinator, group.type, group.protocol_type or None, group.protocol or None)
             print_table(("coordinator", "type", "protocol type", "assignor"), [row])
         elif members:
             print_members(group)
         elif group.type == SHARE:
-            say(f"It is a share group. To see its jobs, run: klamm queues describe {shlex.quote(group.group_id)}")
+            say(f"It is a share group. To see its jobs, run: {klamm_command('queues describe', group.group_id)}")
         else:
             _print_offsets(lags[group.group_id])
 

@@ -17,6 +17,7 @@ from ..client.operations.units import parse_size_bytes, size_text
 from ..client.operations.wording import count_of, id_list
 from ..proto.errors import KafkaError
 from ..proto.identifiers import TopicPartition
+from ..proto.suggested_command import klamm_command
 from .terminal.output import print_json, print_table, say
 
 if TYPE_CHECKING:
@@ -74,10 +75,11 @@ def _say_progress(progress: MoveProgress) -> None:
 
 def _advice_for(leaderless: Sequence[TopicPartition]) -> str:
     first = f"{leaderless[0].topic}:{leaderless[0].partition}"
+    command = klamm_command("partitions elect-leaders --election-type unclean", first)
     return (
         f"{count_of(len(leaderless), 'partition')} cannot move, because no broker with a complete copy is running. "
-        "Start that broker again. If it is lost for good, accept the loss of records: klamm partitions elect-leaders "
-        f"--election-type unclean {first}{' ...' if len(leaderless) > 1 else ''}"
+        "Start that broker again. If it is lost for good, accept the loss of records: "
+        f"{command}{' ...' if len(leaderless) > 1 else ''}"
     )
 
 

@@ -33,6 +33,7 @@ from ..proto.errors import (
     UnknownTopicOrPartitionError,
 )
 from ..proto.spelling import did_you_mean
+from ..proto.suggested_command import klamm_command
 from ..schemas.sandbox import BlockingSandbox
 from ..schemas.wire_format import Part
 from .arguments import Topic
@@ -59,6 +60,7 @@ from .terminal.output import (
     reachable_servers,
     say,
 )
+from .terminal.streams import for_styles
 
 if TYPE_CHECKING:
     from ..client.arguments import Acks, Compression
@@ -439,8 +441,9 @@ def _create_if_missing(bootstrap_servers: str | None, producer: Producer, topic:
     try:
         producer.partitions_for(topic, timeout_ms=_TOPIC_WAIT_MS)  # the cluster may create the topic on first use
     except KafkaTimeoutError:
+        command = klamm_command("topics create", topic)
         raise UnknownTopicOrPartitionError(
-            f"topic {topic!r} does not exist{did_you_mean(topic, known)}; create it with: klamm topics create {topic}"
+            f"topic {topic!r} does not exist{did_you_mean(topic, known)}; create it with: {command}"
         ) from None
     return True
 
@@ -502,7 +505,7 @@ class _FileProgress:
                 DownloadColumn(),
                 TransferSpeedColumn(),
                 TimeRemainingColumn(),
-                console=Console(stderr=True),
+                console=Console(file=for_styles(sys.stderr)),
             )
             self._task = self._bar.add_task("produce", total=self._total)
             self._bar.start()

@@ -16,6 +16,7 @@ from ..client.environment import value_in
 from ..deploy.machine.errors import DeployError
 from ..deploy.machine.security_files import write_private
 from ..proto.spelling import did_you_mean
+from ..proto.suggested_command import klamm_command
 
 FOLDER_VARIABLE: Final = "KLAMM_PROFILE_FOLDER"
 PROFILE_VARIABLE: Final = "KLAMM_PROFILE"
@@ -70,7 +71,8 @@ def create_profile(name: str, bootstrap_servers: str, settings: Mapping[str, str
     if name == LOCAL:
         raise DeployError(f"the name {LOCAL!r} stands for the cluster in the current folder; choose another one")
     if path.exists():
-        raise DeployError(f"profile {name!r} exists; edit {path}, or delete it first: klamm profile delete {name}")
+        command = klamm_command("profile delete", name)
+        raise DeployError(f"profile {name!r} exists; edit {path}, or delete it first: {command}")
     entries = {_SERVERS: bootstrap_servers, **settings}
     for key, value in entries.items():
         if value.splitlines() != [value.strip()]:

@@ -12,6 +12,7 @@ import typer
 from ..client.environment import REGISTRY_KEY
 from ..client.security import FILE_VARIABLE, SECURITY_DEFAULTS, check_security
 from ..deploy.machine.errors import DeployError
+from ..proto.suggested_command import klamm_command
 from ..schemas.registry_client import is_private, parse_urls
 from .arguments import reading_option
 from .commands import command_group
@@ -80,7 +81,8 @@ def create(
         with reading_option("--registry-url"):
             settings[REGISTRY_KEY] = ",".join(parse_urls(registry))
     created = create_profile(name, servers, settings)
-    say(f"Created profile {name} in {created.path}. Try it: klamm status --profile {name}")
+    command = klamm_command("status", options=["--profile", name])
+    say(f"Created profile {name} in {created.path}. Try it: {command}")
     if user is not None:
         say("Only you can read that file, but the password in it is not encrypted.")
     is_readable = settings["security_protocol"] == "SASL_PLAINTEXT" and settings.get("sasl_mechanism") == "PLAIN"

@@ -34,6 +34,7 @@ from .terminal.output import (
     connected_admin,
     fail,
     parse_pairs,
+    print_heading,
     print_json,
     print_table,
     say,
@@ -101,7 +102,7 @@ def describe_queues(
         members = count_of(len(group.members), "member")
         later = "?" if scheduled is None else scheduled
         dead_text = "? dead letters" if dead is None else count_of(dead, "dead letter")
-        print(f"queue {group.group_id}   {group.state}   {members}   {later} scheduled   {dead_text}")
+        print_heading(f"queue {group.group_id}", group.state, members, f"{later} scheduled", dead_text)
         _print_partitions(offsets)
         if group.members:
             print_members(group)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Sequence
 from enum import StrEnum
 from typing import TYPE_CHECKING, Annotated
@@ -92,7 +93,8 @@ def set_quotas(
 
     entity = _required(_entity(user, client_id, ip, default))
     if (name := entity.get(EntityType.USER) or "").startswith("User:"):  # as in ACLs; here it would match nobody
-        raise typer.BadParameter(f"quotas name users without User:, so write --user {name.removeprefix('User:')}")
+        option = shlex.join(["--user", name.removeprefix("User:")])
+        raise typer.BadParameter(f"quotas name users without User:, so write {option}")
     pairs = parse_pairs(limits, "QUOTA=VALUE")
     quota = ClientQuota(entity, {key: parse_limit(key, text) for key, text in pairs})
     if len(quota.limits) < len(pairs):

@@ -16,7 +16,7 @@ from ..client.operations.record_json import NewRecord, json_line, parse_json_lin
 from ..client.structs import ConsumerRecord
 from ..schemas.record_decoder import Content, decode_all
 from ..schemas.record_encoder import Encoder, choose_schema
-from ..schemas.registry_client import RegistryClient, RegistryError, printable
+from ..schemas.registry_client import RegistryClient, RegistryError
 from ..schemas.resolver import Resolver
 from ..schemas.sandbox import BlockingSandbox, Encoded
 from ..schemas.wire_format import Part, header_name, subject_of
@@ -160,9 +160,7 @@ class Encoding:
         encoded = self._encoded[part][text]
         if encoded.problem:
             # The record may not be at fault: a package may be missing.
-            raise ValueError(
-                f"the {part} cannot be encoded with schema {encoder.schema_id}: {printable(encoded.problem)}"
-            )
+            raise ValueError(f"the {part} cannot be encoded with schema {encoder.schema_id}: {encoded.problem}")
         return encoded.data
 
     def _texts_ahead(self, part: Part) -> list[bytes]:
@@ -188,11 +186,11 @@ class Encoding:
             chosen = choose_schema(self._client, choice.subject or subject_of(self._topic, part), wanted)
         except RegistryError as error:
             advice = "" if wanted else " (to write without a schema, use --raw)"
-            raise ValueError(printable(str(error)).rstrip(".") + advice) from None
+            raise ValueError(str(error).rstrip(".") + advice) from None
         if chosen is None:
             return None
         for warning in chosen.warnings:
-            say(f"Warning: {printable(warning)}", sys.stderr)
+            say(f"Warning: {warning}", sys.stderr)
         say(f"Encoding {part}s with schema {chosen.id} ({chosen.schema.type}).", sys.stderr)
         return Encoder(self._sandbox, chosen.id, chosen.schema, choice.message or "")
 
@@ -251,7 +249,7 @@ class Decoding:
             if content.problem:
                 say(
                     f"klamm: {record.topic}-{record.partition}, offset {record.offset}: the {part} is shown as it is, "
-                    f"because it cannot be decoded with schema {content.schema_id}: {printable(content.problem)}",
+                    f"because it cannot be decoded with schema {content.schema_id}: {content.problem}",
                     sys.stderr,
                 )
         return contents

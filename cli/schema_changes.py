@@ -13,7 +13,7 @@ import typer
 
 from ..schemas import subjects
 from ..schemas.model_schema import has_open_objects
-from ..schemas.registry_client import RegistryClient, expected_shape, path_of, printable
+from ..schemas.registry_client import RegistryClient, expected_shape, path_of
 from ..schemas.resolver import get_version
 from ..schemas.sandbox import BlockingSandbox
 from ..schemas.schema import LEVELS, Reference, Schema, SchemaType
@@ -91,9 +91,9 @@ def register(
         return
     for registered in done:
         what = f"version {registered.version} of {registered.subject}, with id {registered.id}"
-        say(printable(f"Registered {what}." if registered.is_new else f"It is already {what}."))
+        say(f"Registered {what}." if registered.is_new else f"It is already {what}.")
         for warning in registered.warnings:
-            say(f"Warning: {printable(warning)}", sys.stderr)
+            say(f"Warning: {warning}", sys.stderr)
 
 
 @registry_errors()
@@ -142,16 +142,16 @@ def check(
         _print_findings(verdict, "")
     if not is_accepted:
         reason = f"is not compatible with {subject}" if verdict.problems else "has warnings, which --strict refuses"
-        fail(f"{source} {reason} ({printable(verdict.level)})")
+        fail(f"{source} {reason} ({verdict.level})")
     if not as_json:
         new = f"{subject} has no versions yet, and would accept {source}."
-        say(new if verdict.is_first else f"{source} is compatible with {subject} ({printable(verdict.level)}).")
+        say(new if verdict.is_first else f"{source} is compatible with {subject} ({verdict.level}).")
 
 
 def _print_findings(verdict: Verdict, indent: str) -> None:
     for label, sentences in (("Incompatible", verdict.problems), ("Warning", verdict.warnings)):
         for sentence in sentences:
-            say(f"{indent}{label}: {printable(sentence)}")
+            say(f"{indent}{label}: {sentence}")
 
 
 @registry_errors()
@@ -183,7 +183,7 @@ def diff(
         (old_name, old, old_text), (new_name, new, new_text) = map(side, _sides(client, subject, first, second))
         lines = diff_lines(readable_text(old.type, old_text), readable_text(new.type, new_text))
         shown = [f"--- {old_name}", f"+++ {new_name}", *(map(str, lines) if lines else ["The texts are the same."]), ""]
-        print(printable("\n".join(shown)))
+        print("\n".join(shown))
         lenient = subjects.get_config(client, subject).get("compatibilityPolicy") == "LENIENT"
         for level, meaning in _READERS.items():
             verdict = subjects.compare(sandbox, new, [old], level, lenient=lenient, validate=False)

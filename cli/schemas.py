@@ -14,7 +14,7 @@ from ..schemas import subjects
 from ..schemas.export import export_registry, parse_export
 from ..schemas.importing import import_registry
 from ..schemas.record_decoder import Misfit, verify_topic
-from ..schemas.registry_client import RegistryClient, expected_shape, path_of, printable
+from ..schemas.registry_client import RegistryClient, expected_shape, path_of
 from ..schemas.rules import describe, rules_in
 from ..schemas.sandbox import BlockingSandbox
 from ..schemas.schema import LEVELS, SchemaType
@@ -51,7 +51,7 @@ def list_subjects(
         say("There are no subjects.")
     else:
         rows = [
-            (printable(summary.subject), _numbers(summary.versions), _numbers(summary.deleted), *summary[3:])
+            (summary.subject, _numbers(summary.versions), _numbers(summary.deleted), *summary[3:])
             for summary in summaries
         ]
         print_table(*output.without_empty_columns(("subject", "versions", "deleted", "id", "type"), rows, ["deleted"]))
@@ -90,15 +90,15 @@ def show(
         kind = document.get("schemaType") or "AVRO"
         facts = [f"{name} {document[name]}" for name in ("subject", "version", "id", "guid") if document.get(name)]
         deleted = ["soft-deleted"] if document.get("deleted") else []
-        say(printable(", ".join([*facts, kind, *deleted])), sys.stderr)
+        say(", ".join([*facts, kind, *deleted]), sys.stderr)
         for reference in document.get("references") or ():
             say(
-                printable(f"{reference['name']} is version {reference['version']} of {reference['subject']}"),
+                f"{reference['name']} is version {reference['version']} of {reference['subject']}",
                 sys.stderr,
             )
         for rule in rules_in(document):
             say(describe(rule), sys.stderr)
-        print(printable(readable_text(SchemaType[kind], document["schema"])))
+        print(readable_text(SchemaType[kind], document["schema"]))
 
 
 commands.command("register")(schema_changes.register)
@@ -130,7 +130,7 @@ def verify(
         if misfit[:2] != last:
             bad += 1
         last = misfit[:2]
-        print(json.dumps(misfit._asdict()) if as_json else printable(str(misfit)))
+        print(json.dumps(misfit._asdict()) if as_json else misfit)
 
     servers = reachable_servers(bootstrap_servers)
     arguments: dict[str, Any] = {"isolation_level": "read_committed", "auto_offset_reset": "earliest"}
@@ -211,7 +211,7 @@ def _print_settings(settings: dict[str, Any], as_json: bool) -> None:
         print_json(settings)
         return
     for name, value in settings.items():
-        print(printable(f"{name}={value if isinstance(value, str) else json.dumps(value)}"))
+        print(f"{name}={value if isinstance(value, str) else json.dumps(value)}")
 
 
 @commands.command("delete")
@@ -275,6 +275,6 @@ def import_(
     done = import_registry(client, exported, force=force)
     say(f"Imported {count_of(len(done.added), 'version')} into {client.name}; it had {done.present} already.")
     for note in done.notes:
-        say(printable(note))
+        say(note)
     if done.conflicts:
-        fail(printable("\n  ".join(("these were not imported as they are:", *done.conflicts))))
+        fail("\n  ".join(("these were not imported as they are:", *done.conflicts)))

@@ -13,6 +13,7 @@ from ..client.operations.set_aside import ExportCounts, copy_to_topic, find_set_
 from ..client.operations.units import size_text
 from ..client.operations.wording import count_of
 from ..client.structs import SetAsideInfo
+from ..proto.suggested_command import klamm_command
 from .commands import command_group
 from .completion import complete_topic
 from .terminal.output import (
@@ -54,7 +55,8 @@ def list_set_aside(
         print_json([{"name": name_of(entry), **entry._asdict()} for entry in entries])
     elif entries:
         _print(entries)
-        say(f"To see the records: klamm set-aside export {name_of(entries[-1])}")
+        command = klamm_command("set-aside export", name_of(entries[-1]))
+        say(f"To see the records: {command}")
     else:
         print("No records are set aside.")
 

@@ -15,6 +15,7 @@ from ..client.structs import OpenTransaction, TransactionDescription
 from ..proto.errors import TransactionalIdNotFoundError
 from ..proto.identifiers import TopicPartition
 from ..proto.spelling import did_you_mean
+from ..proto.suggested_command import klamm_command
 from .arguments import parse_state
 from .commands import command_group
 from .completion import complete_topic, complete_transactional_id
@@ -26,6 +27,7 @@ from .terminal.output import (
     cluster_at,
     confirm,
     connected_admin,
+    print_heading,
     print_json,
     print_table,
     say,
@@ -89,7 +91,7 @@ def describe_transactions(
         print_json([_document(entry) for entry in transactions])
         return
     for entry in transactions:
-        print(f"transactional id {entry.transactional_id}   {entry.state}")
+        print_heading(f"transactional id {entry.transactional_id}", entry.state)
         row = (
             _time(entry.transaction_start_time_ms),
             f"{entry.transaction_timeout_ms / 1000:g} s",
@@ -134,15 +136,16 @@ def find_hanging(
     if hanging := [entry for entry in open_transactions if state_of(entry) == "hangs"]:
         topic, number = hanging[0].topic_partition
         producer_id = hanging[0].producer.producer_id
-        say(
-            "A transaction that hangs stays open until you abort it: "
-            f"klamm transactions abort --topic {topic} --partition {number} --producer-id {producer_id}"
+        command = klamm_command(
+            "transactions abort", options=["--topic", topic, "--partition", number, "--producer-id", producer_id]
         )
+        say(f"A transaction that hangs stays open until you abort it: {command}")
     if any(entry.is_hidden for entry in open_transactions):
         say("To see who owns the hidden ones, you need the permission to describe all transactional ids.")
     owned = [entry.transaction for entry in open_transactions if entry.transaction is not None]
     if abortable := [owner.transactional_id for owner in owned if not is_ending(owner)]:
-        say(f"Brokers abort open ones when they time out. To do it now: klamm transactions abort {abortable[0]}")
+        command = klamm_command("transactions abort", abortable[0])
+        say(f"Brokers abort open ones when they time out. To do it now: {command}")
     if any(map(is_ending, owned)):
         say(
             "One that is ending has been decided, and waits for its partitions. To see what is wrong there: klamm "

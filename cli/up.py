@@ -451,7 +451,7 @@ def print_logins(layout: ClusterLayout, folder_option: str) -> None:
     if folder_option:
         print(f"The user {APP} may do only what ACLs allow. To add some with `klamm acls`, log in as {ADMIN}:")
         print(f"  export {FILE_VARIABLE}={shlex.quote(str(settings_path(layout.folder, 'klamm', ADMIN)))}")
-        print(f"  export KLAMM_BOOTSTRAP_SERVERS={layout.bootstrap_servers}")
+        print(f"  export KLAMM_BOOTSTRAP_SERVERS={shlex.quote(layout.bootstrap_servers)}")
         return
     print(f"The klamm command logs in as {ADMIN}. The user {APP} may do only what ACLs allow.")
     print("For example, let it write to a topic:")

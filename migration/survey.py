@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
@@ -16,6 +17,7 @@ from ..proto.delays import BINDING, PAUSED, SUFFIXES
 from ..proto.errors import KafkaConfigurationError
 from ..proto.identifiers import TopicPartition
 from ..proto.restores import RESTORES, common_end, restores_of
+from ..proto.suggested_command import klamm_command
 from ..schemas.registry_client import RegistryClient
 from .source import Source, SourceTopic
 from .target import Target, TargetTopic
@@ -176,9 +178,10 @@ def with_collisions(pairs: Sequence[Pair], our_names: Iterable[str]) -> list[Pai
         other = taken.get(collision_key(pair.name), pair.name)
         if other == pair.name:
             return pair
+        command = klamm_command("backup", "DIRECTORY", options=["--topic", other])
         problem = (
             f"its name collides with Klamm's topic {other}. Delete that topic, or use --exclude. To keep its records, "
-            f"first run `klamm backup DIRECTORY --topic {other}`"
+            f"first run `{command}`"
         )
         return pair._replace(problem=problem, collides_with=other)
 
@@ -249,7 +252,8 @@ def pair_of(
     if pair.is_promoted:
         return pair
     if source is None:
-        way_out = f"Delete the copy. To keep its records, first run `klamm backup DIRECTORY --topic {name}`"
+        command = klamm_command("backup", "DIRECTORY", options=["--topic", name])
+        way_out = f"Delete the copy. To keep its records, first run `{command}`"
         return pair._replace(problem=f"the source no longer has it, or hides it from this user. {way_out}")
     if source.error:
         return pair._replace(problem=source.error)
@@ -327,4 +331,4 @@ def inherited_settings(pair: Pair) -> dict[str, str]:
 
 def start_over(topic: str) -> str:
     """Returns the advice for a copy that cannot be continued."""
-    return f"To delete the copy and make a new one, run `klamm migrate copy` with `--again {topic}`"
+    return f"To delete the copy and make a new one, run `klamm migrate copy` with `{shlex.join(['--again', topic])}`"

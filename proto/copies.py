@@ -9,6 +9,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
+from .suggested_command import klamm_command
+
 COPY_OF: Final = "klamm.copy.of"
 """The setting that makes a topic a copy. Its value names the source, and removing it promotes the topic.
 
@@ -54,7 +56,8 @@ def source_of(copy_of: str) -> CopySource | None:
 
 def read_only_message(topic: str) -> str:
     """Returns the error message for any other write."""
-    return f"The topic {topic!r} is a read-only copy. Run `klamm migrate promote {topic}`, or finish `klamm restore`"
+    command = klamm_command("migrate promote", topic)
+    return f"The topic {topic!r} is a read-only copy. Run `{command}`, or finish `klamm restore`"
 
 
 def copy_setting_error(before: Mapping[str, str], after: Mapping[str, str], *, is_internal: bool) -> str | None:

@@ -11,6 +11,7 @@ from typing import Final
 
 from .errors import KafkaError
 from .records.scan import read_varint
+from .suggested_command import klamm_command
 
 INBOX_SUFFIX: Final = ".delayed"
 LADDER_SUFFIX: Final = ".ladder"
@@ -50,12 +51,13 @@ def names_for_rules(topic: str) -> tuple[str, ...]:
 
 def setup_advice(topic: str) -> str:
     """Returns the sentence for a user whose topic lacks a working inbox or ladder."""
-    return f"Run `klamm queues setup QUEUE --topic {topic}`, or call Admin.ensure_delays({topic!r})"
+    command = klamm_command("queues setup", "QUEUE", options=["--topic", topic])
+    return f"Run `{command}`, or call Admin.ensure_delays({topic!r})"
 
 
 def resume_command(topic: str) -> str:
     """Returns the command that ends the pause of a topic's delayed records."""
-    return f"klamm topics alter {topic} --config {PAUSED}=false"
+    return klamm_command("topics alter", topic, options=["--config", f"{PAUSED}=false"])
 
 
 def delay_seconds(delay: float | timedelta | None) -> float:

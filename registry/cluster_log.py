@@ -25,6 +25,7 @@ from ..client import (
 from ..client.structs import SCHEMAS_TOPIC
 from ..proto.copies import earlier_topic_ids, read_only_message
 from ..proto.restores import Restore, id_floor
+from ..proto.suggested_command import klamm_command
 from ..transport.background import keep_running
 from ..transport.cancellation import end_tasks
 from ..transport.timeouts import GrowingTimeouts
@@ -195,10 +196,10 @@ class ClusterLog:
             try:
                 await self._admin.alter_configs([ConfigResource("TOPIC", name, _FLUSHED)])
             except TopicAuthorizationFailedError as error:
+                command = klamm_command("topics alter", name, options=["--config", "flush.messages=1"])
                 raise UnusableTopicError(
                     f"The topic {name} is not flushed after each record, so a power failure could give one id to two "
-                    f"schemas, and the registry may not change that: {error}. Run `klamm topics alter {name} "
-                    "--config flush.messages=1`."
+                    f"schemas, and the registry may not change that: {error}. Run `{command}`."
                 ) from None
         return settings
 

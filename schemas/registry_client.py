@@ -302,7 +302,7 @@ class RegistryClient:
     def _refusal(self, name: str, status: int, document: dict[str, Any], retry_after: str) -> RegistryError:
         code = document.get("error_code")
         code = code if isinstance(code, int) else status
-        message = printable(str(document.get("message") or "")[:_MESSAGE_MAX])
+        message = str(document.get("message") or "")[:_MESSAGE_MAX]
         if status < 400:
             return RegistryError(f"{name} redirects to another address; name that one instead", status)
         if status == 401:
@@ -316,13 +316,6 @@ class RegistryClient:
         if status >= 500:
             return RegistryUnavailableError(f"{name} has failed: {message or f'HTTP {status}'}", status, code)
         return RegistryError(message or f"{name} answers with HTTP {status}", status, code)
-
-
-def printable(text: str) -> str:
-    """Escapes the characters with which a text from a registry could control a terminal."""
-    return "".join(
-        character if character.isprintable() or character in "\n\t" else ascii(character)[1:-1] for character in text
-    )
 
 
 def without_login(url: str) -> str:

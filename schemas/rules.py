@@ -12,7 +12,7 @@ import logging
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
-from .registry_client import printable
+from ..proto.escaping import printable
 from .schema import InvalidSchemaError, Rule
 
 logger = logging.getLogger(__name__)
@@ -58,7 +58,7 @@ def describe(rule: Rule) -> str:
     if not rule.is_enabled:
         facts.append("disabled")
     expression = f": {rule.expression}" if rule.expression else ""
-    return printable(f"{rule.phase} rule {rule.name}: {', '.join(facts)}{expression}")
+    return f"{rule.phase} rule {rule.name}: {', '.join(facts)}{expression}"
 
 
 def check_writable(subject: str, rules: Iterable[Rule], advice: str = _WRITER_ADVICE) -> None:
@@ -101,7 +101,7 @@ def keys_warning(rules_by_subject: Mapping[str, Iterable[Rule]]) -> str:
 
 def shortened_list(names: Iterable[str]) -> str:
     """Joins names from a registry for a message, which must stay short however many they are."""
-    text = printable(", ".join(names))
+    text = printable(", ".join(names))  # it also goes into the logs of programs
     return text if len(text) <= _LIST_CHARACTERS_MAX else f"{text[:_LIST_CHARACTERS_MAX]}..."
 
 

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field, replace
 from difflib import get_close_matches
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from ..proto.suggested_command import klamm_command
 from .model_schema import has_open_objects, schema_of_model
 from .registry_client import RegistryClient, RegistryError, expected_shape, path_of
 from .resolver import context_of, get_imports, get_schema, get_version, is_in_context_of
@@ -111,7 +112,8 @@ def register_model(client: RegistryClient, subject: str, model: Model) -> int:
         # The registry names that policy for the changes that it would allow.
         if error.status != 409 or '"LENIENT"' not in str(error):
             raise
-        advice = f"To let a model gain and lose optional fields, run `klamm schemas config {subject} --lenient`."
+        command = klamm_command("schemas config", subject, options=["--lenient"])
+        advice = f"To let a model gain and lose optional fields, run `{command}`."
         raise RegistryError(f"{error}\n{advice}", error.status, error.code) from None
 
 

@@ -20,6 +20,7 @@ from ...proto.delays import DELAY_MS_MAX
 from ...proto.errors import ErrorCode, KafkaError
 from ...proto.forwarding_pb2 import ForwardedAcknowledgement, ForwardedRequest
 from ...proto.records_pb2 import Acknowledgement, AcknowledgementResult, Job
+from ...proto.suggested_command import klamm_command
 from ..peers.routing import Retries
 from .job_claim import CLAIM_BYTES
 from .job_source import JobSource
@@ -40,9 +41,7 @@ _CHECK_SECONDS_MAX: Final = 1.0
 """The longest time between two looks for locks that are due."""
 _LOST: Final = "the job's lock has ended, so it may go to another member"
 _NOT_HELD: Final = "this stream holds no such job: it was acknowledged before, or its lock has ended"
-_NO_LADDER: Final = (
-    "{topic!r} is compacted, or has no delays yet. Set them up with `klamm queues setup QUEUE --topic {topic}`"
-)
+_NO_LADDER: Final = "{topic!r} is compacted, or has no delays yet. Set them up with `{command}`"
 
 Timed = Callable[[], AbstractContextManager[None]]
 """Counts a request for the metrics, with its time."""
@@ -220,7 +219,8 @@ class HeldJobs:
         if error in _LOCKS_ARE_GONE:
             self._report(acknowledgement, ErrorCode.INVALID_RECORD_STATE, "the job's lock has ended with its leader")
         elif error is ErrorCode.INVALID_TOPIC_EXCEPTION:
-            reason = self._retry_refusal(topic) or _NO_LADDER.format(topic=topic)
+            command = klamm_command("queues setup", "QUEUE", options=["--topic", topic])
+            reason = self._retry_refusal(topic) or _NO_LADDER.format(topic=topic, command=command)
             self._report(acknowledgement, error, f"the delay is refused: {reason}")
         else:
             self._report(acknowledgement, error, _message_of(error, topic))

@@ -39,6 +39,7 @@ from ...proto.records_pb2 import (
     TakeJobsRequest,
     TakeJobsResponse,
 )
+from ...proto.suggested_command import klamm_command
 from ...transport.background import start_awaited
 from ...transport.cancellation import end_tasks
 from ..groups.coordinator import GroupCoordinator
@@ -56,7 +57,7 @@ _KEPT_BYTES_MAX: Final = 256 * 1024
 """gRPC keeps a stream's last response until the next one. So a larger one is followed by an empty one."""
 _DROPS_FAILED_JOBS: Final = (
     "the queue has no dead letter topic, so a job is dropped when it is rejected or has used all its attempts. "
-    "To keep such jobs, run `klamm queues setup {group}`"
+    "To keep such jobs, run `{command}`"
 )
 
 
@@ -283,7 +284,8 @@ class JobStream:
             return
         if any(acknowledgement.outcome in (RELEASE, REJECT) for acknowledgement in acknowledgements):
             self._has_warned_of_drops = True
-            self.outbox.add_warning(_DROPS_FAILED_JOBS.format(group=self.group_id))
+            command = klamm_command("queues setup", self.group_id)
+            self.outbox.add_warning(_DROPS_FAILED_JOBS.format(command=command))
 
     def deliver(self, source: JobSource, jobs: Sequence[Job]) -> None:
         """Sends as many as the client wants now, and returns the others to their leader."""

@@ -29,6 +29,7 @@ from ...proto.errors import ErrorCode, KafkaStorageError
 from ...proto.identifiers import NONE_ID, BrokerId, LeaderEpoch, Offset
 from ...proto.records.batch import parse_header
 from ...proto.replication_pb2 import ReplicaPartitionData
+from ...proto.suggested_command import klamm_command
 from ..log.partition_log import PartitionLog
 from .problems import ProblemKind, ReplicaProblems
 from .rules.follower import (
@@ -327,7 +328,11 @@ class ReplicaGuard:
     def _report(self, kind: ProblemKind.ValueType, message: str, first: int, end: int) -> None:
         replica = self.replica
         topic, number = replica.log.topic_partition
-        text = message.format(first=first, last=end - 1, end=end, leader=replica.leader_id, topic=topic, n=number)
+        options = ["--election-type", "unclean", "--leader", "BROKER"]
+        elect = klamm_command("partitions elect-leaders", f"{topic}:{number}", options=options)
+        text = message.format(
+            first=first, last=end - 1, end=end, leader=replica.leader_id, topic=topic, n=number, elect=elect
+        )
         replica.host.problems.report(kind, text, topic, number, first_offset=first, end_offset=end)
 
     # --- what `Conflicts` calls ------------------------------------------------------------------------------
@@ -369,16 +374,15 @@ def _explanation_of(data: ReplicaPartitionData) -> Explanation:
     return Explanation(Offset(data.explained_to), data.due_ms, Offset(data.gap_end_offset))
 
 
-_ELECT: Final = "klamm partitions elect-leaders {topic}:{n} --election-type unclean --leader BROKER"
 _DIVERGED: Final = (
     "It has stopped following, because its leader, broker {leader}, lacks its records {first} to {last}, of which some "
     "are or may be committed. The controllers elect the better log if that loses nothing. If this lasts, choose the "
-    "log that shall go on; the other one's records are set aside: " + _ELECT
+    "log that shall go on; the other one's records are set aside: {elect}"
 )
 _LOG_START: Final = (
     "It has stopped following, because its leader, broker {leader}, lacks its records {first} to {last}, and neither "
     "retention nor DeleteRecords has deleted them. The controllers elect the better log if that loses nothing. If this "
-    "lasts, choose the log that shall go on; the other one's records are set aside: " + _ELECT
+    "lasts, choose the log that shall go on; the other one's records are set aside: {elect}"
 )
 _KEEPS: Final = (
     "It keeps the records {first} to {last}. Its leader, broker {leader}, lacks them, though neither retention nor "

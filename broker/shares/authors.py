@@ -8,6 +8,7 @@ from ...cluster.group_settings import queue_topics
 from ...cluster.security.acls import Operation, ResourceType
 from ...proto.records.batch import Buffer
 from ...proto.refusals import refusal_text
+from ...proto.suggested_command import klamm_command
 from ..bucket.downloading import Requester
 from ..peers.appends import compressed_to_fit
 from ..security.identity import ClientIdentity
@@ -36,9 +37,10 @@ class Authors:
         if not self._authorizer.enabled:
             return None
         if topic not in queue_topics(group_id, settings.share_queue_topics):
+            command = klamm_command("queues setup", group_id, options=["--topic", topic])
             return (
                 f"the queue {group_id} was not set up for the topic {topic}. A user with Write on that topic can do so "
-                f"with `klamm queues setup {group_id} --topic {topic}`"
+                f"with `{command}`"
             )
 
         author = settings.retry_author
@@ -50,10 +52,8 @@ class Authors:
         else:
             return None
         topics = settings.share_queue_topics or topic
-        return (
-            f"{reason}. A user with that permission can take it over with "
-            f"`klamm configs alter --group {group_id} share.queue.topics={topics}`"
-        )
+        command = klamm_command("configs alter", options=["--group", group_id, f"share.queue.topics={topics}"])
+        return f"{reason}. A user with that permission can take it over with `{command}`"
 
     async def admit(self, author: Author, batch: Buffer, bytes_max: int) -> Buffer:
         """Compresses a batch of copies, and returns it when the author's quota allows to write it.

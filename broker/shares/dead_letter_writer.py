@@ -33,6 +33,7 @@ from ...proto.identifiers import NONE_ID, TopicIdPartition
 from ...proto.records.codec import build_batch, new_builder
 from ...proto.records_pb2 import Record
 from ...proto.refusals import refusal_text
+from ...proto.suggested_command import klamm_command
 from .authors import requester_for
 from .dead_letters import DeadLetter, Origin, dead_letter
 from .share_partition import SharePartition
@@ -121,10 +122,10 @@ class DeadLetterWriter:
         author = self._settings().errors_deadletterqueue_topic_name_author
         if not self._authors.may(author, Operation.WRITE, name):
             refusal = refusal_text(author.principal, Operation.WRITE, ResourceType.TOPIC, name)
-            return (
-                f"{refusal}. Allow that, or take that user's place with "
-                f"`klamm configs alter --group QUEUE errors.deadletterqueue.topic.name={name}`"
+            command = klamm_command(
+                "configs alter", options=["--group", "QUEUE", f"errors.deadletterqueue.topic.name={name}"]
             )
+            return f"{refusal}. Allow that, or take that user's place with `{command}`"
         if name not in image.topics:
             await self._create_topic(name, author)
             return "" if name in self._forwarder.image().topics else f"The topic {name!r} is being created"

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import sys
 import time
 from collections import deque
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from textwrap import wrap
 from typing import TYPE_CHECKING, Final, Literal, Protocol
+
+from ..terminal.streams import for_styles
 
 if TYPE_CHECKING:
     from rich.console import Console, RenderableType
@@ -114,9 +117,11 @@ class LiveView:
         self._leaders: dict[int, tuple[int, float]] = {}  # by partition, and since when
 
     def __enter__(self) -> LiveView:
+        from rich.console import Console
         from rich.live import Live
 
-        self._live = Live(console=self._console, refresh_per_second=8)
+        console = self._console or Console(file=for_styles(sys.stdout))
+        self._live = Live(console=console, refresh_per_second=8)
         self._live.start()
         return self
 

@@ -25,7 +25,10 @@ from ...proto.errors import (
     NodeNotReadyError,
     UnknownTopicOrPartitionError,
 )
+from ...proto.escaping import printable
 from ...proto.spelling import did_you_mean
+from ...proto.suggested_command import klamm_command
+from .streams import for_styles
 from .suggestions import with_cluster
 from .table import lay_out_table
 
@@ -193,7 +196,7 @@ def say(text: str, stream: TextIO | None = None) -> None:
     text = with_cluster(text)
     if stream.isatty():
         width = shutil.get_terminal_size().columns
-        lines = _COMMAND.sub(lambda command: command[0].replace(" ", _KEPT_SPACE), text).splitlines()
+        lines = _COMMAND.sub(lambda command: command[0].replace(" ", _KEPT_SPACE), text).split("\n")
         text = "\n".join(line if len(line) <= width else _broken(line, width) for line in lines)
         text = text.replace(_KEPT_SPACE, " ")
     print(text, file=stream)
@@ -256,7 +259,9 @@ def _with_advice(message: str, bootstrap_servers: str | None) -> str:
     from ...client.network.cluster_client import SET_TLS
 
     servers = bootstrap_servers or "HOST:PORT"
-    create = f"klamm profile create NAME --bootstrap-servers {servers} --ca-file FILE --user USER"
+    create = klamm_command(
+        "profile create", "NAME", options=["--bootstrap-servers", servers, "--ca-file", "FILE", "--user", "USER"]
+    )
     return message.replace(SET_TLS, f"create a profile with `{create}`, and use --profile NAME")
 
 
@@ -299,6 +304,11 @@ def parse_pairs(pairs: Sequence[str], option: str) -> list[tuple[str, str]]:
     return parsed
 
 
+def print_heading(*parts: object) -> None:
+    """Prints the line above a description. A line break in a name does not begin another."""
+    print(printable("   ".join(map(str, parts))))
+
+
 def print_json(content: Any) -> None:
     """Prints one JSON document on standard output."""
     print(json.dumps(content, indent=2, default=str))
@@ -309,8 +319,8 @@ def print_table(columns: Sequence[str], rows: Sequence[Sequence[object]], *, tit
     table = lay_out_table(columns, rows, terminal_width())
     styled = False if os.environ.get("TERM") == "dumb" else None  # None means "on a terminal"
     for line in (title, *table.header) if title is not None else table.header:
-        typer.secho(line, sys.stdout, bold=True, color=styled)
-    typer.secho(table.rule, sys.stdout, dim=True, color=styled)
+        typer.secho(printable(line), for_styles(sys.stdout), bold=True, color=styled)
+    typer.secho(table.rule, for_styles(sys.stdout), dim=True, color=styled)
     print(*table.body, sep="\n", end="\n\n")
 
 
@@ -332,9 +342,9 @@ def progress_bar(text: str) -> Iterator[Callable[[float, str], None]]:
         "{task.description}",
         progress.TimeRemainingColumn(),
     )
-    with progress.Progress(*columns, console=Console(stderr=True), transient=True) as bar:
-        task = bar.add_task(text, total=1.0)
-        yield lambda share, now: bar.update(task, completed=share, description=now)
+    with progress.Progress(*columns, console=Console(file=for_styles(sys.stderr)), transient=True) as bar:
+        task = bar.add_task(printable(text), total=1.0)
+        yield lambda share, now: bar.update(task, completed=share, description=printable(now))
 
 
 def terminal_width() -> int | None:

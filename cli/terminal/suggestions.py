@@ -15,7 +15,11 @@ from typing import Final
 CountWords = Callable[[list[str]], int]
 """Takes the words after "klamm". Returns how many name a command that takes --bootstrap-servers, or else 0."""
 
-_COMMAND: Final = re.compile(r"(?<![\w./-])klamm((?: [a-z][a-z-]*){1,2})(?=([^`\n]*))")
+_QUOTED: Final = re.compile(r"""(?<= )'[^'\n]*'(?:"'"'[^'\n]*')*""")
+"""An argument as `shlex` quotes it. It may look like a command or an option, and must stay as it is."""
+_COMMAND: Final = re.compile(
+    rf"(?<![\w./-])klamm((?: (?!klamm )[a-z][a-z-]*){{1,2}})((?:{_QUOTED.pattern}|(?!klamm )[^`\n])*)"
+)
 _NAMES_CLUSTER: Final = re.compile(r" --(profile|bootstrap-server|folder)")
 _chosen: Final[list[tuple[str, CountWords]]] = []
 
@@ -38,7 +42,8 @@ def with_cluster(text: str) -> str:
 
     def completed(match: re.Match[str]) -> str:
         words = match[1].split()
-        count = 0 if _NAMES_CLUSTER.search(match[2].partition("klamm ")[0]) else count_words(words)
-        return " ".join(["klamm", *words[:count], options, *words[count:]]) if count else match[0]
+        rest = _QUOTED.sub("", match[2]).partition(" -- ")[0]
+        count = 0 if _NAMES_CLUSTER.search(rest) else count_words(words)
+        return " ".join(["klamm", *words[:count], options, *words[count:]]) + match[2] if count else match[0]
 
     return _COMMAND.sub(completed, text)

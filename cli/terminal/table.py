@@ -15,6 +15,8 @@ from collections.abc import Sequence
 from textwrap import wrap
 from typing import Final, NamedTuple
 
+from ...proto.escaping import printable
+
 _GAP: Final = "  "
 _INDENT: Final = "  "
 _RULE_MAX: Final = 200
@@ -72,11 +74,8 @@ def _wrapped(line: str, indent: str, width_max: int | None) -> list[str]:
 
 
 def _text(cell: object) -> str:
-    """Returns the text of a cell. Clients choose some of them, so a control character must not reach the terminal."""
-    text = "-" if cell is None else str(cell)
-    if text.isprintable():
-        return text
-    return "".join(char if char.isprintable() else char.encode("unicode_escape").decode("ascii") for char in text)
+    """Returns the text of a cell. It is escaped here, because that changes its width, and it must be one line."""
+    return "-" if cell is None else printable(str(cell))
 
 
 def _width(text: str) -> int:

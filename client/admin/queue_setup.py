@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import shlex
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
@@ -22,6 +21,7 @@ from ...proto.errors import (
 )
 from ...proto.identifiers import RECORD_BATCH_BYTES_MAX, TopicPartition
 from ...proto.queues import KEEPS_JOBS
+from ...proto.suggested_command import klamm_command
 from ..network.transport import is_refusal
 from ..queue_settings import (
     ATTEMPTS,
@@ -144,7 +144,8 @@ class AsyncQueueAdmin(AsyncDelayAdmin):
         try:
             await self._until_topics_are_known(ensure)
         except (GroupAuthorizationFailedError, TopicAuthorizationFailedError) as error:
-            advice = f"A user with more permissions must set up the queue first: klamm queues setup {name}"
+            command = klamm_command("queues setup", name)
+            advice = f"A user with more permissions must set up the queue first: {command}"
             raise type(error)(f"{error}. {advice}") from None
 
     async def _set_up_for_worker(self, name: str, topics: Sequence[str]) -> None:
@@ -173,7 +174,7 @@ class AsyncQueueAdmin(AsyncDelayAdmin):
             if defaults:  # even without its further topics, the queue should pause between attempts
                 await _alter_unless_refused(self, ConfigResource(group.resource_type, name, defaults))
             options = [word for topic in topics for word in ("--topic", topic)]
-            command = shlex.join(["klamm", "queues", "setup", name, *options])
+            command = klamm_command("queues setup", name, options=options)
             logger.warning(
                 "queue_not_set_up queue=%r error=%s: it may drop failed jobs. An administrator should run `%s`",
                 name,
@@ -305,7 +306,7 @@ async def _keep_jobs(admin: AsyncQueueAdmin, name: str, topics: list[str], dead_
             if mark is None or mark.source != "TOPIC":
                 unmarked.append(topic)
             elif upgrade and mark.value != "true":
-                command = shlex.join(["klamm", "topics", "alter", topic, "--config", f"{KEEPS_JOBS}=true"])
+                command = klamm_command("topics alter", topic, options=["--config", f"{KEEPS_JOBS}=true"])
                 logger.warning("jobs_not_kept topic=%r: its mark is turned off. To keep them, run `%s`", topic, command)
     if dead_letters and (unmarked or upgrade):
         await _keep_dead_letters(admin, dead_letters)
@@ -318,7 +319,7 @@ async def _keep_jobs(admin: AsyncQueueAdmin, name: str, topics: list[str], dead_
             advice = "Finalize the cluster's upgrade with `klamm features upgrade`, and then run"
         else:
             continue
-        command = shlex.join(["klamm", "queues", "setup", name, "--topic", topic])
+        command = klamm_command("queues setup", name, options=["--topic", topic])
         logger.warning(
             "jobs_not_kept topic=%r: retention.ms can delete unfinished jobs. %s `%s`", topic, advice, command
         )
@@ -337,7 +338,7 @@ async def _keep_dead_letters(admin: AsyncQueueAdmin, topic: str) -> None:
     try:
         await admin.alter_configs([ConfigResource(ConfigResourceType.TOPIC, topic, {_RETENTION: _NO_LIMIT})])
     except TopicAuthorizationFailedError:
-        command = shlex.join(["klamm", "topics", "alter", topic, "--config", f"{_RETENTION}={_NO_LIMIT}"])
+        command = klamm_command("topics alter", topic, options=["--config", f"{_RETENTION}={_NO_LIMIT}"])
         logger.warning("dead_letters_expire topic=%r: a user with AlterConfigs on it should run `%s`", topic, command)
     else:
         logger.warning("dead_letters_kept topic=%r: retention.ms was %s, and is now -1", topic, retention.value)

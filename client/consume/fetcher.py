@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import shlex
 from collections.abc import Callable, Collection
 from operator import attrgetter
 from typing import Final
@@ -27,6 +26,7 @@ from ...proto.errors import (
     error_for,
 )
 from ...proto.identifiers import NONE_ID, TopicPartition
+from ...proto.suggested_command import klamm_command
 from ...transport.background import start_task
 from ...transport.cancellation import end_tasks
 from ..network.backoff import client_backoff
@@ -379,10 +379,10 @@ class Fetcher:
     def _deleted_records_error(self, partition: TopicPartition, offset: int, start_offset: int) -> KafkaError:
         group_id = str(self._config.group_id)
         # This moves only offsets that are outside of their logs. --to-earliest would replay the other partitions.
-        command = ["klamm", "groups", "reset-offsets", group_id, "--all-topics", "--to-current", "--execute"]
+        command = klamm_command("groups reset-offsets", group_id, options=["--all-topics", "--to-current", "--execute"])
         return OffsetOutOfRangeError(
             f"offsets {offset} to {start_offset - 1} of {partition} were deleted before group {group_id!r} read them. "
-            f"To continue without them, stop the group's consumers and run: {shlex.join(command)}"
+            f"To continue without them, stop the group's consumers and run: {command}"
         )
 
     def _truncated(self, position: PartitionPosition, response: PartitionFetchResponse) -> None:

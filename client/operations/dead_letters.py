@@ -22,6 +22,7 @@ from ...proto import dead_letter_headers as names
 from ...proto.dead_letter_headers import PROGRESS_PREFIX
 from ...proto.errors import GroupAuthorizationFailedError, GroupIdNotFoundError, KafkaError, UnknownTopicIdError
 from ...proto.identifiers import TopicPartition
+from ...proto.suggested_command import klamm_command
 from ..queue_settings import DEAD_LETTER_TOPIC
 from ..structs import ConsumerRecord
 from .queues import queue_settings
@@ -153,7 +154,8 @@ class DeadLetters:
             if any(group.group_id == queue for group in admin.list_consumer_groups(types=("classic", "consumer"))):
                 raise KafkaError(f"{queue!r} is a consumer group; name the topic of its dead letters with --topic")
             admin.describe_share_groups([queue])  # its error comes first
-            raise KafkaError(f"{queue!r} has no dead-letter topic. To give it one, run: klamm queues setup {queue}")
+            command = klamm_command("queues setup", queue)
+            raise KafkaError(f"{queue!r} has no dead-letter topic. To give it one, run: {command}")
 
     def read(
         self,

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Mapping
 
 from ...proto.queues import KEEPS_JOBS
+from ...proto.suggested_command import klamm_command
 
 
 class AgeLimit:
@@ -27,7 +27,7 @@ class AgeLimit:
         """Returns a message for the user if retention would delete a record with this timestamp, otherwise None."""
         if timestamp_ms is None or timestamp_ms < 0 or not 0 <= self._retention_ms < now_ms - timestamp_ms:
             return None
-        command = shlex.join(["klamm", "topics", "alter", self._topic, "--config", "retention.ms=-1"])
+        command = klamm_command("topics alter", self._topic, options=["--config", "retention.ms=-1"])
         return (
             f"its timestamp is older than the topic's retention.ms of {self._retention_ms}, so retention would delete "
             f"it at once. Leave the timestamps out, or keep old records with `{command}`"

@@ -6,6 +6,7 @@ from collections.abc import Iterable
 
 from ...proto.errors import KafkaError
 from ...proto.identifiers import TopicPartition
+from ...proto.suggested_command import klamm_command
 from ..structs import OpenTransaction, TransactionDescription
 
 
@@ -47,9 +48,10 @@ def hanging_transaction(
         raise KafkaError(f"producer {producer_id} has no open transaction in {where}")
     if entry.transaction is not None:
         name = entry.transaction.transactional_id
+        command = klamm_command("transactions abort", name)
         raise KafkaError(
             f"the transaction belongs to transactional id {name!r} and may have other partitions; abort all of it "
-            f"with: klamm transactions abort {name}"
+            f"with: {command}"
         )
     if entry.is_copied:
         raise KafkaError(

@@ -11,6 +11,7 @@ import logging
 import os
 import sys
 
+from ...proto.escaping import printable
 from ...transport.log_rotation import stderr_handler
 from .bounded_log import BoundedRecords
 from .log_levels import ROOT, set_log_levels
@@ -111,11 +112,7 @@ class LineFormatter(logging.Formatter):
         length = len(record.message)
         if length > _MESSAGE_LENGTH_MAX:
             record.message = f"{record.message[:_MESSAGE_LENGTH_MAX]}... ({length} characters)"
-        if not record.message.isprintable():
-            record.message = "".join(
-                character if character.isprintable() else character.encode("unicode_escape").decode("ascii")
-                for character in record.message
-            )
+        record.message = printable(record.message)
         return super().formatMessage(record)
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from ...proto.suggested_command import klamm_command
 from .best_log import Logs
 from .leaderless import Choice, Reason, Wait
 
@@ -13,7 +14,8 @@ def why_it_waits(topic: str, partition: int, wait: Wait, logs: Logs) -> str:
     whom = brokers_in_words(wait.brokers)
     if wait.reason is Reason.GRACE:
         return f"It has no leader for a few seconds, so that the logs of {whom} can be compared with the others."
-    command = f"klamm partitions elect-leaders {topic}:{partition} --election-type unclean"
+    options = ["--election-type", "unclean", *(["--leader", "BROKER"] if wait.reason is Reason.CONFLICT else [])]
+    command = klamm_command("partitions elect-leaders", f"{topic}:{partition}", options=options)
     if wait.reason is Reason.CONFLICT:
         start = f"Start {whom}, whose log may decide it, or choose" if wait.brokers else "Choose"
         ends = "; ".join(
@@ -22,7 +24,7 @@ def why_it_waits(topic: str, partition: int, wait: Wait, logs: Logs) -> str:
         )
         return (
             f"It has no leader, because the logs diverge and either side may have committed records. {start} the side "
-            f"to keep: `{command} --leader BROKER`. The logs: {ends}."
+            f"to keep: `{command}`. The logs: {ends}."
         )
     if wait.reason is Reason.NO_RECORDS:
         start = f"Start {whom}, or go" if wait.brokers else "Go"

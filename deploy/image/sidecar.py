@@ -10,6 +10,7 @@ The node sends one line to a Unix socket (first_start.py). The response is `GO_A
 from __future__ import annotations
 
 import argparse
+import shlex
 import signal
 import sys
 from pathlib import Path
@@ -96,7 +97,9 @@ class QuorumRecord:
         )
 
     def _delete_command(self) -> str:
-        return f"kubectl delete configmap {self._config_map.name} --namespace {self._config_map.namespace}"
+        return shlex.join(
+            ["kubectl", "delete", "configmap", self._config_map.name, "--namespace", self._config_map.namespace]
+        )
 
 
 class SidecarServer(UnixStreamServer):

@@ -34,6 +34,7 @@ from ...proto.bucket_url import BucketUrl
 from ...proto.errors import KafkaConfigurationError, KafkaError
 from ...proto.identifiers import TopicId
 from ...proto.rounds_pb2 import Round
+from ...proto.suggested_command import klamm_command
 from .lineage import list_keys, list_restore_points, only_cluster, shown_time, take_over, topics_with_history
 from .restore_check import check_restore
 from .restoring import Machine, Restored
@@ -230,9 +231,11 @@ def _say_acls_left_out(count: int) -> None:
 
 async def _take_over_after_restore(store: Store, cluster_id: str, options: RestoreOptions) -> None:
     """Takes over, and first says how to continue, because the same command would now refuse the restored folders."""
-    configs = " ".join(f"--config {file}" for file in dict.fromkeys(options.config_files))  # for the endpoint and keys
+    # The files name the bucket's endpoint and keys.
+    configs = [word for file in dict.fromkeys(options.config_files) for word in ("--config", file)]
     print("Taking over. If this is interrupted and the nodes keep their data, finish it with:")
-    print(f"  klamm restore {options.url} {configs} --take-over-for={cluster_id}", flush=True)
+    command = klamm_command("restore", options.url, options=[*configs, f"--take-over-for={cluster_id}"])
+    print(f"  {command}", flush=True)
     await _take_over(store, cluster_id, options)
 
 
@@ -243,7 +246,10 @@ async def _take_over(store: Store, cluster_id: str, options: RestoreOptions) -> 
     print("Its restore points stay for remote.log.backup.retention.ms, so you can restore again with another --at.")
     for unowned_id in unowned_ids:
         print(f"If the earlier cluster {unowned_id} is gone for good too, run:")
-        print(f"  klamm restore {options.url} --take-over-for={cluster_id} --cluster={unowned_id}")
+        command = klamm_command(
+            "restore", options.url, options=[f"--take-over-for={cluster_id}", f"--cluster={unowned_id}"]
+        )
+        print(f"  {command}")
 
 
 def _describe_dependence(restored: Restored, options: RestoreOptions) -> None:
@@ -281,9 +287,8 @@ def _describe(restored: Restored, machine: Machine, url: str | None) -> None:
         _describe_held_back(plan.round, image)
     voters = {voter for config, _ in machine.controllers for voter in config.voters}
     if url and (len(plan.racks) > len(machine.brokers) or not 0 < len(machine.controllers) >= len(voters)):
-        print(
-            f"Before you start any node, run on the others: klamm restore {url} --config FILE --join={plan.cluster_id}"
-        )
+        command = klamm_command("restore", url, options=["--config", "FILE", f"--join={plan.cluster_id}"])
+        print(f"Before you start any node, run on the others: {command}")
 
 
 def _describe_ends(image: MetadataImage, restored_ms: int) -> None:

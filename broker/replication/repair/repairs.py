@@ -28,6 +28,7 @@ from ....proto.command_pb2 import Command, ReplicaFailedCommand
 from ....proto.errors import KafkaStorageError, NetworkError, PolicyViolationError
 from ....proto.identifiers import BrokerEpoch, BrokerId
 from ....proto.replication_pb2 import FetchRangeRequest, FetchRangeResponse
+from ....proto.suggested_command import klamm_command
 from ....transport.background import keep_running
 from ....transport.backoff import Backoff
 from ...log.damage import DamagedRange
@@ -337,7 +338,7 @@ class Repairs:
 
 
 def _what_is_left(name: tuple[str, int], with_unfit_copy: set[BrokerId]) -> str:
-    command = f"`klamm partitions give-up-damaged {name[0]} {name[1]}`"
+    command = f"`{klamm_command('partitions give-up-damaged', *name)}`"
     stop = "Consumers stop there. Stop the broker and put back a copy of the segment"
     if not with_unfit_copy:
         return f"no other replica has an intact copy. {stop}, or accept the loss with {command}."

@@ -16,6 +16,7 @@ from ....proto import broker_pb2 as pb
 from ....proto.consumer_protocol import CONSUMER_PROTOCOL_TYPE, ConsumerProtocolAssignment, ConsumerProtocolSubscription
 from ....proto.errors import CommitFailedError, ErrorCode, KafkaError
 from ....proto.identifiers import TopicPartition
+from ....proto.suggested_command import klamm_command
 from ....transport.cancellation import end_tasks
 from ...network.backoff import client_backoff
 from ...network.cluster_client import ClusterClient
@@ -309,9 +310,9 @@ class GroupMember:
         logger.warning(
             "group_join_slow group=%s: the group is waiting for another member. That is normal while the member "
             "finishes a slow call or batch. If it lasts, look for a consumer that no longer reads, such as one that "
-            "was not closed, a failed notebook cell or a killed program; `klamm groups describe %s` lists the members",
+            "was not closed, a failed notebook cell or a killed program; `%s` lists the members",
             self.group_id,
-            self.group_id,
+            klamm_command("groups describe", self.group_id),
         )
 
     async def _join(self, instruction: SendJoin) -> None:

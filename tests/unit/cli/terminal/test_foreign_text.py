@@ -1,0 +1,66 @@
+"""Names that other people choose stay text: in a pasted command, and on a terminal."""
+
+from __future__ import annotations
+
+import json
+import shlex
+import subprocess
+import sys
+
+import pytest
+import typer
+from klamm.cli.terminal.output import print_heading, print_json, print_table, say
+from klamm.cli.terminal.streams import escaped_output
+from klamm.cli.terminal.suggestions import naming_cluster, with_cluster
+from klamm.proto.suggested_command import klamm_command
+
+CONTROLS = "a\x1b[2J\x9b\r\x7f\u202eé"
+
+
+@pytest.mark.parametrize(
+    "name", ["in -> out", "a; touch b", "$(touch b)", "`touch b`", "it's", "*", "", "x klamm status", "x --profile y"]
+)
+def test_a_shell_takes_a_name_as_one_argument(name, tmp_path):
+    with naming_cluster(["--profile", "my shop"], len):
+        command = with_cluster(klamm_command("transactions abort", name))
+    script = f'klamm() {{ printf "%s\\n" "$@"; }}\n{command}'
+    done = subprocess.run(["sh", "-c", script], cwd=tmp_path, capture_output=True, text=True, check=True)
+    assert done.stdout.splitlines() == ["transactions", "abort", "--profile", "my shop", name]
+    assert not list(tmp_path.iterdir())
+
+
+def test_a_name_is_not_taken_for_an_option():
+    with naming_cluster(["--profile", "shop"], len):
+        command = with_cluster(klamm_command("queues setup", "--profile=other", options=["--topic", "t"]))
+    assert shlex.split(command)[3:] == ["--profile", "shop", "--topic", "t", "--", "--profile=other"]
+
+
+def test_a_name_cannot_forge_a_line(capsys):
+    print_heading("group a\nThe cluster is healthy.", "Empty")
+    say(klamm_command("queues setup", "a\ntouch b\n"))
+    assert len(capsys.readouterr().out.splitlines()) == 2
+
+
+@pytest.mark.parametrize(
+    "write",
+    [
+        print,
+        say,
+        lambda text: typer.echo(text, color=True),
+        lambda text: say(text, sys.stderr),
+        lambda text: print_table(["name"], [["x"]], title=text),
+        lambda text: print_table(["name"], [[text]]),
+    ],
+)
+def test_control_characters_are_escaped_once(write, capsys):
+    with escaped_output(), escaped_output():
+        write(CONTROLS)
+    assert r"a\x1b[2J\x9b\r\x7f\u202eé" in "".join(capsys.readouterr())
+
+
+def test_json_and_the_bytes_of_records_stay_exact(capsysbinary):
+    with escaped_output():
+        print_json(CONTROLS)
+        assert json.loads(capsysbinary.readouterr().out) == CONTROLS
+        sys.stdout.buffer.write(CONTROLS.encode())
+    assert capsysbinary.readouterr().out == CONTROLS.encode()
