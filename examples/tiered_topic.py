@@ -7,8 +7,8 @@ from klamm.client import Admin, NewTopic, Producer, TopicPartition, read
 from klamm.testing import Kit
 
 EVENTS = TopicPartition("events", 0)
-# The disks keep an hour, and the bucket keeps everything.
-SETTINGS = {"remote.storage.enable": "true", "local.retention.ms": "3600000"}
+# The disks keep an hour, and the bucket keeps everything. A test cluster's default is Kafka's week.
+SETTINGS = {"remote.storage.enable": "true", "local.retention.ms": "3600000", "retention.ms": "-1"}
 
 
 def write(servers, numbers):

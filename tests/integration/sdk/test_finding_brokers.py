@@ -30,7 +30,7 @@ def test_a_program_for_aiokafka_runs_with_a_changed_import(klamm: Kit, tmp_path:
 def test_the_readmes_program_works_with_any_broker_killed(tmp_path: Path, request: pytest.FixtureRequest) -> None:
     if ran_in_own_network(request):
         return
-    program = page.program("from klamm.client import Consumer, Producer\n")
+    program = page.program("from klamm.client import Producer, read\n")
     try:
         for broker in (1, 2, 3):
             run_shell(f"klamm up && klamm broker kill {broker}", tmp_path)

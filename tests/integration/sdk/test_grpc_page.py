@@ -54,7 +54,8 @@ def test_grpcurl(plain_cluster: LocalCluster, name: str, tmp_path: Path) -> None
         stream.stdin.write(sample("grpc-subscribe", {"greetings": name, "greeters": name}))
         assert "joined" in next_message(stream.stdout)
         (job,) = next_message(stream.stdout)["jobs"]
-        assert (job["id"], job["record"]["offset"], job["record"]["value"]) == ("1", "0", "aGVsbG8=")
+        assert (job["id"], job["record"]["value"]) == ("1", "aGVsbG8=")
+        assert "offset" not in job["record"]  # Protobuf's JSON leaves out a 0
         stream.stdin.write(sample("grpc-accept"))
         stream.stdin.close()
         assert next_message(stream.stdout) == {"results": [{"job_id": "1", "outcome": "ACCEPT"}]}

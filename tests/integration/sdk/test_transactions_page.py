@@ -23,7 +23,7 @@ def test_each_order_gets_one_invoice(program: str, monkeypatch: pytest.MonkeyPat
         for line, wanted in (
             (KAFKA_SERVERS, cluster.kafka_bootstrap_servers),
             # After SIGKILL, the group waits for the dead member as long as this.
-            ('group_id="billing",', 'group_id="billing", session_timeout_ms=6000,'),
+            ('group_id="billing"', 'group_id="billing", session_timeout_ms=6000'),
             ('"group.id": "billing",', '"group.id": "billing", "session.timeout.ms": 6000,'),
         ):
             program = program.replace(line, wanted)
