@@ -5,6 +5,7 @@ from __future__ import annotations
 import io
 import os
 import re
+import sys
 import uuid
 import weakref
 from pathlib import Path
@@ -16,6 +17,7 @@ from pyiceberg.catalog.rest import RestCatalog
 from pyiceberg.catalog.sql import SqlCatalog
 from pyiceberg.io.pyarrow import PyArrowFileIO
 from pyiceberg.table import Table
+from sqlalchemy import URL
 from sqlalchemy.exc import DBAPIError
 
 from ...schemas.registry_client import RegistryUnavailableError
@@ -24,6 +26,14 @@ from .library_names import set_timeout
 
 NAMESPACE: Final = "default"
 _REQUEST_SECONDS_MAX: Final = 60
+_CONNECTION_ERRORS: Final = (
+    ("botocore.exceptions", "ConnectionError"),
+    ("botocore.exceptions", "HTTPClientError"),
+    ("thrift.transport.TTransport", "TTransportException"),
+)
+"""Those of Glue and Hive, which pyiceberg passes on, and which are no `OSError`."""
+_GLUE_BUSY: Final = ("ThrottlingException", "OperationTimeoutException", "InternalServiceException")
+"""Glue sends these with the status 400."""
 _REFUSALS: Final = (
     PermissionError,
     exceptions.BadRequestError,
@@ -42,7 +52,21 @@ def open_catalog(where: str | os.PathLike[str] | Catalog) -> Catalog:
 def may_pass(error: Exception) -> bool:
     """Returns True for a failure of the catalog, the storage or the registry that another attempt may overcome."""
     passing = (OSError, DBAPIError, exceptions.RESTError, exceptions.CommitFailedException, RegistryUnavailableError)
+    if _is_instance(error, "botocore.exceptions", "ClientError"):
+        return _is_glue_busy(vars(error)["response"])
+    if any(_is_instance(error, module, name) for module, name in _CONNECTION_ERRORS):
+        return True
     return isinstance(error, passing) and not isinstance(error, _REFUSALS)
+
+
+def _is_instance(error: Exception, module: str, name: str) -> bool:
+    """Checks for a class of an optional library. One that has not been imported has raised nothing."""
+    return isinstance(error, getattr(sys.modules.get(module), name, ()))
+
+
+def _is_glue_busy(response: dict[str, Any]) -> bool:
+    status: int = response.get("ResponseMetadata", {}).get("HTTPStatusCode", 0)
+    return status in (408, 429) or status >= 500 or response.get("Error", {}).get("Code") in _GLUE_BUSY
 
 
 class FolderCatalog(SqlCatalog):  # type: ignore[misc]
@@ -55,7 +79,8 @@ class FolderCatalog(SqlCatalog):  # type: ignore[misc]
         path.mkdir(mode=0o700, parents=True, exist_ok=True)
         self._url = f"file://{path.as_posix()}"
         file_io = {"py-io-impl": f"{__name__}.{DurableFileIO.__name__}"}
-        super().__init__("klamm", uri=f"sqlite:///{path}/catalog.db", warehouse=self._url, **file_io)
+        uri = URL.create("sqlite", database=str(path / "catalog.db")).render_as_string()
+        super().__init__("klamm", uri=uri, warehouse=self._url, **file_io)
         weakref.finalize(self, self.engine.dispose)
         self.create_namespace_if_not_exists(NAMESPACE, {"location": self._url})
 

@@ -30,7 +30,7 @@ from . import SinkError
 from .change import DAY_PARTITION, Change, commit
 from .columns import arrow_columns
 from .restores import Checkpoint
-from .upkeep import ARROW_BYTES, OFFSETS, SNAPSHOTS_KEPT, Upkeep, has_offsets
+from .upkeep import ARROW_BYTES, OFFSETS, Upkeep, has_offsets
 
 logger = logging.getLogger(__name__)
 
@@ -47,7 +47,6 @@ _PROPERTIES: Final = {
     "commit.manifest-merge.enabled": "true",
     "write.metadata.delete-after-commit.enabled": "true",
     "write.metadata.previous-versions-max": "20",
-    SNAPSHOTS_KEPT: "100",
 }
 _UPSERT_NAMES: Final = ("upsert_key", "upsert_source", "upsert_binlog", "upsert_server_id", "lsn", "has_new_key")
 _OWN_NAMES: Final = (*OWN, DAY_PARTITION, *_UPSERT_NAMES)

@@ -32,6 +32,7 @@ OFFSETS: Final = "klamm.offsets"
 ARROW_BYTES: Final = "klamm.arrow-bytes"
 """In a snapshot's summary: the size in memory of the rows that it adds."""
 SNAPSHOTS_KEPT: Final = "history.expire.min-snapshots-to-keep"
+"""The sink never sets it, because Amazon's S3 Tables expires no snapshot of a table that has it."""
 _SNAPSHOT_AGE_MS: Final = "history.expire.max-snapshot-age-ms"
 _LAST_UPKEEP: Final = "klamm.upkeep.sequence-number"
 _SNAPSHOTS_BETWEEN: Final = 20
