@@ -53,7 +53,7 @@ def compare(new: Schema, old: Schema, direction: Direction, *, lenient: bool = F
     versions = Versions(is_backward, is_pydantic=documents[0].looks_like_pydantic)
     refused: list[Finding] = []
     hazards: list[Finding] = []
-    length = sum(len(part.text) for schema in (new, old) for part in (schema, *schema.imports))
+    length = len(new.text) + len(old.text) + sum(len(imported.text) for imported in (*new.imports, *old.imports))
     try:
         verdict = Verdict(versions, lenient, reader.drafts[0], Budget.for_texts(length))
         refused = verdict.compare(load(writer, writer.drafts[0]), load(reader, reader.drafts[0]))
