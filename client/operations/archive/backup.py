@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from ....proto.copies import COPY_OF, RESTORE_PREFIX
 from ....proto.cuts_pb2 import TakeCutResponse
+from ....proto.delays import BINDING
 from ....proto.errors import (
     ClusterAuthorizationFailedError,
     ErrorCode,
@@ -25,6 +26,7 @@ from ...admin import AsyncAdmin
 from ...arguments import WITH_RETRIES
 from ...async_consumer import AsyncConsumer
 from ...structs import SCHEMAS_TOPIC, ConfigEntry, ConfigResource, ConfigResourceType, TopicInfo
+from ..wording import count_of
 from .archive import LIFETIME_SETTINGS, Archive, ArchivedTopic, Manifest
 from .comparison import compare
 from .copied import Copied
@@ -61,7 +63,8 @@ async def back_up(
     with them. If `with_schemas` is set, the topic of the schema registry is copied too.
 
     :raises KafkaError: the cluster does not answer, or the user may not see its settings
-    :raises KafkaConfigurationError: the directory has something else, or another backup writes to it
+    :raises KafkaConfigurationError: the directory has something else, also topics that `topics` leaves out, or another
+        backup writes to it
     """
     archive = Archive(folder)
     on_disk = before = archive.read()
@@ -83,6 +86,9 @@ async def back_up(
         cut_time = datetime.now(UTC).isoformat(timespec="seconds")
         visible = await admin.describe_topics()
         chosen, sources = await _chosen(admin, visible, topics, with_schemas, copied)
+        hidden_topics = cluster.hidden_topics.total if cut is None else cut.hidden_topics
+        if topics and before is not None:
+            _check_none_left_behind(folder, before, topics, visible, may_be_hidden=hidden_topics > 0)
         reader = Reader(admin, consumer, uncommitted)
         logs, unreadable = await _logs(reader, cut, [*chain.from_iterable(sources.values()), *chosen])
 
@@ -90,7 +96,7 @@ async def back_up(
         cut_back, unchecked = await compare(archive, before, uncommitted, comparable, logs)
         before, copied.renamed = with_new_names(before, chosen, cut_back)
         if not topics:
-            copied.hidden_topics = cluster.hidden_topics.total if cut is None else cut.hidden_topics
+            copied.hidden_topics = hidden_topics
             copied.hidden_groups = 0 if cut is None else cut.hidden_groups
             if before is not None and not copied.hidden_topics:
                 before = with_deletions(before, {topic.name for topic in visible})
@@ -137,6 +143,29 @@ async def _cut(admin: AsyncAdmin, copied: Copied) -> tuple[TakeCutResponse | Non
         await admin.check_connection()  # raises if the whole cluster is gone
         copied.skipped.append(f"the offsets of groups: {error}")
         return None, {}
+
+
+def _check_none_left_behind(
+    folder: Path, before: Manifest, names: Collection[str], visible: list[TopicInfo], *, may_be_hidden: bool
+) -> None:
+    """Checks that a backup of these topics leaves no other at an earlier cut, where it could lack their results.
+
+    :raises KafkaConfigurationError: the directory has another topic that the cluster may still have
+    """
+    ids = {str(topic.topic_id) for topic in visible}
+    named = {*names, SCHEMAS_TOPIC}
+    others = [
+        topic.name
+        for topic in before.topics
+        if topic.name not in named and BINDING not in topic.settings and not topic.is_deleted
+        if may_be_hidden or topic.topic_id in ids
+    ]
+    if others:
+        more = f" and {count_of(len(others) - 1, 'other topic')}" if others[1:] else ""
+        raise KafkaConfigurationError(
+            f"{folder} also has {others[0]}{more}. A backup of only some of its topics would separate offsets from "
+            "their results. Name them all, leave out --topic, or choose another directory"
+        )
 
 
 def _with_offsets_if_safe(

@@ -182,7 +182,8 @@ def test_a_deleted_topic_stays_in_the_backup(source: str, tmp_path: Path) -> Non
         admin.delete_topics(["customers"])
         asyncio.run(back_up(archive, bootstrap_servers=source))  # the next night
         admin.alter_consumer_group_offsets("care", {("payments", 0): 3})  # goes on
-        asyncio.run(back_up(archive, ["empty"], bootstrap_servers=source))  # and one of another topic alone
+        with pytest.raises(KafkaConfigurationError, match="choose another directory"):
+            asyncio.run(back_up(archive, ["empty"], bootstrap_servers=source))
         with Consumer("customers", bootstrap_servers=source, group_id="care") as consumer:
             consumer.poll(timeout_ms=1000)
             with pytest.raises(KafkaConfigurationError, match="consumers of care are running"):
@@ -311,7 +312,7 @@ def test_two_backups_at_once_do_not_share_a_directory(
 
     async def finish_another_and_describe(*arguments: Any) -> Any:
         monkeypatch.setattr(backing_up, "_describe", describe)
-        await back_up(tmp_path, ["empty"], bootstrap_servers=source)
+        await back_up(tmp_path, ["orders", "empty"], bootstrap_servers=source)
         return await describe(*arguments)
 
     monkeypatch.setattr(TopicCopier, "copy_all", begin_another_and_copy)
@@ -457,7 +458,7 @@ def test_a_backup_without_some_permissions_says_what_it_lacks(tmp_path: Path) ->
             )
         copied = asyncio.run(back_up(tmp_path, **app))
         assert (copied.topics, copied.hidden_topics, copied.hidden_groups) == (1, 1, 1)
-        assert asyncio.run(back_up(tmp_path, ["open"], **app)).hidden_topics == 0
+        assert asyncio.run(back_up(tmp_path / "chosen", ["open"], **app)).hidden_topics == 0
 
 
 def test_a_damaged_backup_is_reported(source: str, tmp_path: Path) -> None:

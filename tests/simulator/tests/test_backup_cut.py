@@ -9,7 +9,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 from klamm.broker.cuts.backup import BackupCuts
-from klamm.client import AsyncProducer, KafkaError, NewTopic, TopicPartition
+from klamm.client import AsyncAdmin, AsyncProducer, KafkaConfigurationError, KafkaError, NewTopic, TopicPartition
 from klamm.client.operations.archive import backup, topic_copier
 from klamm.client.operations.archive.archive import Archive
 from klamm.client.operations.archive.backup import back_up
@@ -274,5 +274,23 @@ def test_a_backup_of_older_brokers_asks_for_their_upgrade(tmp_path: Path, monkey
             "totals-0: its leader cannot say whether it was compacted during the backup; upgrade the brokers",
         ]
         assert values_in(tmp_path, TopicPartition("totals", 0)) == [b"total"]
+
+    run(tmp_path, test)
+
+
+def test_a_backup_of_some_topics_does_not_leave_others_at_an_earlier_cut(tmp_path: Path) -> None:
+    async def test(me: Operator) -> None:
+        async with AsyncProducer(**me.settings, transactional_id="billing") as producer:
+            await bill(producer, 0)
+            await back_up(tmp_path, **me.settings)
+            await bill(producer, 1)
+        manifest = manifest_in(tmp_path)
+
+        with pytest.raises(KafkaConfigurationError, match=r"also has invoices.*another directory"):
+            await back_up(tmp_path, ["orders"], **me.settings)
+
+        assert manifest_in(tmp_path) == manifest
+        await back_up(tmp_path, ["orders", "invoices"], **me.settings)
+        assert (billed_in(tmp_path), values_in(tmp_path, INVOICES[0])) == (2, [b"0", b"1"])
 
     run(tmp_path, test)
