@@ -30,7 +30,7 @@ from ..wording import count_of
 from .archive import LIFETIME_SETTINGS, Archive, ArchivedTopic, Manifest
 from .comparison import compare
 from .copied import Copied
-from .cut import Logs, logs_in, offsets_in, take_cut
+from .cut import Logs, check_listed, logs_in, offsets_in, take_cut
 from .manifest_history import folders_of, with_deletions, with_earlier, with_new_names, with_offsets
 from .reader import Reader
 from .settings import read_group_settings, read_topic_settings
@@ -62,7 +62,8 @@ async def back_up(
     `Copied.skipped` names it. The offsets are saved last, and only if the backup has the records that were committed
     with them. If `with_schemas` is set, the topic of the schema registry is copied too.
 
-    :raises KafkaError: the cluster does not answer, or the user may not see its settings
+    :raises KafkaError: the cluster does not answer, its topics are not those of the cut, or the user may not see its
+        settings
     :raises KafkaConfigurationError: the directory has something else, also topics that `topics` leaves out, or another
         backup writes to it
     """
@@ -86,6 +87,8 @@ async def back_up(
         cut_time = datetime.now(UTC).isoformat(timespec="seconds")
         visible = await admin.describe_topics()
         chosen, sources = await _chosen(admin, visible, topics, with_schemas, copied)
+        if cut is not None:
+            check_listed(cut, [*visible, *chosen])
         hidden_topics = cluster.hidden_topics.total if cut is None else cut.hidden_topics
         if topics and before is not None:
             _check_none_left_behind(folder, before, topics, visible, may_be_hidden=hidden_topics > 0)

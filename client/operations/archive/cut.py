@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 from ....proto.broker_pb2 import FetchRequest
 from ....proto.cuts_pb2 import TakeCutRequest, TakeCutResponse
-from ....proto.errors import ErrorCode, OffsetOutOfRangeError, error_for
+from ....proto.errors import ErrorCode, KafkaError, OffsetOutOfRangeError, error_for
 from ....proto.identifiers import NONE_ID, TopicPartition
 from ....proto.records.batch import RecordBatchHeader, batches, check_stored_batch
 from ....proto.records.codec import read_batch
@@ -55,6 +55,20 @@ async def take_cut(admin: AsyncAdmin) -> TakeCutResponse:
     """
     cut: TakeCutResponse = await admin._call("TakeCut", TakeCutRequest(), None)
     return cut
+
+
+def check_listed(cut: TakeCutResponse, topics: Iterable[TopicInfo]) -> None:
+    """Checks that a list of topics has all partitions of the cut. Of two topics with one name, the later counts.
+
+    :raises KafkaError: it lacks one, so a backup would leave out records of the cut
+    """
+    by_name = {topic.name: topic for topic in topics}
+    listed = {(topic.topic_id.bytes, info.partition) for topic in by_name.values() for info in topic.partitions}
+    if any((log.topic_id, log.partition) not in listed for log in cut.partitions):
+        raise KafkaError(
+            "nothing was copied, because a topic has just been deleted, or a broker does not know a new topic or "
+            "partition yet; run the backup again"
+        )
 
 
 def logs_in(cut: TakeCutResponse, topics: Iterable[TopicInfo]) -> dict[str, Logs]:

@@ -294,3 +294,20 @@ def test_a_backup_of_some_topics_does_not_leave_others_at_an_earlier_cut(tmp_pat
         assert (billed_in(tmp_path), values_in(tmp_path, INVOICES[0])) == (2, [b"0", b"1"])
 
     run(tmp_path, test)
+
+
+@pytest.mark.parametrize("new", ["topic", "partition"])
+def test_a_backup_refuses_a_list_of_topics_that_is_older_than_its_cut(
+    new: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def test(me: Operator) -> None:
+        invoices, orders = await me.admin.describe_topics()
+        stale = [orders] if new == "topic" else [invoices._replace(partitions=invoices.partitions[:2]), orders]
+        monkeypatch.setattr(AsyncAdmin, "describe_topics", AsyncMock(return_value=stale))
+
+        with pytest.raises(KafkaError, match="run the backup again"):
+            await back_up(tmp_path, **me.settings)
+
+        assert Archive(tmp_path).read() is None
+
+    run(tmp_path, test)
