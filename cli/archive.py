@@ -343,6 +343,10 @@ def _restore_backup(
         )
     if restored.has_old_offsets:
         say("The last backup has not saved the offsets of groups. They are those of an earlier one, if there was one.")
+    counts = {"topic": restored.hidden_topics, "group": restored.hidden_groups}
+    hidden = " and ".join(count_of(count, kind) for kind, count in counts.items() if count)
+    if hidden:
+        say(f"The last backup lacks {hidden} that its user could not describe. It needs Describe on all of them.")
     if restored.lack_files:
         say(f"The directory has lost files of {', '.join(restored.lack_files)}, so records are missing.")
     if restored.manifest_damage:
@@ -363,7 +367,7 @@ def _restore_backup(
             f"Left out {count_of(restored.acls_left_out, 'ACL')}, because this cluster does not check any. "
             "To get them back, set authorizer.class.name for all nodes, and run this again with --with-permissions."
         )
-    if restored.incomplete or restored.lack_files or restored.left_out or restored.has_old_offsets:
+    if restored.incomplete or restored.lack_files or restored.left_out or restored.has_old_offsets or hidden:
         fail("The backup is not complete. If its cluster is still there, back it up again")
 
 

@@ -145,6 +145,9 @@ class Manifest:
     """Only their names. What is stored of their passwords has a file of its own."""
     group_settings: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     share_groups: Mapping[str, list[ShareRow]] = field(default_factory=dict)
+    hidden_topics: int = 0
+    """How many the last backup lacks because its user could not describe them, if it was one of the whole cluster."""
+    hidden_groups: int = 0
 
     def access_control_entries(self) -> list[AccessControlEntry]:
         """Returns the saved ACLs.

@@ -275,6 +275,8 @@ async def _describe(
         acls=await _acls(admin),
         quotas=[quota._asdict() for quota in await admin.describe_client_quotas()],
         users=sorted({credential.user for credential in await admin.describe_user_scram_credentials()}),
+        hidden_topics=copied.hidden_topics,
+        hidden_groups=copied.hidden_groups,
     )
 
 

@@ -110,6 +110,8 @@ async def restore(
         restored = Restored(
             incomplete=[topic.name for topic in checked if not topic.is_complete],
             has_old_offsets=any(topic.has_old_offsets for topic in chosen),
+            hidden_topics=0 if topics else manifest.hidden_topics,
+            hidden_groups=0 if topics else manifest.hidden_groups,
             lack_files=[topic.name for topic in checked if archive.lacks_files(topic)],
             may_lack_deletions=[topic.name for topic in chosen if topic.may_lack_deletions],
             left_out=[loss.describe(topic.name) for topic, losses in damage for loss in losses],

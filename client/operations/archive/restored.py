@@ -22,6 +22,8 @@ class Restored:
     users: list[str] = field(default_factory=list)  # who needs a new password
     incomplete: list[str] = field(default_factory=list)  # topics whose last backup was not finished
     has_old_offsets: bool = False  # the last backup has not saved those of groups
+    hidden_topics: int = 0  # how many a whole restore lacks, because ACLs hid them from the last backup
+    hidden_groups: int = 0
     deleted: list[str] = field(default_factory=list)  # what was left out because the old cluster had deleted it
     lack_files: list[str] = field(default_factory=list)  # topics of which the backup has lost records
     left_out: list[str] = field(default_factory=list)  # what damaged or missing files had: offsets, or passwords

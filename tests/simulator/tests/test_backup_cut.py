@@ -311,3 +311,27 @@ def test_a_backup_refuses_a_list_of_topics_that_is_older_than_its_cut(
         assert Archive(tmp_path).read() is None
 
     run(tmp_path, test)
+
+
+def test_a_whole_restore_knows_what_was_hidden_from_the_backup(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def cut_with_hidden(admin: AsyncAdmin) -> Any:
+        cut = await take_cut(admin)
+        cut.hidden_topics = 2
+        cut.hidden_groups = 1
+        return cut
+
+    async def hidden(me: Operator, *topics: str) -> tuple[int, int]:
+        restored = await restore(tmp_path, topics, **me.settings)
+        return restored.hidden_topics, restored.hidden_groups
+
+    async def test(me: Operator) -> None:
+        with monkeypatch.context() as patch:
+            patch.setattr(backup, "take_cut", cut_with_hidden)
+            await back_up(tmp_path, **me.settings)
+        assert (await hidden(me), await hidden(me, "orders")) == ((2, 1), (0, 0))
+
+        await back_up(tmp_path, **me.settings)
+
+        assert await hidden(me) == (0, 0)
+
+    run(tmp_path, test)
