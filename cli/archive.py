@@ -369,6 +369,11 @@ def _restore_backup(
         )
     if restored.incomplete or restored.lack_files or restored.left_out or restored.has_old_offsets or hidden:
         fail("The backup is not complete. If its cluster is still there, back it up again")
+    if restored.lack_oldest:
+        fail(
+            f"the oldest records of {', '.join(restored.lack_oldest)} were not restored, because they cannot be added "
+            "to a topic that exists. Delete the topic, and run this again"
+        )
 
 
 def _settings(bootstrap_servers: str | None) -> dict[str, Any]:

@@ -63,7 +63,7 @@ async def restore(
 
     Without `topics` and `with_deleted`, topics and records that the last backup saw as deleted are left out, and
     `Restored.deleted` names them. `without_acls`, `fewer_replicas` and `use_backup_time` each accept one of the reasons
-    in `refusals.py`.
+    in `refusals.py`. Deleted records cannot be added to a topic that exists: `Restored.lack_oldest` names those topics.
 
     :raises KafkaConfigurationError: there is no backup, one of those reasons applies, a topic has other records
         already, or a group whose offsets would be changed has members; nothing was changed, unless the topic got those
@@ -149,6 +149,8 @@ async def restore(
                     await mark_job_topic(admin, topic.name, restored)
                 if topic.name not in with_jobs:
                     await parts[topic.name].finish(not_before_ms)
+            elif with_deleted and topic.name != SCHEMAS_TOPIC and await parts[topic.name].lacks_oldest():
+                restored.lack_oldest.append(topic.name)
             if topic.name in missing or parts[topic.name].was_finished:
                 restored.ends[topic.name] = saved_topics[topic.name].ends
             if await parts[topic.name].loses_records():

@@ -25,6 +25,7 @@ class Restored:
     hidden_topics: int = 0  # how many a whole restore lacks, because ACLs hid them from the last backup
     hidden_groups: int = 0
     deleted: list[str] = field(default_factory=list)  # what was left out because the old cluster had deleted it
+    lack_oldest: list[str] = field(default_factory=list)  # existing topics without deleted records that were asked for
     lack_files: list[str] = field(default_factory=list)  # topics of which the backup has lost records
     left_out: list[str] = field(default_factory=list)  # what damaged or missing files had: offsets, or passwords
     manifest_damage: str | None = None

@@ -86,14 +86,18 @@ class TopicRestore:
         topic_ids = topic_ids_of_copy(str(self._target.topic_id), self._saved.topic_id, self._saved.settings)
         await self._alter({TOPIC_IDS: topic_ids, RESTORES: restores, COPY_OF: None})
 
+    async def lacks_oldest(self) -> bool:
+        """Returns True if the cluster's topic begins later than the saved one."""
+        start_offsets = await offsets_at(self._admin, self._saved.offsets, EARLIEST)
+        return any(start > self._saved.offsets[partition].start for partition, start in start_offsets.items())
+
     async def loses_records(self) -> bool:
         """Returns True if retention has already deleted the first restored records, or is going to."""
         saved = self._saved
         settings = await read_topic_settings(self._admin, saved.name)
         if "delete" not in settings["cleanup.policy"]:
             return False
-        start_offsets = await offsets_at(self._admin, saved.offsets, EARLIEST)
-        if any(start > saved.offsets[partition].start for partition, start in start_offsets.items()):
+        if await self.lacks_oldest():
             return True
         retention_bytes = int(settings["retention.bytes"])
         if retention_bytes >= 0 and saved.is_larger_than(retention_bytes):

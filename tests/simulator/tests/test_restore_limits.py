@@ -137,3 +137,19 @@ def test_erased_records_cannot_be_added_to_an_interrupted_restore(
         assert (await me.log())[:2] == (3, 5)
 
     run(tmp_path, test)
+
+
+@pytest.mark.parametrize("options", [{"topics": ["orders"]}, {"with_deleted": True}])
+def test_a_restore_reports_erased_records_that_it_cannot_add(options: dict[str, Any], tmp_path: Path) -> None:
+    async def test(me: Operator) -> None:
+        await erase_between_two_backups(me)
+        await me.restore()
+
+        assert (await restore(tmp_path, **me.settings)).lack_oldest == []
+        assert (await restore(tmp_path, **options, **me.settings)).lack_oldest == ["orders"]
+
+        await me.admin.delete_topics(["orders"])
+        assert (await restore(tmp_path, **options, **me.settings)).records == 5
+        assert (await restore(tmp_path, **options, **me.settings)).lack_oldest == []
+
+    run(tmp_path, test)
