@@ -300,7 +300,7 @@ class TopicCopier:
             for partition, begin in begins.items():
                 await self._copy_after_open(files[partition], topic, partition, begin, logs[partition])
         if _is_compacted(known):
-            await self._check_compaction({partition: logs[partition].end for partition in {*begins, *changed}})
+            await self._check_compaction(topic, {partition: logs[partition].end for partition in {*begins, *changed}})
         return any(number > 0 for number in gaps.values())
 
     async def _copy_after_open(
@@ -343,12 +343,19 @@ class TopicCopier:
                     following = next(saved, None)
         return bool(ranges)
 
-    async def _check_compaction(self, ends: Mapping[TopicPartition, int]) -> None:
+    async def _check_compaction(self, topic: TopicInfo, ends: Mapping[TopicPartition, int]) -> None:
         """Notes the partitions in which compaction may have replaced a record of the cut with one after it."""
         marks = await compaction_marks(self._reader.admin, ends)
         for partition, end in sorted(ends.items()):
             if partition not in marks:
                 problem = "its leader cannot say whether it was compacted during the backup; upgrade the brokers"
+            elif marks[partition] > end and topic.is_copy:
+                # Batches with gaps raise the mark too. The copy is then behind its source's compaction, and the keys
+                # that its gaps had may come only after the cut.
+                problem = (
+                    "this copy was compacted during the backup, or is behind the compaction of its source, so keys "
+                    "may be missing; run the backup again when the copier has caught up"
+                )
             elif marks[partition] > end:
                 problem = "it was compacted during the backup, so keys may be missing; run the backup again"
             else:

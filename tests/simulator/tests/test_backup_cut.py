@@ -17,6 +17,7 @@ from klamm.client.operations.archive.cut import take_cut
 from klamm.client.operations.archive.reader import Reader
 from klamm.client.operations.archive.restore import restore
 from klamm.proto.errors import UnsupportedVersionError
+from klamm.proto.records.transaction_marker import closing_marker
 from klamm.proto.rounds_pb2 import RoundRequest
 from simulator.worlds.folder_backup import ORDERS, Operator, manifest_in, run
 
@@ -333,5 +334,31 @@ def test_a_whole_restore_knows_what_was_hidden_from_the_backup(tmp_path: Path, m
         await back_up(tmp_path, **me.settings)
 
         assert await hidden(me) == (0, 0)
+
+    run(tmp_path, test)
+
+
+def test_a_backup_of_a_copy_that_is_behind_compaction_says_to_let_it_catch_up(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    totals = TopicPartition("totals", 0)
+    repair = topic_copier.repair
+
+    async def test(me: Operator) -> None:
+        settings = {"cleanup.policy": "compact", "klamm.copy.of": "primary"}
+        await me.admin.create_topics([NewTopic("totals", 1, 1, topic_configs=settings)])
+        (topic,) = await me.admin.describe_topics(["totals"])
+
+        async def append_with_gap_first(*arguments: Any) -> Any:
+            await me.admin.append_copy(totals, topic.topic_id, 3, closing_marker(5, leader_epoch=0))
+            return await repair(*arguments)
+
+        await me.admin.append_copy(totals, topic.topic_id, 0, closing_marker(2, leader_epoch=0))
+        with monkeypatch.context() as patch:
+            patch.setattr(topic_copier, "repair", append_with_gap_first)
+            copied = await back_up(tmp_path, ["totals"], **me.settings)
+
+        assert copied.skipped[0].endswith("run the backup again when the copier has caught up")
+        assert (await back_up(tmp_path, ["totals"], **me.settings)).skipped == []
 
     run(tmp_path, test)
