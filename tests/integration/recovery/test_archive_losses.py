@@ -183,7 +183,8 @@ def test_records_that_retention_deletes_again_are_named_and_can_be_kept(
     while [each.offset for each in admin.list_offsets({partition: -2}).values() if each] == [0]:
         time.sleep(0.02)
     admin.alter_configs([ConfigResource(ConfigResourceType.TOPIC, "aged", {"retention.ms": "-1"})])
-    assert "delete the topic, and restore it with" in said_by("restore", str(tmp_path), "-t", "aged", servers=servers)
+    said = said_by("restore", str(tmp_path), "-t", "aged", servers=servers, exit_code=1)
+    assert "delete the topic, and restore it with" in said
     admin.delete_topics(["aged"])
     assert "Retention" not in said_by("restore", str(tmp_path), "-t", "aged", "--keep-records", servers=servers)
     assert settings_of(admin, topic)["retention.ms"] == "-1"
