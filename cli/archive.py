@@ -86,7 +86,9 @@ def backup(
     hidden = {"topic": copied.hidden_topics, "group": copied.hidden_groups}
     failures = {
         "the backup lacks what this user may not describe. Grant the permission, or choose topics with --topic:": [
-            f"{count_of(count, kind)}: it needs Describe on all {kind}s" for kind, count in hidden.items() if count
+            f"{count_of(count, kind)}: it needs Describe on all {kind}s, and no ACL that denies it"
+            for kind, count in hidden.items()
+            if count
         ],
         "files of the backup were damaged or missing, and the cluster no longer has these records:": copied.lost,
         "these could not be copied now, but all others were:": copied.skipped,

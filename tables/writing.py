@@ -428,6 +428,7 @@ class _Records:
         bad_row = pc.index(own["error"].is_valid(), True).as_py()
         if bad_row >= 0:
             raise InvalidRecordError(f"row {first + bad_row} is a bad record; filter by {self._own['error']} first")
+        self._check_undecoded(rows, own["value"], first)
 
         deleted = own["deleted"].cast(pa.bool_()).fill_null(False)
         values = self._values.encode(self._values_in(rows), pc.or_(deleted, own["value"].is_valid()), first)
@@ -440,6 +441,19 @@ class _Records:
         headers = [self._header_pairs(structs) if structs else structs for structs in own["headers"].to_pylist()]
         times = own["timestamp"].cast(OWN["timestamp"], safe=False).cast(pa.int64()).to_pylist()
         return _Encoded(values, keys, headers, times)
+
+    def _check_undecoded(self, rows: pa.RecordBatch, undecoded: pa.Array, first: int) -> None:
+        """Refuses a row with both fields and the bytes of a value, as after a repair. The bytes would be written."""
+        if undecoded.null_count == len(rows):
+            return
+        key_columns = [self._key] if isinstance(self._key, str) else self._key or []
+        for name in self._fields:
+            row = pc.index(pc.and_(undecoded.is_valid(), rows[name].is_valid()), True).as_py()
+            if row >= 0 and name not in key_columns:
+                column = self._own["value"]
+                raise InvalidRecordError(
+                    f"row {first + row} has both fields and {column}; drop {column}, or the fields"
+                )
 
     def _header_pairs(self, headers: list[dict[str, Any]]) -> list[tuple[str, bytes | None]]:
         return [(header["name"], header["value"]) for header in headers if header["name"] not in self._stale]

@@ -179,7 +179,7 @@ def _with_offsets_if_safe(
     copied: Copied,
 ) -> Manifest:
     """Returns the final manifest. It keeps the earlier offsets if the new ones could be ahead of their results."""
-    if copier.lacks_results and (groups or any(share_groups.values())):
+    if (copier.lacks_results or copied.hidden_topics) and (groups or any(share_groups.values())):
         copied.skipped.append("the offsets of groups: they would be ahead of the records that are missing")
         return copier.manifest
     return with_offsets(copier.manifest, {topic.name for topic in topics}, groups, share_groups)

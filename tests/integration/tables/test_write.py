@@ -247,6 +247,8 @@ def test_a_row_of_a_stream_that_fails_is_named(
     assert len(topic.records()) == 1 + kept
     with pytest.raises(InvalidRecordError, match="row 1 "):
         write("orders", pa.table({"count": [1, None], "_error": [None, "no schema id"]}), **way)
+    with pytest.raises(InvalidRecordError, match="row 1 has both fields and _value"):
+        write("orders", pa.table({"count": [None, 1], "_value": [b"as it is", b"before the repair"]}), **way)
     with pytest.raises(Exception, match="Row 4 ") as raised:
         write("orders", pa.table({"note": [b""] * 4 + [random.Random(1).randbytes(5000)]}).to_reader(), **way)
     assert raised.type is MessageSizeTooLargeError

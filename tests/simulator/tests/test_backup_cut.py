@@ -314,6 +314,29 @@ def test_a_backup_refuses_a_list_of_topics_that_is_older_than_its_cut(
     run(tmp_path, test)
 
 
+def test_offsets_stay_behind_while_a_topic_that_may_have_their_results_is_hidden(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def cut_with_hidden(admin: AsyncAdmin) -> Any:
+        cut = await take_cut(admin)
+        cut.hidden_topics = 1
+        return cut
+
+    async def test(me: Operator) -> None:
+        async with AsyncProducer(**me.settings, transactional_id="billing") as producer:
+            await bill(producer, 0)
+            await back_up(tmp_path, **me.settings)
+            await bill(producer, 1)
+        monkeypatch.setattr(backup, "take_cut", cut_with_hidden)
+
+        (skipped,) = (await back_up(tmp_path, **me.settings)).skipped
+
+        assert "offsets of groups" in skipped
+        assert billed_in(tmp_path) == 1
+
+    run(tmp_path, test)
+
+
 def test_a_whole_restore_knows_what_was_hidden_from_the_backup(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def cut_with_hidden(admin: AsyncAdmin) -> Any:
         cut = await take_cut(admin)
