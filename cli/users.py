@@ -9,7 +9,7 @@ from typing import Annotated, Final
 
 import typer
 
-from ..client.operations.user_acls import OPENS_WITHOUT_ACLS, UserAllows, allows_of, remove_allows
+from ..client.operations.user_acls import OPENS_WITHOUT_ACLS, allows_leaving_with, remove_allows
 from ..client.security import FILE_VARIABLE, settings_in_file
 from ..proto.spelling import did_you_mean
 from .commands import command_group
@@ -111,10 +111,9 @@ def delete_user(
         if not mechanisms:
             fail(f"user {name!r} does not exist{did_you_mean(name, {credential.user for credential in known})}")
         what = f"user {name}" if mechanism is None else f"the {mechanism.upper()} login of user {name}"
-        is_last = mechanism is None or mechanisms == [mechanism.upper()]
-        allows = allows_of(admin, name) if is_last else UserAllows([], [])
-        if allows.include_administration and settings_in_file().get("sasl_plain_username") == name:
-            fail(f"this command logs in as {name}, and would lose its own permission half-way; log in as another user")
+        allows = allows_leaving_with(admin, name, mechanism.upper() if mechanism else None)
+        if settings_in_file().get("sasl_plain_username") == name:
+            allows.check_not_needed(name)
         question = f"Delete {what} and these ACLs" if allows.removable else f"Delete {what}"
         confirm(question, bootstrap_servers, yes=yes, details=allows.removable)
         remove_allows(admin, allows)

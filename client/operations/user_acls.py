@@ -14,7 +14,7 @@ from ...proto.access_control import (
     Permission,
     ResourceType,
 )
-from ...proto.errors import ClusterAuthorizationFailedError, SecurityDisabledError
+from ...proto.errors import ClusterAuthorizationFailedError, KafkaError, SecurityDisabledError
 from ..structs import ConfigResource
 
 if TYPE_CHECKING:
@@ -30,17 +30,24 @@ class UserAllows(NamedTuple):
     kept: list[AccessControlEntry]
     """Without these, everybody could use their resources."""
 
-    @property
-    def include_administration(self) -> bool:
-        """True if the user may need one of the removable ACLs to delete a password."""
-        return any(
-            entry.resource_type is ResourceType.CLUSTER and entry.operation in (Operation.ALTER, Operation.ALL)
-            for entry in self.removable
-        )
+    def check_not_needed(self, user: str) -> None:
+        """Checks that a user can still delete its own password after these ACLs are gone.
+
+        :raises KafkaError: it may need one of them
+        """
+        for entry in self.removable:
+            if entry.resource_type is ResourceType.CLUSTER and entry.operation in (Operation.ALTER, Operation.ALL):
+                raise KafkaError(f"{user} would lose its own permission half-way; log in as another administrator")
 
 
-def allows_of(admin: Admin, user: str) -> UserAllows:
-    """Returns the allows of a user. Remove them before its last password, so that a failed attempt can be repeated."""
+def allows_leaving_with(admin: Admin, user: str, mechanism: str | None) -> UserAllows:
+    """Returns the allows of a user if this is its last password. None stands for all of its passwords.
+
+    Remove them before the password, so that a failed attempt can be repeated.
+    """
+    mechanisms = [known.mechanism for known in admin.describe_user_scram_credentials() if known.user == user]
+    if mechanism is not None and mechanisms != [mechanism]:
+        return UserAllows([], [])
     try:
         acls = admin.describe_acls()
     except SecurityDisabledError:

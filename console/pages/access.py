@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 
 from starlette.datastructures import FormData
@@ -9,8 +10,10 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
+from ...client.admin import Admin
 from ...client.admin.security import ClientQuota
 from ...client.operations.quotas import entity_text, limit_text, matching_quotas, parse_limit
+from ...client.operations.user_acls import UserAllows, allows_leaving_with, remove_allows
 from ...proto.access_control import (
     ANYTHING,
     CLUSTER_NAME,
@@ -99,8 +102,21 @@ async def _set_password(request: Request, form: FormData) -> str:
 async def _delete_user(request: Request, form: FormData) -> str:
     user = text_of(form, "user")
     mechanism = text_of(form, "mechanism")
-    await visit_of(request).admin().delete_password(user, mechanism)
-    return f"{user} can no longer log in by {mechanism}. Its ACLs remain."
+    visit = visit_of(request)
+
+    def delete() -> UserAllows:
+        with Admin(**visit.workspace.settings) as admin:
+            allows = allows_leaving_with(admin, user, mechanism)
+            if user == visit.login:
+                allows.check_not_needed(user)
+            remove_allows(admin, allows)
+            admin.delete_password(user, mechanism)
+            return allows
+
+    allows = await asyncio.to_thread(delete)
+    removed = "".join(f" Removed: {entry}." for entry in allows.removable)
+    kept = "".join(f" Kept, because its resource would be open without it: {entry}." for entry in allows.kept)
+    return f"{user} can no longer log in by {mechanism}.{removed}{kept}"
 
 
 async def _replace_secret(request: Request, _: FormData) -> str:

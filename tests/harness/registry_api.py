@@ -120,9 +120,9 @@ class InlineClient(RegistryClient):
     def __deepcopy__(self, _: object) -> InlineClient:
         return self
 
-    def _exchange(self, url: str, method: str, path: str, content: bytes | None) -> tuple[int, bytes]:
+    def _exchange(self, url: str, method: str, path: str, content: bytes | None) -> tuple[int, str, bytes]:
         response = self.api.send(f"{method} {path}", content=content, headers={"Content-Type": "application/json"})
-        return response.status_code, response.content
+        return response.status_code, "", response.content
 
 
 def record(name: str = "Order", **fields: Any) -> str:

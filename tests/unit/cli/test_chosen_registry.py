@@ -105,6 +105,6 @@ def test_the_status_asks_the_registry_of_a_profile(
     broker = NodeStatus("broker-1", "broker", 1, None, "a:1", None, None, "running", fenced=False)
     healthy = ClusterStatus("id", "a:1", 1, "controller-1", (broker,), ())
     monkeypatch.setattr(status, "_remote", lambda _: lambda: healthy)
-    monkeypatch.setattr(RegistryClient, "_exchange", lambda _, url, method, path, body: (statuses[path], b"{}"))
+    monkeypatch.setattr(RegistryClient, "_exchange", lambda _, url, method, path, body: (statuses[path], "", b"{}"))
     found, said = klamm("status --profile own")
     assert found == code and message in said, said

@@ -24,7 +24,7 @@ class Client(RegistryClient):
         super().__init__(RegistrySettings(url="http://registry"))
         self.api, self.reads, self.writes, self.writes_max = api, 0, 0, -1
 
-    def _exchange(self, url: str, method: str, path: str, content: bytes | None) -> tuple[int, bytes]:
+    def _exchange(self, url: str, method: str, path: str, content: bytes | None) -> tuple[int, str, bytes]:
         if method == "GET":
             self.reads += 1
         elif self.writes == self.writes_max:
@@ -32,7 +32,7 @@ class Client(RegistryClient):
         else:
             self.writes += 1
         response = self.api.send(f"{method} {path}", content=content, headers={"content-type": "application/json"})
-        return response.status_code, response.content
+        return response.status_code, "", response.content
 
 
 @pytest.fixture

@@ -56,7 +56,7 @@ def api(monkeypatch: pytest.MonkeyPatch) -> Iterator[RegistryApi]:
 
     def exchange(_client: RegistryClient, _url: str, method: str, path: str, content: bytes | None) -> Any:
         response = api.send(f"{method} {path}", content=content, headers={"content-type": "application/json"})
-        return response.status_code, response.content
+        return response.status_code, "", response.content
 
     monkeypatch.setattr(RegistryClient, "_exchange", exchange)
     with RegistryApi() as api:

@@ -35,12 +35,12 @@ class Registry(InlineClient):
         self.requests = 0
         self.refused = "no path"
 
-    def _exchange(self, url: str, method: str, path: str, content: bytes | None) -> tuple[int, bytes]:
+    def _exchange(self, url: str, method: str, path: str, content: bytes | None) -> tuple[int, str, bytes]:
         self.requests += 1
         if self.is_down:
             raise ConnectionRefusedError
         if path.startswith(self.refused):
-            return 403, b'{"error_code": 40301, "message": "not allowed"}'
+            return 403, "", b'{"error_code": 40301, "message": "not allowed"}'
         return super()._exchange(url, method, path, content)
 
     def add(self, schema: str, subject: str = "t-value", kind: str = "AVRO") -> int:
