@@ -10,7 +10,7 @@ from typing import Final
 
 from ..security.authorization import AUTHORIZER
 from .config_errors import ConfigErrors
-from .kafka_names import KAFKA_BROKER_SETTINGS
+from .kafka_names import KAFKA_BROKER_SETTINGS, PROTOCOL_MAP, SECURITY_PROTOCOLS
 from .nearest_name import nearest_name
 from .tls_keys import CLIENT_AUTH
 
@@ -20,8 +20,10 @@ _OF_A_LISTENER: Final = "listener.name."
 def refuse_misspelt_protection(settings: dict[str, str], listeners: Collection[str], errors: ConfigErrors) -> None:
     """Replaces a key by an error if it resembles the setting for ACLs or client certificates, and that is missing."""
     prefixes = [f"{_OF_A_LISTENER}{listener.lower()}." for listener in listeners]
+    mapped = {pair.partition(":")[0].strip().upper() for pair in settings.get(PROTOCOL_MAP, "").split(",")}
+    of_other_nodes = (mapped | SECURITY_PROTOCOLS).difference(listeners)  # nodes may share a file
     for name in list(settings):
-        meant = _meant_setting(name, prefixes)
+        meant = _meant_setting(name, prefixes) or _with_meant_listener(name, listeners, of_other_nodes)
         if meant is not None and not settings.get(meant):
             del settings[name]
             errors.add(f"unknown key {name!r} would leave this node open; did you mean {meant!r}?", name)
@@ -30,7 +32,7 @@ def refuse_misspelt_protection(settings: dict[str, str], listeners: Collection[s
 def _meant_setting(name: str, prefixes: Collection[str]) -> str | None:
     # The name of a listener may have dots, and then one may begin like another.
     prefix = max((prefix for prefix in prefixes if name.startswith(prefix)), key=len, default="")
-    if not prefix and name.startswith(_OF_A_LISTENER):  # nodes with different listeners may share a file
+    if not prefix and name.startswith(_OF_A_LISTENER):
         return None
     if not prefix and name.endswith(f".{CLIENT_AUTH.name}"):
         meant = nearest_name(name, [f"{prefix}{CLIENT_AUTH.name}" for prefix in prefixes])
@@ -43,3 +45,16 @@ def _meant_setting(name: str, prefixes: Collection[str]) -> str | None:
         return None
     meant = nearest_name(own_name, KAFKA_BROKER_SETTINGS)
     return f"{prefix}{meant}" if meant in decisive else None
+
+
+def _with_meant_listener(name: str, listeners: Collection[str], of_other_nodes: Collection[str]) -> str | None:
+    """Corrects the listener in a key for client certificates, if it is misspelt or not in lower case."""
+    suffix = f".{CLIENT_AUTH.name}"
+    if not (name.startswith(_OF_A_LISTENER) and name.endswith(suffix)):
+        return None
+    written = name.removeprefix(_OF_A_LISTENER).removesuffix(suffix)
+    own = [listener.lower() for listener in listeners]
+    if written in own or written.upper() in of_other_nodes:
+        return None
+    meant = written.lower() if written.lower() in own else nearest_name(written, own)
+    return None if meant is None else f"{_OF_A_LISTENER}{meant}{suffix}"

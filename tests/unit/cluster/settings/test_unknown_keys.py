@@ -134,6 +134,8 @@ def test_a_near_miss_of_a_security_setting_gets_a_warning(written: str, meant: s
         ("listener.name.kafka.ssl.clients.auth", "listener.name.kafka.ssl.client.auth"),
         ("listener.name.controller.ssl.client.aut", "listener.name.controller.ssl.client.auth"),
         ("listeners.name.kafka.ssl.client.auth", "listener.name.kafka.ssl.client.auth"),
+        ("listener.name.KAFKA.ssl.client.auth", "listener.name.kafka.ssl.client.auth"),
+        ("listener.name.controler.ssl.client.auth", "listener.name.controller.ssl.client.auth"),
     ],
 )
 def test_a_typo_that_would_leave_the_node_open_stops_its_start(role: Role, written: str, meant: str) -> None:
@@ -145,6 +147,17 @@ def test_a_typo_that_would_leave_the_node_open_stops_its_start(role: Role, writt
 def test_such_a_typo_beside_the_right_name_only_gets_a_warning() -> None:
     (line,) = remarks("authorizer.class=a\nauthorizer.class.name=none")
     assert "have no effect: authorizer.class (did you mean" in line
+
+
+def test_a_listener_of_other_nodes_is_not_taken_for_such_a_typo() -> None:
+    settings = {
+        "listener.security.protocol.map": "CLIENTS1:SSL, CLIENTS2:SSL",
+        "listener.name.clients2.ssl.client.auth": "required",
+        "listener.name.outside.ssl.client.auth": "required",
+    }
+    errors = ConfigErrors()
+    refuse_misspelt_protection(settings, ["CLIENTS1"], errors)
+    assert not errors.faulty
 
 
 def test_no_real_setting_is_taken_for_such_a_typo() -> None:
