@@ -158,6 +158,7 @@ def _serve(
             ws="none",
             log_level="warning",
             access_log=False,
+            use_colors=False,  # the command would print their codes as text
             # Localhost is not trusted by default: any local user could forge an address.
             forwarded_allow_ips=list(proxies),
             server_header=False,

@@ -32,6 +32,7 @@ from ..proto.errors import (
     TopicAuthorizationFailedError,
     UnknownTopicOrPartitionError,
 )
+from ..proto.escaping import for_styles
 from ..proto.spelling import did_you_mean
 from ..proto.suggested_command import klamm_command
 from ..schemas.sandbox import BlockingSandbox
@@ -60,7 +61,6 @@ from .terminal.output import (
     reachable_servers,
     say,
 )
-from .terminal.streams import for_styles
 
 if TYPE_CHECKING:
     from ..client.arguments import Acks, Compression

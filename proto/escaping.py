@@ -1,5 +1,8 @@
 """Escapes the characters with which other people's text could control a terminal, or forge a line."""
 
+from collections.abc import Iterable
+from typing import Any, TextIO
+
 
 def printable(text: str, *, keep: str = "") -> str:
     """Returns the text with Python's escape for each character that is not printable, except those in `keep`."""
@@ -8,3 +11,27 @@ def printable(text: str, *, keep: str = "") -> str:
     return "".join(
         character if character.isprintable() or character in keep else ascii(character)[1:-1] for character in text
     )
+
+
+class EscapingStream:
+    """Escapes all text that is written to it, except line breaks and tabs."""
+
+    def __init__(self, target: TextIO) -> None:
+        self.target = target
+
+    def write(self, text: str) -> int:
+        if not isinstance(text, str):  # click writes b"" to find out whether a stream is binary
+            raise TypeError(f"write() takes text, not {type(text).__name__}")
+        self.target.write("\n".join(printable(line, keep="\t") for line in text.split("\n")))
+        return len(text)
+
+    def writelines(self, lines: Iterable[str]) -> None:
+        self.write("".join(lines))
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self.target, name)
+
+
+def for_styles(stream: TextIO) -> TextIO:
+    """Returns the stream without its escaping, for colors and progress bars. Escape other people's text first."""
+    return stream.target if isinstance(stream, EscapingStream) else stream

@@ -7,6 +7,8 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
 
+from ..proto.escaping import for_styles
+
 
 @contextmanager
 def progress_bar(text: str, total: int, is_wanted: bool) -> Iterator[Callable[[int], None]]:
@@ -19,7 +21,8 @@ def progress_bar(text: str, total: int, is_wanted: bool) -> Iterator[Callable[[i
     from rich.console import Console
     from rich.progress import Progress
 
-    bar = Progress(console=Console(stderr=True), transient=True, redirect_stdout=False, redirect_stderr=False)
+    console = Console(file=for_styles(sys.stderr))
+    bar = Progress(console=console, transient=True, redirect_stdout=False, redirect_stderr=False)
     task = bar.add_task(text, total=total)
     if not in_notebook:
         with bar:

@@ -25,10 +25,9 @@ from ...proto.errors import (
     NodeNotReadyError,
     UnknownTopicOrPartitionError,
 )
-from ...proto.escaping import printable
+from ...proto.escaping import for_styles, printable
 from ...proto.spelling import did_you_mean
 from ...proto.suggested_command import klamm_command
-from .streams import for_styles
 from .suggestions import with_cluster
 from .table import lay_out_table
 

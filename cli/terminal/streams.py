@@ -6,28 +6,11 @@ The bytes of records go to `sys.stdout.buffer` and stay exact. So does JSON, whi
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager, redirect_stderr, redirect_stdout
-from typing import Any, TextIO, cast
+from typing import TextIO, cast
 
-from ...proto.escaping import printable
-
-
-class _EscapingStream:
-    def __init__(self, target: TextIO) -> None:
-        self.target = target
-
-    def write(self, text: str) -> int:
-        if not isinstance(text, str):  # click writes b"" to find out whether a stream is binary
-            raise TypeError(f"write() takes text, not {type(text).__name__}")
-        self.target.write("\n".join(printable(line, keep="\t") for line in text.split("\n")))
-        return len(text)
-
-    def writelines(self, lines: Iterable[str]) -> None:
-        self.write("".join(lines))
-
-    def __getattr__(self, name: str) -> Any:
-        return getattr(self.target, name)
+from ...proto.escaping import EscapingStream, for_styles
 
 
 @contextmanager
@@ -37,10 +20,5 @@ def escaped_output() -> Iterator[None]:
         yield
 
 
-def for_styles(stream: TextIO) -> TextIO:
-    """Returns the stream without its escaping, for colors and progress bars. Escape other people's text first."""
-    return stream.target if isinstance(stream, _EscapingStream) else stream
-
-
 def _escaping(stream: TextIO | None) -> TextIO | None:
-    return None if stream is None else cast(TextIO, _EscapingStream(for_styles(stream)))
+    return None if stream is None else cast(TextIO, EscapingStream(for_styles(stream)))

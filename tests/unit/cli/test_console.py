@@ -21,3 +21,14 @@ def test_a_console_on_the_network_asks_for_a_tls_proxy(
     done = run_klamm("console", "--bootstrap-servers", "127.0.0.1:1", "--port", "0", *options.split(), is_known=True)
 
     assert (done.returncode, "--proxy" in done.stderr) == (0, warns)
+
+
+def test_the_web_server_logs_without_colors_because_the_command_escapes_them(monkeypatch: pytest.MonkeyPatch) -> None:
+    configs = []
+    monkeypatch.setattr("klamm.cli.console.reachable_servers", lambda servers: servers)
+    monkeypatch.setattr("uvicorn.Config.configure_logging", lambda config: configs.append(config))
+    monkeypatch.setattr("uvicorn.Server.run", lambda *_, **__: None)
+
+    run_klamm("console", "--bootstrap-servers", "127.0.0.1:1", "--port", "0", is_known=True)
+
+    assert [config.use_colors for config in configs] == [False]

@@ -13,6 +13,7 @@ from klamm.cli.terminal.output import print_heading, print_json, print_table, sa
 from klamm.cli.terminal.streams import escaped_output
 from klamm.cli.terminal.suggestions import naming_cluster, with_cluster
 from klamm.proto.suggested_command import klamm_command
+from klamm.tables.progress import progress_bar
 
 CONTROLS = "a\x1b[2J\x9b\r\x7f\u202eé"
 
@@ -64,3 +65,13 @@ def test_json_and_the_bytes_of_records_stay_exact(capsysbinary):
         assert json.loads(capsysbinary.readouterr().out) == CONTROLS
         sys.stdout.buffer.write(CONTROLS.encode())
     assert capsysbinary.readouterr().out == CONTROLS.encode()
+
+
+def test_the_progress_bar_of_a_scan_controls_the_terminal(capsys, monkeypatch):
+    monkeypatch.setenv("TERM", "xterm")
+    monkeypatch.setattr(sys.stderr, "isatty", lambda: True)
+    with escaped_output(), progress_bar("orders", 2, is_wanted=True) as advance:
+        advance(1)
+    shown = capsys.readouterr().err
+    assert "\x1b[" in shown
+    assert r"\x1b" not in shown
