@@ -9,7 +9,7 @@ from typing import Annotated, Final
 
 import typer
 
-from ..client.operations.user_acls import OPENS_WITHOUT_ACLS, allows_leaving_with, remove_allows
+from ..client.operations.user_acls import OPENS_WITHOUT_ACLS, STORED_ACLS_STAY, allows_leaving_with, remove_allows
 from ..client.security import FILE_VARIABLE, settings_in_file
 from ..proto.spelling import did_you_mean
 from .commands import command_group
@@ -114,6 +114,7 @@ def delete_user(
         allows = allows_leaving_with(admin, name, mechanism.upper() if mechanism else None)
         if settings_in_file().get("sasl_plain_username") == name:
             allows.check_not_needed(name)
+            say(f"This command logs in as {name}. Afterwards, only another administrator can let you in.", sys.stderr)
         question = f"Delete {what} and these ACLs" if allows.removable else f"Delete {what}"
         confirm(question, bootstrap_servers, yes=yes, details=allows.removable)
         remove_allows(admin, allows)
@@ -121,6 +122,8 @@ def delete_user(
             print(f"Removed: {entry}")
         admin.delete_password(name, mechanism.upper() if mechanism else None)
     say(f"Deleted {what} on {cluster_at(bootstrap_servers)}.")
+    if not allows.are_known:
+        say(STORED_ACLS_STAY)
     for entry in allows.kept:
         print(f"Kept: {entry}")
     if allows.kept:

@@ -22,6 +22,10 @@ if TYPE_CHECKING:
 
 OPENS_WITHOUT_ACLS: Final = "allow.everyone.if.no.acl.found"
 
+STORED_ACLS_STAY: Final = (
+    "The cluster checks no ACLs. If it has stored some for this user, remove them when it does again."
+)
+
 
 class UserAllows(NamedTuple):
     """The allows of one user. Its denies always stay."""
@@ -29,6 +33,8 @@ class UserAllows(NamedTuple):
     removable: list[AccessControlEntry]
     kept: list[AccessControlEntry]
     """Without these, everybody could use their resources."""
+    are_known: bool = True
+    """False if the cluster checks no ACLs. It then neither shows nor removes those that it has stored."""
 
     def check_not_needed(self, user: str) -> None:
         """Checks that a user can still delete its own password after these ACLs are gone.
@@ -51,7 +57,7 @@ def allows_leaving_with(admin: Admin, user: str, mechanism: str | None) -> UserA
     try:
         acls = admin.describe_acls()
     except SecurityDisabledError:
-        return UserAllows([], [])
+        return UserAllows([], [], are_known=False)
     allows = split_allows(acls, user)
     if allows.kept and not _may_open_without_acls(admin):
         return UserAllows(allows.removable + allows.kept, [])

@@ -13,7 +13,7 @@ from starlette.routing import Route
 from ...client.admin import Admin
 from ...client.admin.security import ClientQuota
 from ...client.operations.quotas import entity_text, limit_text, matching_quotas, parse_limit
-from ...client.operations.user_acls import UserAllows, allows_leaving_with, remove_allows
+from ...client.operations.user_acls import STORED_ACLS_STAY, UserAllows, allows_leaving_with, remove_allows
 from ...proto.access_control import (
     ANYTHING,
     CLUSTER_NAME,
@@ -116,7 +116,8 @@ async def _delete_user(request: Request, form: FormData) -> str:
     allows = await asyncio.to_thread(delete)
     removed = "".join(f" Removed: {entry}." for entry in allows.removable)
     kept = "".join(f" Kept, because its resource would be open without it: {entry}." for entry in allows.kept)
-    return f"{user} can no longer log in by {mechanism}.{removed}{kept}"
+    unknown = "" if allows.are_known else f" {STORED_ACLS_STAY}"
+    return f"{user} can no longer log in by {mechanism}.{removed}{kept}{unknown}"
 
 
 async def _replace_secret(request: Request, _: FormData) -> str:
