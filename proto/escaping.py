@@ -1,13 +1,17 @@
 """Escapes the characters with which other people's text could control a terminal, or forge a line."""
 
 from collections.abc import Iterable
-from typing import Any, TextIO
+from typing import Any, Final, TextIO
+
+_ORDINARY: Final = "\N{NO-BREAK SPACE}\N{NARROW NO-BREAK SPACE}\N{IDEOGRAPHIC SPACE}\N{ZWNJ}\N{ZWJ}"
+"""Python calls these unprintable, but French, Japanese, Persian and emoji need them, and they control nothing."""
 
 
 def printable(text: str, *, keep: str = "") -> str:
     """Returns the text with Python's escape for each character that is not printable, except those in `keep`."""
     if text.isprintable():
         return text
+    keep += _ORDINARY
     return "".join(
         character if character.isprintable() or character in keep else ascii(character)[1:-1] for character in text
     )
