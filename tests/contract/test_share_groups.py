@@ -40,7 +40,7 @@ def test_no_record_is_skipped_from_the_join_on_nor_while_the_only_worker_is_away
 ) -> None:
     """A broker alone needs no setting for it. Without an assignment at the join, the worker would wait 15 s."""
     create_topic(servers, name, 2)
-    configure_group(servers, name, {"share.heartbeat.interval.ms": "15000"})
+    configure_group(servers, name, {"share.heartbeat.interval.ms": "15000", "share.auto.offset.reset": "latest"})
     send(servers, name, [0])
     with worker(servers, name) as first:
         wait_until_joined(cluster, first, name)

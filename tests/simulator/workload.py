@@ -175,6 +175,7 @@ class Workload:
             return
         if strong:
             future.add_callback(lambda done: ledger.acked(send, done.partition, done.offset))
+            future.add_errback(lambda _: None)  # the ledger keeps its outcome open, because it may have been written
         else:  # the other way to get the result, which takes a task per record
             waiting = asyncio.ensure_future(_outcome(future))
             waiting.add_done_callback(lambda done: self._record_outcome(send, done))
