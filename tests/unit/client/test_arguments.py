@@ -50,7 +50,8 @@ def test_constructors_declare_the_fields_of_their_config(
     # One field stands for all the arguments of keys and values.
     others = {name for name in declaration.__optional_keys__ if not name.startswith(("key_", "value_", "registry"))}
     without_field = {"api_version", "loop", "max_batch_size", "ssl_context"}
-    assert others - without_field == names - {"serializer", "deserializer", "stops_at_deleted_records", "with_retries"}
+    without_argument = {"serializer", "deserializer", "stops_at_deleted_records", "with_retries", "has_own_servers"}
+    assert others - without_field == names - without_argument
     assert not declaration.__required_keys__
     for kind in (name, f"Async{name}"):
         unpacked = Unpack[declaration] if name == "Admin" else Unpack[declaration[V, K]]

@@ -62,7 +62,8 @@ class Feeder:
             for partition in range(INPUT_PARTITIONS):
                 number += 1
                 try:
-                    self._producer.send(INPUT, b"%d" % number, partition=partition)
+                    # The checker reads what the input has, so a record that fails does not matter.
+                    self._producer.send(INPUT, b"%d" % number, partition=partition).add_errback(lambda _: None)
                 except KafkaError:
                     continue  # its buffer is full, or nobody leads
 

@@ -57,7 +57,7 @@ class Broker:
 def test_only_calls_that_kafka_lacks_are_left_out() -> None:
     left_out = set(METHODS) - set(APIS) - {"Produce", "ProduceStream", "FetchStream"}
     own = "SetAside|Digest|Damaged|ProducerSession|Maintenance|Warning|Connections|Rights|Traffic|portScram|Copy$"
-    own += "|ReplaceSecret"
+    own += "|ReplaceSecret|TakeCut"
     unnamed = [name for name in left_out if not re.search(own, name)]
     assert unnamed == [], "give them the names of Kafka's requests in grpc_messages.py, or list them here"
 

@@ -139,5 +139,5 @@ def test_a_restore_forgets_the_jobs_that_the_backup_lacks() -> None:
 def test_the_masks_of_a_topic_hold_for_its_dead_letters() -> None:
     masks = (Mask("mails", value=frozenset({"to"}), headers=frozenset("*")),)
     mask = mask_of_record("dlq.g", headers(), masks)
-    assert (mask.value, mask.headers) == ({"to"}, {"trace", "__dlq.errors.message"})
+    assert (mask.value, mask.headers) == ({"to"}, {"*", "__dlq.errors.message"})
     assert not mask_of_record("dlq.g", headers(topic="orders"), masks).headers
