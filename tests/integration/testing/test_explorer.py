@@ -151,11 +151,9 @@ READER = '''
 import sys
 from klamm.client import Consumer
 values = []
-with Consumer("orders", auto_offset_reset="earliest", consumer_timeout_ms=3000) as consumer:
-    for record in consumer:
-        values.append(record.value.decode())
-        if len(values) == 3:
-            break
+with Consumer("orders", auto_offset_reset="earliest") as consumer:
+    while len(values) < 3 and (polled := consumer.poll(3000)):
+        values += [record.value.decode() for records in polled.values() for record in records]
 open("export", "w").write(" ".join(values))
 sys.exit(sys.argv[1] == "raises" and len(values) < 3)
 '''
