@@ -15,7 +15,7 @@ _sym_db = _symbol_database.Default()
 from klamm.proto import command_pb2 as klamm_dot_proto_dot_command__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1fklamm/proto/share_offsets.proto\x12\x08klamm.v1\x1a\x19klamm/proto/command.proto\"K\n\rShareSnapshot\x12\x14\n\x0cstart_offset\x18\x01 \x01(\x03\x12$\n\x06ranges\x18\x02 \x03(\x0b\x32\x14.klamm.v1.ShareRange\"^\n\nShareRange\x12\x14\n\x0c\x66irst_offset\x18\x01 \x01(\x03\x12\x13\n\x0blast_offset\x18\x02 \x01(\x03\x12\r\n\x05state\x18\x03 \x01(\x05\x12\x16\n\x0e\x64\x65livery_count\x18\x04 \x01(\x05\"\xf3\x01\n\rShareProgress\x12\x14\n\x0cstart_offset\x18\x01 \x01(\x03\x12\x12\n\nend_offset\x18\x02 \x01(\x03\x12\x0b\n\x03lag\x18\x03 \x01(\x03\x12\x0f\n\x07waiting\x18\x04 \x01(\x03\x12\x0f\n\x07in_work\x18\x05 \x01(\x03\x12\x0f\n\x07\x64\x65layed\x18\x06 \x01(\x03\x12\x11\n\tarchiving\x18\x07 \x01(\x03\x12\x10\n\x08\x61ttempts\x18\x08 \x03(\x03\x12\x0f\n\x07problem\x18\t \x01(\t\x12\x0f\n\x07\x64\x65leted\x18\n \x01(\x03\x12\x13\n\x0bis_expiring\x18\x0b \x01(\x08\x12\x1c\n\x14\x66irst_offset_in_work\x18\x0c \x01(\x03\"\x9e\x01\n DescribeShareGroupOffsetsRequest\x12\x10\n\x08group_id\x18\x01 \x01(\t\x12\x35\n\npartitions\x18\x02 \x03(\x0b\x32!.klamm.v1.TopicPartitionReference\x12\x16\n\x0e\x61ll_partitions\x18\x03 \x01(\x08\x12\x13\n\x0bwith_ranges\x18\x04 \x01(\x08J\x04\x08\x05\x10\x06\"\x89\x01\n!DescribeShareGroupOffsetsResponse\x12\x12\n\nerror_code\x18\x01 \x01(\x05\x12\x15\n\rerror_message\x18\x02 \x01(\t\x12\x33\n\npartitions\x18\x03 \x03(\x0b\x32\x1f.klamm.v1.SharePartitionOffsetsJ\x04\x08\x04\x10\x05\"\xba\x01\n\x15SharePartitionOffsets\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x12\n\nerror_code\x18\x03 \x01(\x05\x12)\n\x08snapshot\x18\x04 \x01(\x0b\x32\x17.klamm.v1.ShareSnapshot\x12)\n\x08progress\x18\x05 \x01(\x0b\x32\x17.klamm.v1.ShareProgress\x12\x15\n\rerror_message\x18\x06 \x01(\t\"d\n\x1d\x41lterShareGroupOffsetsRequest\x12\x10\n\x08group_id\x18\x01 \x01(\t\x12\x31\n\npartitions\x18\x02 \x03(\x0b\x32\x1d.klamm.v1.SharePartitionReset\"b\n\x13SharePartitionReset\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12)\n\x08snapshot\x18\x03 \x01(\x0b\x32\x17.klamm.v1.ShareSnapshot\"{\n\x1e\x41lterShareGroupOffsetsResponse\x12\x12\n\nerror_code\x18\x01 \x01(\x05\x12\x15\n\rerror_message\x18\x02 \x01(\t\x12.\n\npartitions\x18\x03 \x03(\x0b\x32\x1a.klamm.v1.PartitionOutcome\"B\n\x1e\x44\x65leteShareGroupOffsetsRequest\x12\x10\n\x08group_id\x18\x01 \x01(\t\x12\x0e\n\x06topics\x18\x02 \x03(\t\"y\n\x1f\x44\x65leteShareGroupOffsetsResponse\x12\x12\n\nerror_code\x18\x01 \x01(\x05\x12\x15\n\rerror_message\x18\x02 \x01(\t\x12+\n\x06topics\x18\x03 \x03(\x0b\x32\x1b.klamm.v1.ShareTopicOutcome\"M\n\x11ShareTopicOutcome\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x12\n\nerror_code\x18\x02 \x01(\x05\x12\x15\n\rerror_message\x18\x03 \x01(\tb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1fklamm/proto/share_offsets.proto\x12\x08klamm.v1\x1a\x19klamm/proto/command.proto\"K\n\rShareSnapshot\x12\x14\n\x0cstart_offset\x18\x01 \x01(\x03\x12$\n\x06ranges\x18\x02 \x03(\x0b\x32\x14.klamm.v1.ShareRange\"^\n\nShareRange\x12\x14\n\x0c\x66irst_offset\x18\x01 \x01(\x03\x12\x13\n\x0blast_offset\x18\x02 \x01(\x03\x12\r\n\x05state\x18\x03 \x01(\x05\x12\x16\n\x0e\x64\x65livery_count\x18\x04 \x01(\x05\"\xf3\x01\n\rShareProgress\x12\x14\n\x0cstart_offset\x18\x01 \x01(\x03\x12\x12\n\nend_offset\x18\x02 \x01(\x03\x12\x0b\n\x03lag\x18\x03 \x01(\x03\x12\x0f\n\x07waiting\x18\x04 \x01(\x03\x12\x0f\n\x07in_work\x18\x05 \x01(\x03\x12\x0f\n\x07\x64\x65layed\x18\x06 \x01(\x03\x12\x11\n\tarchiving\x18\x07 \x01(\x03\x12\x10\n\x08\x61ttempts\x18\x08 \x03(\x03\x12\x0f\n\x07problem\x18\t \x01(\t\x12\x0f\n\x07\x64\x65leted\x18\n \x01(\x03\x12\x13\n\x0bis_expiring\x18\x0b \x01(\x08\x12\x1c\n\x14\x66irst_offset_in_work\x18\x0c \x01(\x03\"\xac\x01\n DescribeShareGroupOffsetsRequest\x12\x10\n\x08group_id\x18\x01 \x01(\t\x12\x35\n\npartitions\x18\x02 \x03(\x0b\x32!.klamm.v1.TopicPartitionReference\x12\x16\n\x0e\x61ll_partitions\x18\x03 \x01(\x08\x12\x13\n\x0bwith_ranges\x18\x04 \x01(\x08\x12\x12\n\nwith_start\x18\x05 \x01(\x08\"\xa2\x01\n!DescribeShareGroupOffsetsResponse\x12\x12\n\nerror_code\x18\x01 \x01(\x05\x12\x15\n\rerror_message\x18\x02 \x01(\t\x12\x33\n\npartitions\x18\x03 \x03(\x0b\x32\x1f.klamm.v1.SharePartitionOffsets\x12\x1d\n\x15skips_earlier_records\x18\x04 \x01(\x08\"\xba\x01\n\x15SharePartitionOffsets\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x12\n\nerror_code\x18\x03 \x01(\x05\x12)\n\x08snapshot\x18\x04 \x01(\x0b\x32\x17.klamm.v1.ShareSnapshot\x12)\n\x08progress\x18\x05 \x01(\x0b\x32\x17.klamm.v1.ShareProgress\x12\x15\n\rerror_message\x18\x06 \x01(\t\"d\n\x1d\x41lterShareGroupOffsetsRequest\x12\x10\n\x08group_id\x18\x01 \x01(\t\x12\x31\n\npartitions\x18\x02 \x03(\x0b\x32\x1d.klamm.v1.SharePartitionReset\"b\n\x13SharePartitionReset\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12)\n\x08snapshot\x18\x03 \x01(\x0b\x32\x17.klamm.v1.ShareSnapshot\"{\n\x1e\x41lterShareGroupOffsetsResponse\x12\x12\n\nerror_code\x18\x01 \x01(\x05\x12\x15\n\rerror_message\x18\x02 \x01(\t\x12.\n\npartitions\x18\x03 \x03(\x0b\x32\x1a.klamm.v1.PartitionOutcome\"B\n\x1e\x44\x65leteShareGroupOffsetsRequest\x12\x10\n\x08group_id\x18\x01 \x01(\t\x12\x0e\n\x06topics\x18\x02 \x03(\t\"y\n\x1f\x44\x65leteShareGroupOffsetsResponse\x12\x12\n\nerror_code\x18\x01 \x01(\x05\x12\x15\n\rerror_message\x18\x02 \x01(\t\x12+\n\x06topics\x18\x03 \x03(\x0b\x32\x1b.klamm.v1.ShareTopicOutcome\"M\n\x11ShareTopicOutcome\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x12\n\nerror_code\x18\x02 \x01(\x05\x12\x15\n\rerror_message\x18\x03 \x01(\tb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -29,21 +29,21 @@ if _descriptor._USE_C_DESCRIPTORS == False:
   _globals['_SHAREPROGRESS']._serialized_start=246
   _globals['_SHAREPROGRESS']._serialized_end=489
   _globals['_DESCRIBESHAREGROUPOFFSETSREQUEST']._serialized_start=492
-  _globals['_DESCRIBESHAREGROUPOFFSETSREQUEST']._serialized_end=650
-  _globals['_DESCRIBESHAREGROUPOFFSETSRESPONSE']._serialized_start=653
-  _globals['_DESCRIBESHAREGROUPOFFSETSRESPONSE']._serialized_end=790
-  _globals['_SHAREPARTITIONOFFSETS']._serialized_start=793
-  _globals['_SHAREPARTITIONOFFSETS']._serialized_end=979
-  _globals['_ALTERSHAREGROUPOFFSETSREQUEST']._serialized_start=981
-  _globals['_ALTERSHAREGROUPOFFSETSREQUEST']._serialized_end=1081
-  _globals['_SHAREPARTITIONRESET']._serialized_start=1083
-  _globals['_SHAREPARTITIONRESET']._serialized_end=1181
-  _globals['_ALTERSHAREGROUPOFFSETSRESPONSE']._serialized_start=1183
-  _globals['_ALTERSHAREGROUPOFFSETSRESPONSE']._serialized_end=1306
-  _globals['_DELETESHAREGROUPOFFSETSREQUEST']._serialized_start=1308
-  _globals['_DELETESHAREGROUPOFFSETSREQUEST']._serialized_end=1374
-  _globals['_DELETESHAREGROUPOFFSETSRESPONSE']._serialized_start=1376
-  _globals['_DELETESHAREGROUPOFFSETSRESPONSE']._serialized_end=1497
-  _globals['_SHARETOPICOUTCOME']._serialized_start=1499
-  _globals['_SHARETOPICOUTCOME']._serialized_end=1576
+  _globals['_DESCRIBESHAREGROUPOFFSETSREQUEST']._serialized_end=664
+  _globals['_DESCRIBESHAREGROUPOFFSETSRESPONSE']._serialized_start=667
+  _globals['_DESCRIBESHAREGROUPOFFSETSRESPONSE']._serialized_end=829
+  _globals['_SHAREPARTITIONOFFSETS']._serialized_start=832
+  _globals['_SHAREPARTITIONOFFSETS']._serialized_end=1018
+  _globals['_ALTERSHAREGROUPOFFSETSREQUEST']._serialized_start=1020
+  _globals['_ALTERSHAREGROUPOFFSETSREQUEST']._serialized_end=1120
+  _globals['_SHAREPARTITIONRESET']._serialized_start=1122
+  _globals['_SHAREPARTITIONRESET']._serialized_end=1220
+  _globals['_ALTERSHAREGROUPOFFSETSRESPONSE']._serialized_start=1222
+  _globals['_ALTERSHAREGROUPOFFSETSRESPONSE']._serialized_end=1345
+  _globals['_DELETESHAREGROUPOFFSETSREQUEST']._serialized_start=1347
+  _globals['_DELETESHAREGROUPOFFSETSREQUEST']._serialized_end=1413
+  _globals['_DELETESHAREGROUPOFFSETSRESPONSE']._serialized_start=1415
+  _globals['_DELETESHAREGROUPOFFSETSRESPONSE']._serialized_end=1536
+  _globals['_SHARETOPICOUTCOME']._serialized_start=1538
+  _globals['_SHARETOPICOUTCOME']._serialized_end=1615
 # @@protoc_insertion_point(module_scope)

@@ -150,10 +150,13 @@ class DescribeShareGroupOffsetsRequest(_message.Message):
     PARTITIONS_FIELD_NUMBER: _builtins.int
     ALL_PARTITIONS_FIELD_NUMBER: _builtins.int
     WITH_RANGES_FIELD_NUMBER: _builtins.int
+    WITH_START_FIELD_NUMBER: _builtins.int
     group_id: _builtins.str
     all_partitions: _builtins.bool
     with_ranges: _builtins.bool
     """the stored snapshots with their ranges, and no progress"""
+    with_start: _builtins.bool
+    """ignored"""
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[_command_pb2.TopicPartitionReference]: ...
     def __init__(
@@ -163,10 +166,11 @@ class DescribeShareGroupOffsetsRequest(_message.Message):
         partitions: _abc.Iterable[_command_pb2.TopicPartitionReference] | None = ...,
         all_partitions: _builtins.bool = ...,
         with_ranges: _builtins.bool = ...,
+        with_start: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["all_partitions", b"all_partitions", "group_id", b"group_id", "partitions", b"partitions", "with_ranges", b"with_ranges"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["all_partitions", b"all_partitions", "group_id", b"group_id", "partitions", b"partitions", "with_ranges", b"with_ranges", "with_start", b"with_start"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -179,8 +183,11 @@ class DescribeShareGroupOffsetsResponse(_message.Message):
     ERROR_CODE_FIELD_NUMBER: _builtins.int
     ERROR_MESSAGE_FIELD_NUMBER: _builtins.int
     PARTITIONS_FIELD_NUMBER: _builtins.int
+    SKIPS_EARLIER_RECORDS_FIELD_NUMBER: _builtins.int
     error_code: _builtins.int
     error_message: _builtins.str
+    skips_earlier_records: _builtins.bool
+    """always false"""
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___SharePartitionOffsets]:
         """those that the group has never read are left out"""
@@ -191,10 +198,11 @@ class DescribeShareGroupOffsetsResponse(_message.Message):
         error_code: _builtins.int = ...,
         error_message: _builtins.str = ...,
         partitions: _abc.Iterable[Global___SharePartitionOffsets] | None = ...,
+        skips_earlier_records: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["error_code", b"error_code", "error_message", b"error_message", "partitions", b"partitions"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["error_code", b"error_code", "error_message", b"error_message", "partitions", b"partitions", "skips_earlier_records", b"skips_earlier_records"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

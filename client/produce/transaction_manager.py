@@ -430,6 +430,7 @@ class TransactionManager:
         except _FENCED:
             self.state = State.FENCED
             self._end_watch_after_failure()
+            self._failures.dismiss()  # this error tells the program
             self._accept(False)
             raise self._fenced_error() from None
         self.producer_id, self.producer_epoch = response.producer_id, response.producer_epoch

@@ -41,7 +41,7 @@ def serializer(form: str, is_new: bool, registry: SchemaRegistryClient) -> Calla
     conf: Any = {"schema.id.serializer": header_schema_id_serializer} if is_new else {}
     if form == "avro":
         return AvroSerializer(
-            registry, record(id="long", note=("string", "")) if is_new else record(id="int"), conf=conf
+            registry, record(id="long", note=(["null", "string"], None)) if is_new else record(id="int"), conf=conf
         )
     if form == "json":
         properties = {"id": {"type": "integer"}} | ({"note": {"type": "string"}} if is_new else {})

@@ -203,6 +203,9 @@ class Topic:
         has_schema = bool(self._client or self._schema)
         comparison = Comparison(self._form, self._library, shapes, has_schema=has_schema, is_table=is_table)
         for (shape, event), row in zip(self._sent, rows.to_pylist(), strict=True):
+            if not has_schema and "has another type than its column" in (row["_error"] or ""):
+                assert any(path in row["_error"] for path in mixed_paths(shapes)), row["_error"]
+                continue
             if row["_error"]:
                 paths = refusable_paths(shapes, is_table=is_table)
                 assert any(f"{path} " in row["_error"] for path in paths), row["_error"]
@@ -264,6 +267,14 @@ def refusable_paths(shapes: list[Shape], *, is_table: bool) -> list[str]:
         for path, names in by_path.items()
         if any(all(scalar.name in names for scalar in scalars) for scalars in conflicts)
     ]
+
+
+def mixed_paths(shapes: list[Shape]) -> list[str]:
+    """Returns the places with values of several types. Without a schema, those of the rarer types are bad records."""
+    by_path = defaultdict(set)
+    for path, shape in (place for whole in shapes for place in places(whole)):
+        by_path[path].add("record" if isinstance(shape, Record) else shape[0])
+    return [path for path, names in by_path.items() if len(names) > 1 or names & {PAIR.name, ANYTHING.name}]
 
 
 class Comparison:
