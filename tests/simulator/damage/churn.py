@@ -68,7 +68,9 @@ async def _transact(world: ClusterWorld, name: str, producer: AsyncProducer) -> 
 
 async def _send(ledger: Ledger, producer: AsyncProducer, name: str, key: bytes, value: bytes | None) -> None:
     send = ledger.sent(name, Place(_TOPIC, -1), value, key)
-    (await producer.send(_TOPIC, value, key, partition=0)).add_callback(partial(_acked, ledger, send))
+    future = await producer.send(_TOPIC, value, key, partition=0)
+    future.add_callback(partial(_acked, ledger, send))
+    future.add_errback(lambda _: None)  # the ledger keeps its outcome open, because it may have been written
 
 
 def _acked(ledger: Ledger, send: Send, record: Any) -> None:
