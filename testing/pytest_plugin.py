@@ -252,7 +252,7 @@ def _only_clusters(*kits: Kit) -> contextlib.AbstractContextManager[None]:
     for kit in kits:
         core = kit.core
         addresses += [core.grpc_address, core.kafka_address, core.registry_address, kit.cluster.bootstrap_servers]
-    return only_cluster(",".join(addresses))
+    return only_cluster(",".join(addresses), lambda: [url for kit in kits for url in kit.cluster.registry_urls])
 
 
 @contextlib.contextmanager

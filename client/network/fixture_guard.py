@@ -6,13 +6,13 @@ the variables, it gets the cluster of the developer's shell, or that of `klamm u
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 
 from ...proto.errors import KafkaConfigurationError
 from ..environment import BOOTSTRAP_SERVERS_VARIABLE, choose_for_tests, is_chosen_for_tests, share_a_broker
 
-_allowed: str | None = None  # the addresses of the running test's cluster
+_allowed: Callable[[], str] | None = None  # returns the addresses of the running test's cluster
 _test_count = 0
 
 
@@ -21,12 +21,19 @@ class WrongClusterError(KafkaConfigurationError):
 
 
 @contextmanager
-def only_cluster(addresses: str) -> Iterator[None]:
-    """Limits the clients without an address to these brokers and registries, which are separated by commas."""
+def only_cluster(addresses: str, started: Callable[[], Iterable[str]] = tuple) -> Iterator[None]:
+    """Limits the clients without an address to these brokers and registries, which are separated by commas.
+
+    `started` returns the addresses of servers that start during the test.
+    """
     global _allowed, _test_count
+
+    def allowed() -> str:
+        return ",".join((addresses, *started()))
+
     choose_for_tests(addresses)
     outer = _allowed
-    _allowed = addresses
+    _allowed = allowed
     _test_count += 1
     try:
         yield
@@ -65,7 +72,7 @@ class FixtureGuard:
 
     def _is_allowed(self, addresses: str) -> bool:
         if (allowed := _allowed) is not None:
-            return share_a_broker(addresses, allowed)
+            return share_a_broker(addresses, allowed())
         if self._test_count_at_first_use is None:
             self._test_count_at_first_use = _test_count
         # A client that was connected during a test may still hold records of that test.

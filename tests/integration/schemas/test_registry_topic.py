@@ -93,7 +93,8 @@ def test_the_documented_permissions_suffice_unless_the_topic_must_be_changed() -
         for _ in range(2):  # the second time, the topic exists
             asyncio.run(start(arguments, "new"))
         with Admin(**secure.client_settings("klamm", "admin")) as admin:
-            admin.create_topics([NewTopic("unflushed", topic_configs={"cleanup.policy": "compact"})])
+            unflushed = {"cleanup.policy": "compact", "flush.messages": str(2**63 - 1)}
+            admin.create_topics([NewTopic("unflushed", topic_configs=unflushed)])
         with pytest.raises(UnusableTopicError, match=r"flush\.messages=1"):
             asyncio.run(start(arguments, "unflushed"))
 
