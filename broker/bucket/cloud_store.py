@@ -36,6 +36,7 @@ _ROLE_SERVERS: Final = ("169.254.169.254", "metadata.google.internal")
 _KEY_LINE: Final = re.compile(r"^(?:export +)?((?:aws|azure|google)_\w+) *= *(.*\S)", re.IGNORECASE | re.MULTILINE)
 _QUOTED: Final = re.compile(r"""(["'])(.*)\1""")
 _SECRET_NAME: Final = re.compile(r"(aws|azure|google)_\w*(key|secret|token)", re.IGNORECASE)
+_REGION_SETTING: Final = "remote.log.storage.region"
 _WRONG_REGION: Final = re.compile(r"redirect without LOCATION|<Region>(?P<expected>[a-z0-9-]{1,40})</Region>")
 """Amazon's S3 redirects a request to the endpoint of another region. Other endpoints refuse its signature."""
 _HINTS: Final = {
@@ -179,7 +180,8 @@ class CloudStore:
             default_region = os.getenv("AWS_REGION") or os.getenv("AWS_DEFAULT_REGION") or "us-east-1"
             region = self._client.config.get("region", default_region)
             advice = f" to {wrong_region['expected']}" if wrong_region["expected"] else ""
-            return f"{server} says that the bucket is not in the region {region}; set remote.log.storage.region{advice}"
+            if wrong_region["expected"] != region:  # Garage names its region in every error
+                return f"{server} says that the bucket is not in the region {region}; set {_REGION_SETTING}{advice}"
         if status := _status(text):
             match = re.search(r"<Code>([A-Za-z]{1,40})<", text)
             code = match[1] if match else ""
