@@ -41,6 +41,7 @@ from .pages import (
     settings,
     topics,
     transactions,
+    write_record,
 )
 from .site import REFUSALS, STATIC, check_form, render, root_of, visit_of, within
 from .visitors import COOKIE, ROOTS, TooManyLoginsError, Visit, VisitEndedError, Visitors
@@ -113,6 +114,7 @@ def make_app(visitors: Visitors, hosts: Sequence[str]) -> Starlette:
             *repairs.ROUTES,
             *schemas.ROUTES,
             *schema_changes.ROUTES,
+            *write_record.ROUTES,
         ],
         middleware=[
             Middleware(TrustedHostMiddleware, allowed_hosts=list(hosts), www_redirect=False),

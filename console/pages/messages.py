@@ -1,32 +1,26 @@
-"""The records of a topic: search, live tail, export, and writing one by hand."""
+"""The records of a topic: search, live tail and export."""
 
 from __future__ import annotations
 
-import asyncio
 import csv
 import io
 import json
 from collections.abc import AsyncIterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
-from typing import Any, Final
+from typing import Final
 
-from starlette.datastructures import FormData
 from starlette.exceptions import HTTPException
 from starlette.requests import Request
 from starlette.responses import Response, StreamingResponse
 from starlette.routing import Route
 
-from ...client import Admin, AsyncProducer, Consumer
-from ...client.operations.key_placement import compaction_of, reason_not_to_write_keys
 from ...client.structs import LATEST
-from ...proto.errors import KafkaError, TopicAuthorizationFailedError
-from ...schemas.registry_client import RegistryError
-from ...schemas.wire_format import Part
+from ...proto.errors import KafkaError
 from ..records.contents import ShownRecord
 from ..records.field_filter import parse_filter
 from ..search import Query, Scanned, as_dict, search, tail
-from ..site import OFFSETS_MS_MAX, admit_reader, change, encoded, fragment, render, time_ms_of, visit_of
+from ..site import OFFSETS_MS_MAX, admit_reader, encoded, fragment, render, time_ms_of, visit_of
 
 _SHOWN_MAX: Final = 500
 _EXPORTED_MAX: Final = 100_000
@@ -183,49 +177,9 @@ def _harmless(cell: str) -> str:
     )
 
 
-async def _bytes_of(request: Request, form: FormData, part: Part) -> tuple[bytes, str]:
-    """Returns a typed key or value, and the name of the schema with which it was encoded."""
-    text = str(form.get(part, ""))
-    message = str(form.get(f"{part}_message", "")).strip()
-    if "as_text" in form or (part == "key" and not text):
-        return text.encode(), ""
-    try:
-        return await visit_of(request).workspace.contents.encode(request.path_params["topic"], part, text, message)
-    except (RegistryError, OSError) as error:
-        raise ValueError(f"the schema of the {part} is not known: {error}. You can write the text as it is") from None
-
-
-def _refuse_misplaced_keys(settings: Mapping[str, Any], topic: str) -> None:
-    """Raises a `ValueError` if a key would miss its earlier records in a compacted topic. Blocks."""
-    with Admin(**settings) as admin:
-        if not compaction_of(admin, topic):
-            return
-    with Consumer(**settings, auto_offset_reset="earliest") as consumer, suppress(TopicAuthorizationFailedError):
-        if reason := reason_not_to_write_keys(consumer, topic, "the partitioner {}"):
-            raise ValueError(reason)
-
-
-async def _send(request: Request, form: FormData) -> str:
-    partition = str(form.get("partition", "")).strip()
-    key, _ = await _bytes_of(request, form, "key")
-    value, schema = await _bytes_of(request, form, "value")
-    settings = visit_of(request).workspace.settings
-    if partitioner := str(form.get("partitioner", "")):
-        settings = settings | {"partitioner": partitioner}
-    elif key and not partition:
-        await asyncio.to_thread(_refuse_misplaced_keys, settings, request.path_params["topic"])
-    async with AsyncProducer(**settings) as producer:
-        written = await producer.send_and_wait(
-            request.path_params["topic"], value, key or None, partition=int(partition) if partition else None
-        )
-    encoding = f" Its value was encoded with {schema}." if schema else ""
-    return f"The record is in partition {written.partition} at offset {written.offset}.{encoding}"
-
-
 _MESSAGES = "/topics/{topic}/messages"
 ROUTES = [
     Route(_MESSAGES, page),
-    Route(_MESSAGES, change(_send), methods=["POST"]),
     Route(f"{_MESSAGES}/live", live),
     Route(f"{_MESSAGES}.{{kind:str}}", export),
 ]
