@@ -15,7 +15,7 @@ from harness.klamm_command import run_klamm
 from harness.registry_api import RegistryApi, record
 from harness.serialization import canned_registry, raw_record, read, write
 from klamm import tables
-from klamm.cli.record_schemas import Decoding
+from klamm.cli.record_decoding import Decoding
 from klamm.cli.terminal.output import client_errors
 from klamm.client import KafkaConfigurationError
 from klamm.console.records.contents import Contents
