@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import shlex
-from datetime import datetime
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -15,7 +14,7 @@ from ..client.operations.wording import count_of
 from ..deploy.machine.errors import check_operating_system
 from ..deploy.machine.standing_cluster import option_for
 from ..proto.identifiers import WORKERS_MAX
-from .arguments import reading_option
+from .arguments import parse_time, reading_option
 from .completion import complete_topic
 from .folder import FOLDER, Folder
 from .terminal.output import PROFILE, BootstrapServers, Servers, client_errors, fail, reachable_servers, say, servers_of
@@ -246,7 +245,7 @@ def restore(
         config_files=config or (),
         bucket_settings=setting or (),
         old_cluster_id=cluster,
-        at_ms=None if at is None else _parse_at(at),
+        at_ms=None if at is None else parse_time(at, "--at"),
         left_out_topics=leave_out or (),
         other_brokers=dict(map(_parse_broker, broker or ())),
         other_worker_count=workers,
@@ -267,14 +266,6 @@ def restore(
         fail("name the files of the nodes on this machine with --config", code=2)
     restore_local_cluster(options, folder, UpOptions(brokers, None, *ports, combined=False, secure=bool(secure)))
     say(f"Start it with: klamm up{option_for(folder)}")
-
-
-def _parse_at(text: str) -> int:
-    """Returns the time of --at in milliseconds since 1970."""
-    try:
-        return round(datetime.fromisoformat(text).timestamp() * 1000)
-    except ValueError:
-        raise typer.BadParameter(f"{text!r} must be a time such as 2030-01-31T14:00Z", param_hint="--at") from None
 
 
 def _parse_age(text: str) -> int:

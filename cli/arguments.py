@@ -11,7 +11,7 @@ from typing import Annotated, Final, TypeVar
 import typer
 
 from ..client.operations.partitions import Scope
-from ..client.operations.record_range import parse_time_ms
+from ..client.operations.times import parse_time_ms
 from ..client.operations.units import plain_value
 from .completion import complete_topic
 

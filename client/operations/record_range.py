@@ -8,15 +8,13 @@ from __future__ import annotations
 
 import re
 from contextlib import suppress
-from datetime import datetime
 from typing import Final, NamedTuple
 
 from ..structs import EARLIEST, LATEST
+from .times import parse_time_ms
 from .units import parse_duration_ms
 
 _NUMBER: Final = re.compile(r"([+-]?)([0-9]{1,18})")
-_DATE: Final = re.compile(r"[0-9]{4}-?[0-9]{2}-?[0-9]{2}([T ].+)?")
-"""`datetime` accepts any letter between date and time, even the colon of a range."""
 
 
 class Position(NamedTuple):
@@ -79,38 +77,27 @@ def parse_time_range(text: str, now_ms: int) -> RecordRange:
 
     :raises ValueError: it has another form
     """
-    # Times have colons too, so each colon is tried as the one between two times.
+    first, last = _split_times(text, now_ms)
+    return _checked(_time_range(first, last, now_ms), text)
+
+
+def _split_times(text: str, now_ms: int) -> tuple[str, str]:
+    """Times have colons too, so each colon is tried as the one between two times. Only their form counts here."""
     halves = [(text, ""), *((text[:at], text[at + 1 :]) for at in reversed(range(len(text))) if text[at] == ":")]
+    errors = []
     for first, last in halves:
-        with suppress(ValueError):
-            start = START if last and not first else Position(parse_time_ms(first, now_ms))
-            record_range = RecordRange(start, _end_time(last, start, now_ms) if last else None)
-            break
-    else:
-        raise ValueError(f"{_no_time(text)}; or a range such as -2h:-1h")
-    return _checked(record_range, text)
+        try:
+            _time_range(first, last, now_ms, is_utc=True)
+        except ValueError as error:
+            errors.append(error)
+        else:
+            return first, last
+    raise ValueError(f"{errors[0]}; or a range such as -2h:-1h")
 
 
-def parse_time_ms(text: str, now_ms: int) -> int:
-    """Reads "-1h", "now", a time of ISO 8601 (local, unless it has a zone) or ms since 1970; returns ms since 1970.
-
-    :raises ValueError: it has another form
-    """
-    with suppress(ValueError, OverflowError, OSError):
-        if text == "now":
-            return now_ms
-        if re.fullmatch("[0-9]{1,18}", text):
-            return int(text)
-        # Never below 0, where numbers stand for the start and the end of a log.
-        if text.startswith("-"):
-            return max(0, now_ms - parse_duration_ms(text[1:]))
-        if _DATE.fullmatch(text):
-            return max(0, round(datetime.fromisoformat(text).timestamp() * 1000))
-    raise ValueError(_no_time(text))
-
-
-def _no_time(text: str) -> str:
-    return f"{text!r} must be a time such as -1h (an hour ago), 2026-01-31T12:00:00 or milliseconds since 1970"
+def _time_range(first: str, last: str, now_ms: int, *, is_utc: bool = False) -> RecordRange:
+    start = START if last and not first else Position(parse_time_ms(first, now_ms, is_utc=is_utc))
+    return RecordRange(start, _end_time(last, start, now_ms, is_utc) if last else None)
 
 
 def _position(text: str) -> Position | None:
@@ -119,13 +106,13 @@ def _position(text: str) -> Position | None:
     return _NAMES.get(text)
 
 
-def _end_time(text: str, start: Position, now_ms: int) -> Position:
+def _end_time(text: str, start: Position, now_ms: int, is_utc: bool) -> Position:
     if text == "end":
         return END
     if start.timestamp is not None and start.is_time:
         with suppress(ValueError):
             return Position(min(start.timestamp + parse_duration_ms(text.removeprefix("+")), 2**63 - 1))
-    return Position(parse_time_ms(text, now_ms))
+    return Position(parse_time_ms(text, now_ms, is_utc=is_utc))
 
 
 def _checked(record_range: RecordRange, text: str) -> RecordRange:
