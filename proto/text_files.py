@@ -66,7 +66,7 @@ def read_password_from(stream: BinaryIO, source: str) -> str:
 
 
 def parse_settings(text: str) -> list[Setting]:
-    """Returns the `key=value` lines of a text, as kcat reads them: trimmed, without escapes, and with # for comments."""
+    """Returns the `key=value` lines of a text. They are trimmed and have no escapes. A comment begins with #."""
     settings = []
     for number, line in enumerate(text.split("\n"), start=1):
         key, equals, value = (part.strip() for part in line.partition("="))

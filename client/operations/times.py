@@ -12,7 +12,7 @@ from .units import parse_duration_ms
 _DIGITS: Final = re.compile(r"[0-9]+")
 _ISO_TIME: Final = re.compile(
     r"[0-9]{4}-?[0-9]{2}-?[0-9]{2}"
-    r"([T ][0-9]{2}(:?[0-9]{2}){0,2}([.,][0-9]+)? ?(Z|UTC|[+-][0-9]{2}(:?[0-9]{2})?)?)?"
+    r"([T ][0-9]{2}(:?[0-9]{2}){0,2}([.,][0-9]+)?(Z| UTC| ?[+-][0-9]{2}(:?[0-9]{2})?)?)?"
 )
 """`datetime` is too lenient for a range. It accepts a colon between date and time, and before a fraction."""
 _MS_PER_UNIT: Final = {10: 1000, 13: 1}
@@ -57,7 +57,7 @@ def _since_1970_ms(digits: str) -> int:
 def _parse_iso(text: str) -> datetime:
     if _ISO_TIME.fullmatch(text):
         with suppress(ValueError):
-            return datetime.fromisoformat(text.replace("UTC", "Z"))  # as the console shows a time
+            return datetime.fromisoformat(text.replace(" UTC", "Z"))  # as the console shows a time
     raise ValueError(
         f"{text!r} must be a time such as -1h (an hour ago), 2026-01-31T12:00:00Z or milliseconds since 1970"
     )
