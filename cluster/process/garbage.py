@@ -18,7 +18,7 @@ import sys
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Final
+from typing import Final, TypeVar
 
 from ..memory_scale import MEMORY_SCALE
 from .pauses import Pauses
@@ -34,6 +34,19 @@ LARGE_HEAP_BLOCKS: Final = 8_000_000
 _CHECK_S: Final = 0.25
 _NEW_OBJECTS_AT_START: Final = 1_000_000
 """Collections do not cease, because a start may wait for the controllers. Ten thousand replicas make fewer objects."""
+
+_Key = TypeVar("_Key")
+_Value = TypeVar("_Value")
+
+
+class FreezableDict(dict[_Key, _Value]):
+    """A dict for a large table whose keys or values are plain tuples.
+
+    Before Python 3.14, a full collection stops tracking an ordinary dict of such tuples, so it is not frozen. The next
+    tuple makes it a young object again, and each collection scans all of it. A subclass is always tracked.
+    """
+
+    __slots__ = ()
 
 
 class GarbageCollector:
