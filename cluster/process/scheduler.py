@@ -135,6 +135,10 @@ class Scheduler:
         """Returns True if the running work belongs to a turn of `requests`, and others wait in that queue."""
         return self._current is self.requests and len(self.requests) > 0
 
+    def discount(self, seconds: float) -> None:
+        """Takes work without records out of the foreground's time, so that a burst of requests earns no long turn."""
+        self._foreground_began += seconds
+
     def start(self) -> None:
         """Gives each queue a turn in every iteration of the event loop, until all are empty."""
         if self._is_running:

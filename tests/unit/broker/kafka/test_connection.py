@@ -143,6 +143,21 @@ def test_a_connection_with_records_overtakes_the_waiting_requests_of_others(monk
         run(test)
 
 
+def test_only_the_reading_of_records_earns_the_queues_a_longer_turn(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def test(served: Serving) -> None:
+        discounted: list[float] = []
+        monkeypatch.setattr(scheduler.running_scheduler(), "discount", discounted.append, raising=False)
+        async with served.client() as member, served.client() as producer:
+            producer.send("produce", 3, transactional_id=None, acks=0, timeout=_ZERO, topic_data=())
+            await producer.call("heartbeat", 3, group_id="g", generation_id=1, member_id="now")
+            assert not discounted
+            await member.call("heartbeat", 3, group_id="g", generation_id=1, member_id="now")
+            assert discounted
+
+    with handlers(heartbeat=Parked(), produce=lambda *_: None):
+        run(test)
+
+
 def test_a_request_that_waits_for_its_turn_begins_if_its_client_closes(monkeypatch: pytest.MonkeyPatch) -> None:
     parked = Parked()
 

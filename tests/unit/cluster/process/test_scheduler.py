@@ -89,6 +89,21 @@ def test_records_wait_for_only_a_few_of_many_requests() -> None:
     run(test)
 
 
+@pytest.mark.parametrize("earlier_reads", [0, 100])
+def test_reading_a_burst_of_requests_earns_no_long_turn(earlier_reads: int) -> None:
+    async def test(node: Node) -> None:
+        node.scheduler.discount(earlier_reads * SLICE)
+        for _ in range(2_000):
+            node.scheduler.requests.call(node.commit)
+            node.work("read", SLICE / 40)
+            node.scheduler.discount(SLICE / 40)
+        node.start_long_task("load")
+        assert max(await node.serve_records(SLICE / 10, 10)) < 7 * SLICE
+        assert sum(await node.serve_records(20 * SLICE, 5)) > 75 * SLICE, "the work on records still counts"
+
+    run(test)
+
+
 def test_records_wait_for_only_one_of_many_handshakes() -> None:
     async def test(node: Node) -> None:
         async def shake_hands() -> None:
