@@ -26,6 +26,12 @@ DEFAULT_BOOTSTRAP_SERVERS: Final = "127.0.0.1:9192,127.0.0.1:9193,127.0.0.1:9194
 _ONLY_FOR_COMPATIBILITY: Final = ("api_version", "loop", "ssl_context")
 
 
+class FoundServers(str):
+    """Addresses that were read from the environment earlier. A client treats them as if it had read them itself."""
+
+    __slots__ = ()
+
+
 def parse_bootstrap_servers(servers: Servers) -> tuple[BrokerAddress, ...]:
     """Reads "host:port,host:port" or a list of such. None means the environment variable, or the defaults."""
     if servers is None:
@@ -73,8 +79,9 @@ def admin_config(arguments: Mapping[str, Any]) -> CommonConfig:
 def common_values(client: str, declaration: type, arguments: Mapping[str, Any]) -> dict[str, Any]:
     """Returns the value of each argument, after the checks that all clients share."""
     values = checked_values(client, declaration, arguments)
-    values["has_own_servers"] = values["bootstrap_servers"] is not None
-    values["bootstrap_servers"] = parse_bootstrap_servers(values["bootstrap_servers"])
+    servers = values["bootstrap_servers"]
+    values["has_own_servers"] = servers is not None and not isinstance(servers, FoundServers)
+    values["bootstrap_servers"] = parse_bootstrap_servers(servers)
     for name in _ONLY_FOR_COMPATIBILITY:
         del values[name]
     check_security(values)

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any, Unpack
 
 from ..client.arguments import CommonArguments
-from ..client.config import parse_bootstrap_servers
+from ..client.config import FoundServers, parse_bootstrap_servers
 from ..client.environment import registry_in_variable, registry_url_in
 from ..client.security import FILE_VARIABLE, SECURITY_DEFAULTS, settings_in_file
 from ..proto.errors import KafkaConfigurationError
@@ -66,8 +66,8 @@ class Connection:
                 raise KafkaConfigurationError(f"kafka: this needs a library: {install_advice('confluent-kafka')}")
             servers = self.kafka.get("bootstrap.servers")
         else:
-            brokers = parse_bootstrap_servers(given.get("bootstrap_servers"))
-            servers = given["bootstrap_servers"] = ",".join(map(str, brokers))
+            servers = ",".join(map(str, parse_bootstrap_servers(given.get("bootstrap_servers"))))
+            given["bootstrap_servers"] = servers if "bootstrap_servers" in given else FoundServers(servers)
             if any(given.get(name, default) != default for name, default in SECURITY_DEFAULTS.items()):
                 self._trusted_url = url if isinstance(url, str) else None
             elif path := os.environ.get(FILE_VARIABLE):

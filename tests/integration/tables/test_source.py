@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any
@@ -10,9 +11,11 @@ from unittest.mock import patch
 import pytest
 from harness.waiting import wait_for
 from klamm.client import Admin, ConsumerRebalanceListener, NewTopic, Producer, TopicPartition, errors
+from klamm.client.network.fixture_guard import WrongClusterError, only_cluster
 from klamm.client.operations.reading import offsets_of_range, partitions_of
 from klamm.client.operations.record_range import parse_offset_range
 from klamm.deploy.local import LocalCluster
+from klamm.tables import scan
 from klamm.tables.connection import Connection
 from klamm.tables.raw import RAW
 from klamm.tables.source import read_ranges
@@ -126,3 +129,14 @@ def test_a_member_starts_where_its_listener_says(connect: Callable[..., Any], re
         wait_for(is_at_end)
         source.commit({FIRST: 8})
     assert offsets == [4, 4]
+
+
+def test_a_scan_without_an_address_from_before_a_test_reads_no_other_cluster(cluster, monkeypatch):
+    monkeypatch.setenv("KLAMM_BOOTSTRAP_SERVERS", cluster.bootstrap_servers)
+    early = scan("orders", raw=True)
+    named = scan("orders", raw=True, bootstrap_servers=cluster.bootstrap_servers)
+    with only_cluster("fixture.invalid:1"):
+        assert named.reader().read_all().num_rows == 9
+        for unnamed in (early, copy.deepcopy(early)):
+            with pytest.raises(WrongClusterError):
+                unnamed.reader().read_all()
