@@ -8,9 +8,11 @@ import secrets
 import shutil
 import signal
 import sys
+import time
 import urllib.request
 from collections.abc import Iterator
 from dataclasses import dataclass
+from datetime import timedelta
 from functools import partial
 from pathlib import Path
 
@@ -21,6 +23,9 @@ from harness.samples import run_python, run_shell, sample
 from harness.waiting import WAIT_S, wait_for
 from integration.operations.servers import Server, run_client
 from klamm import __version__
+from klamm.transport.node_identity import NodeRole
+from klamm.transport.tls.authority import CertificateAuthority
+from klamm.transport.tls.node_authority import issue_to_node
 
 pytestmark = [
     pytest.mark.skipif(sys.platform != "linux", reason="needs further loopback addresses"),
@@ -142,10 +147,14 @@ def test_the_guide_works_on_one_machine_and_its_backup_lives_on_with_three_serve
     assert {"lamp", "chair"} <= set(me.klamm(READ).splitlines())
 
 
-def test_a_fourth_broker_is_added_and_its_certificate_is_renewed(tmp_path: Path) -> None:
+def test_a_fourth_broker_is_added_and_its_certificate_is_renewed(tmp_path: Path, monkeypatch) -> None:
     me = Computer.new(tmp_path)
     me.shell(sample("setup-files", me.addresses))
-    me.shell(sample("add-broker-files", {**me.addresses, "--role broker": "--role broker --days 1"}))
+    me.shell(sample("add-broker-files", me.addresses))
+    monkeypatch.setattr("klamm.transport.tls.authority._CLOCKS_DIFFER", timedelta(days=364))  # so it has one day left
+    authority = CertificateAuthority((me.folder / "certs" / "ca-key.pem").read_bytes(), time.time())
+    old_certificate = issue_to_node(authority, 4, [f"{me.prefix}4"], [NodeRole.BROKER], days=1)
+    (me.folder / "node-4" / "node.pem").write_bytes(old_certificate)
     servers = [Server(tmp_path / f"node-{number}", me.environment) for number in (1, 2, 3, 4)]
     *first_three, added = servers
     try:
