@@ -88,7 +88,8 @@ class Backlogs:
         """Ends the round of this time: forgets what is over, and finds the largest growing backlogs."""
         lags: Counter[Subscription] = Counter()
         time_slice = TimeSlice()
-        for key, backlog in tuple(self._known.items()):
+        for key in tuple(self._known):  # a copy of the items would make a tuple for each, without a pause
+            backlog = self._known[key]
             subscription, _ = key
             is_seen = backlog.seen_ms == now_ms
             if not is_seen and not backlog.survives_absence(now_ms):

@@ -235,12 +235,15 @@ class ReaderWatch:
         now_ms = self._clock.monotonic_ms()
         limits_ms = set()
         time_slice = TimeSlice()
-        for start, end in ends.items():
-            for group, offset in positions[start]:
-                lag = end.offset - offset
-                self._group_backlogs.observe(group, end.partition, end_offset=end.offset, lag=lag, now_ms=now_ms)
-                limits_ms.add(group.limit_ms)
-                await time_slice.pause()
+        for start in tuple(positions):
+            readers = positions.pop(start)  # freeing all offsets at once would stop a large broker
+            if (end := ends.get(start)) is not None:
+                for group, offset in readers:
+                    lag = end.offset - offset
+                    self._group_backlogs.observe(group, end.partition, end_offset=end.offset, lag=lag, now_ms=now_ms)
+                    limits_ms.add(group.limit_ms)
+                    await time_slice.pause()
+            await time_slice.pause()
         await self._group_backlogs.finish(now_ms)
         if not count:
             return 0, self._groups.settings.of(_ANY_GROUP).stall_warning_ms

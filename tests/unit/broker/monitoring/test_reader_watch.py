@@ -8,6 +8,7 @@ from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any
 from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock
 
 import pytest
 from harness.fake_clock import FakeClock
@@ -417,3 +418,15 @@ async def test_a_queue_with_many_topics_does_not_hide_the_stall_or_the_lag_of_an
             readers.refresh = AsyncMock(return_value=dict.fromkeys(places, progress))  # type: ignore[method-assign]
             await readers.named_after(LIMIT_MS // 2)
         assert {each.group_id for each in readers.problems.current() if each.kind == kind} == {"", "loud", "a-quiet"}
+
+
+@with_share_leader()
+async def test_a_round_frees_its_copy_of_the_offsets_as_it_goes(leader: ShareLeader) -> None:
+    readers = Readers(leader)
+    await leader.fill(3)
+    readers.committed = {"billing": 1, "shipping": 2}
+    positions, count = await readers.watch._committed_positions()
+    assert positions
+    readers.watch._committed_positions = AsyncMock(return_value=(positions, count))
+    assert await readers.watch.check_backlogs() == (2, LIMIT_MS)
+    assert not positions
