@@ -131,7 +131,7 @@ class BrokerConfig:
         "The addresses the broker listens on: GRPC://host:port for Klamm clients (required), KAFKA://host:port for "
         "Kafka clients, and NODES://host:port for other brokers. Without NODES, other brokers use GRPC. There may be "
         "several listeners for Kafka clients, with other names: see `listener.security.protocol.map`. "
-        "GRPC_EXTERNAL is [a second listener for Klamm clients](image.md#the-sdk-from-outside).",
+        "GRPC_EXTERNAL is [a second listener for Klamm clients](../operations/containers.md#the-sdk-from-outside).",
     )
     advertised_listeners: Mapping[str, Address] | None = setting(
         "advertised.listeners",
@@ -186,7 +186,8 @@ class BrokerConfig:
         1024 * 1024,
         parse_int(minimum=-1),
         "About how much a follower can receive from each leader per round trip. Raise it to fill a "
-        "[long link](../operations/slow-networks.md). Values below the default have no effect, and "
+        "[long link](../operations/network-faults.md#tune-for-a-slow-network). "
+        "Values below the default have no effect, and "
         "all leaders share a [limit](../security/memory.md#all-limits) of 128 MiB.",
     )
     receive_buffer_bytes: int = setting(
@@ -194,7 +195,8 @@ class BrokerConfig:
         1024 * 1024,
         parse_int(minimum=-1),
         "About how much a producer can send to the gRPC port per round trip. Raise it to fill a "
-        "[long link](../operations/slow-networks.md). Values below the default have no effect, and "
+        "[long link](../operations/network-faults.md#tune-for-a-slow-network). "
+        "Values below the default have no effect, and "
         "those above 16 MiB count as 16 MiB. A [memory limit](../security/memory.md#all-limits) reduces the result. "
         "For Kafka clients, the kernel chooses the size.",
     )

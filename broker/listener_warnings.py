@@ -35,7 +35,7 @@ def open_to_clients(listeners: Sequence[ListenerConfig], *, has_authorizer: bool
         "has the permissions of User:ANONYMOUS" if has_authorizer else "can read, change and delete everything"
     )
     return f"Open to the network: whoever reaches {' or '.join(names)} needs no login, and {permissions}. " + (
-        "See docs/security/client-logins.md."
+        "See docs/security/index.md."
     )
 
 

@@ -206,7 +206,7 @@ def restore(
     A backup goes into a running cluster. A topic must be missing or empty there, or have the records of this backup.
 
     A bucket fills stopped, empty nodes: those of --config, or else a local cluster for `klamm up`. See
-    docs/operations/restore.md.
+    docs/operations/disaster-recovery.md.
     """
     ports = (broker_port, controller_port, kafka_port, http_port)
     if max_age is not None and not check:

@@ -57,7 +57,7 @@ def console(
     ] = None,
     settings: Annotated[
         Path | None,
-        typer.Option(help="A file that names schemas, and says what to hide in records (docs/use/shared-console.md)."),
+        typer.Option(help="A file that names schemas, and says what to hide in records (docs/use/console.md)."),
     ] = None,
     open_browser: Annotated[bool, typer.Option("--open", help="Open it in a browser.")] = False,
 ) -> None:

@@ -40,7 +40,7 @@ def recover(
 
     It reads what is left in the folders of controllers and brokers, shows its plan, and asks. Stop all controllers
     first; brokers may keep running. Without --config, it recovers the cluster of `klamm up`. The steps are in
-    docs/operations/lost-controllers.md.
+    docs/operations/disaster-recovery.md.
     """
     check_operating_system()
     from ..deploy.node.recover import RecoverOptions, run_recovery  # here, because it imports the servers

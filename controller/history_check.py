@@ -26,7 +26,7 @@ logger = logging.getLogger(__name__)
 BEHIND: Final = (
     "The controllers lack metadata that this broker has seen: they were started from an old copy of their folders, or "
     "have lost data. They decide nothing now, and the brokers keep their records. Stop the controllers, and run "
-    "`klamm recover` (see docs/operations/lost-controllers.md)."
+    "`klamm recover` (see docs/operations/disaster-recovery.md)."
 )
 
 

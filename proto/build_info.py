@@ -1,4 +1,4 @@
-"""Detects which build is running: the compiled one, or pure Python (docs/reference/builds.md).
+"""Detects which build is running: the compiled one, or pure Python (docs/install.md).
 
 A build compiles either all of its listed modules or none, so one of them tells. It is looked up but not imported:
 an import would load the whole compiled library, which `klamm --version` and `klamm --help` do not need.

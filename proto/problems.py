@@ -41,7 +41,7 @@ _FAULTS: Final = {
     ProblemKind.ELECTION_WAITS: Urgency(CRITICAL, "internals/durability.md#the-best-log-leads", is_of_cluster=True),
     ProblemKind.LEADER_UNREACHABLE: Urgency(WARNING, "reference/problems.md#a-link-is-broken"),
     ProblemKind.CLOCK_OFF: Urgency(WARNING, "internals/durability.md#wrong-clocks", is_of_cluster=True),
-    ProblemKind.CONTROLLERS_BEHIND: Urgency(CRITICAL, "operations/lost-controllers.md#recover-lost-controllers"),
+    ProblemKind.CONTROLLERS_BEHIND: Urgency(CRITICAL, "operations/disaster-recovery.md#recover-lost-controllers"),
     ProblemKind.FILE_DAMAGED: Urgency(WARNING, "internals/durability.md#wrong-or-stale-files"),
     ProblemKind.LOG_FAILED: Urgency(WARNING, "operations/disks.md#a-broken-disk"),
     ProblemKind.LOG_DIR_FAILED: Urgency(WARNING, "operations/disks.md#a-disk-that-fails-or-is-full"),
@@ -68,19 +68,19 @@ _FAULTS: Final = {
 _NOTICES: Final = {
     ProblemKind.SET_ASIDE: Urgency(WARNING, "internals/durability.md#records-that-were-set-aside"),
     ProblemKind.SETTINGS_LOST: Urgency(
-        WARNING, "operations/lost-controllers.md#recover-lost-controllers", is_of_cluster=True
+        WARNING, "operations/disaster-recovery.md#recover-lost-controllers", is_of_cluster=True
     ),
     ProblemKind.RETENTION_DIFFERS: Urgency(WARNING, "reference/problems.md#the-nodes-disagree-about-deleting"),
     ProblemKind.SECURITY_DIFFERS: Urgency(WARNING, "reference/problems.md#the-nodes-disagree-about-access"),
     ProblemKind.CERTIFICATE_EXPIRES: Urgency(WARNING, "reference/problems.md#a-certificate-expires"),
     ProblemKind.CERTIFICATE_NOT_RENEWED: Urgency(WARNING, "reference/problems.md#a-certificate-expires"),
-    ProblemKind.SINGLE_CONTROLLER: Urgency(INFO, "operations/controllers.md#add-or-remove-a-controller"),
+    ProblemKind.SINGLE_CONTROLLER: Urgency(INFO, "operations/upgrades.md#add-or-remove-a-controller"),
     ProblemKind.GROUP_STALLED: Urgency(WARNING, "reference/problems.md#a-group-or-a-queue-stands-still"),
     ProblemKind.LAG_GROWS: Urgency(WARNING, "reference/problems.md#a-group-or-a-queue-falls-behind"),
     ProblemKind.TRANSACTION_HANGS: Urgency(WARNING, "reference/problems.md#a-transaction-hangs"),
     ProblemKind.CLIENT_LIMIT_NEAR: Urgency(WARNING, "reference/problems.md#a-broker-is-near-a-limit"),
     ProblemKind.ACCESS_CLOSED: Urgency(
-        WARNING, "operations/lost-controllers.md#recover-lost-controllers", is_of_cluster=True
+        WARNING, "operations/disaster-recovery.md#recover-lost-controllers", is_of_cluster=True
     ),
     ProblemKind.RECORDS_IN_DOUBT: Urgency(WARNING, "internals/durability.md#the-best-log-leads", is_of_cluster=True),
     ProblemKind.DISK_FILLS_UP: Urgency(WARNING, "operations/disks.md#a-full-disk"),
@@ -89,11 +89,11 @@ _NOTICES: Final = {
     ProblemKind.ISR_UNSTABLE: Urgency(WARNING, "reference/problems.md#followers-fall-out-of-sync"),
     ProblemKind.RECORDS_KEPT: Urgency(INFO, "internals/durability.md#wrong-clocks"),
     ProblemKind.COMPACTION_WAITS: Urgency(INFO, "internals/durability.md#compaction-waits-for-every-replica"),
-    ProblemKind.DEAD_LETTERS_WAIT: Urgency(WARNING, "operations/queues.md#see-what-is-waiting"),
+    ProblemKind.DEAD_LETTERS_WAIT: Urgency(WARNING, "use/queues.md#see-what-is-waiting"),
     ProblemKind.DEAD_LETTER_TOPIC_UNFIT: Urgency(WARNING, "reference/problems.md#a-dead-letter-topic-is-unfit"),
-    ProblemKind.JOBS_EXPIRE: Urgency(WARNING, "operations/queues.md#jobs-that-retention-deletes"),
+    ProblemKind.JOBS_EXPIRE: Urgency(WARNING, "use/queues.md#jobs-that-retention-deletes"),
     ProblemKind.HISTORY_PINNED: Urgency(INFO, "internals/durability.md#what-the-status-says"),
-    ProblemKind.OPEN_TO_CLIENTS: Urgency(INFO, "security/client-logins.md#set-up-tls-and-passwords"),
+    ProblemKind.OPEN_TO_CLIENTS: Urgency(INFO, "security/index.md#set-up-tls-and-passwords"),
     ProblemKind.OPEN_TO_NODES: Urgency(INFO, "security/index.md#nodes-with-certificates"),
     ProblemKind.MANY_PRODUCERS: Urgency(WARNING, "security/memory.md#remembered-producers"),
     ProblemKind.SYNCS_OFF: Urgency(INFO, "reference/problems.md#syncs-are-turned-off"),
@@ -105,7 +105,7 @@ _EVENTS: Final = {
     ProblemKind.LOG_SHORTENED: Urgency(INFO, "internals/durability.md#a-log-that-has-lost-its-end"),
     ProblemKind.BEST_LOG_ELECTED: Urgency(INFO, "internals/durability.md#the-best-log-leads", is_of_cluster=True),
     ProblemKind.UNCLEAN_ELECTION: Urgency(CRITICAL, "internals/durability.md#the-best-log-leads", is_of_cluster=True),
-    ProblemKind.JOBS_DELETED: Urgency(CRITICAL, "operations/queues.md#jobs-that-retention-deletes"),
+    ProblemKind.JOBS_DELETED: Urgency(CRITICAL, "use/queues.md#jobs-that-retention-deletes"),
     ProblemKind.SET_ASIDE_DROPPED: Urgency(INFO, "internals/durability.md#records-that-were-set-aside"),
     ProblemKind.RECORDS_GIVEN_UP: Urgency(INFO, "internals/durability.md#damaged-records-are-repaired"),
 }

@@ -30,7 +30,7 @@ REQUESTS_FAIL: Final = "requestsFail"
 _WARNINGS: Final = {
     NEARLY_FULL: (
         "has used most of max.stored.bytes. Delete unused versions permanently, or raise that setting",
-        "docs/reference/registry-settings.md#size-limit",
+        "docs/operations/registry.md#size-limit",
     ),
     REQUESTS_FAIL: (
         "has failed to serve requests in the last minutes. Look at its log, and at the in-sync replicas of its topic",

@@ -173,7 +173,7 @@ class Kit(Assertions):
 
     @property
     def registry_url(self) -> str:
-        """The URL of the schema registry, which starts when it is first needed. See docs/testing/schemas.md.
+        """The URL of the schema registry, which starts when it is first needed. See docs/testing/queues.md.
 
         :raises DeployError: it is not installed, or did not start
         """
@@ -355,8 +355,8 @@ class Kit(Assertions):
         """Starts a program that is pointed at the cluster. It ends with the test.
 
         With `restart`, the program's group sessions end with each crash, but its transaction stays open for a while, as
-        docs/testing/time.md describes. Three crashes in a row with no fault between them end the test's waits with its
-        last output. Without `restart`, the first crash does so, unless the test takes the exit code with `wait`.
+        docs/testing/faults.md describes. Three crashes in a row with no fault between them end the test's waits with
+        its last output. Without `restart`, the first crash does so, unless the test takes the exit code with `wait`.
 
         :param command: a list of words, or a text that is split as a shell would split it. "python" is the Python of
             the test.
@@ -397,7 +397,7 @@ class Kit(Assertions):
         """Selects requests for a fault, which a method of the result adds: `klamm.on("Produce").lose_response()`.
 
         See docs/testing/faults.md. A fault hits only requests to brokers, unless `api` or `subject` selects those to
-        the schema registry, as docs/testing/schemas.md describes.
+        the schema registry, as docs/testing/queues.md describes.
 
         A fault after the work skips a write that the broker itself has refused for the moment, for example because the
         topic is still being created, unless it has `times=None`.
@@ -440,7 +440,7 @@ class Kit(Assertions):
 
     @property
     def bucket(self) -> Bucket[Fault]:
-        """The faults of the bucket: `with klamm.bucket.down():`. See docs/testing/object-storage.md.
+        """The faults of the bucket: `with klamm.bucket.down():`. See docs/testing/queues.md.
 
         :raises ClusterStateError: the cluster has none
         """

@@ -60,7 +60,7 @@ class NodeNetworkConfig:
         parse_int(minimum=1_000, maximum=600_000),
         "How long opening a connection may take, including its TLS handshake. The limits for pings, logins and waiting "
         "for replicas follow it. It must be more than four round trips "
-        "([slow networks](../operations/slow-networks.md)).",
+        "([slow networks](../operations/network-faults.md#tune-for-a-slow-network)).",
     )
 
 

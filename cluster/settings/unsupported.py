@@ -95,7 +95,7 @@ _IGNORED: Final = {
     "Klamm has no Kerberos, and refuses logins by GSSAPI": "sasl.kerberos.",
     "Klamm has none of Kafka's unstable features": "transaction.two.phase.commit.enable unstable.",
     "is for a broker that logs in at others; "
-    "[nodes need no more](../reference/security.md#inter-broker-security-from-kafka) than a secret": """
+    "[nodes need no more](../security/index.md#inter-broker-security-from-kafka) than a secret": """
         sasl.client.callback.handler.class sasl.login. sasl.oauthbearer.assertion. sasl.oauthbearer.client.credentials.
         sasl.oauthbearer.jwt.retriever.class sasl.oauthbearer.scope sasl.oauthbearer.token.endpoint.url
     """,
@@ -114,7 +114,9 @@ _NO_POLICY: Final = Refused(
 )
 _REFUSED: Final = {
     "alter.config.policy.class.name": _NO_POLICY,
-    "client.quota.callback.class": Refused(f"{_NO_CODE}; remove it, and set quotas (docs/security/quotas.md)"),
+    "client.quota.callback.class": Refused(
+        f"{_NO_CODE}; remove it, and set quotas (docs/security/access.md#limit-clients-with-quotas)"
+    ),
     "confluent.log.placement.constraints": Refused(
         "Klamm spreads replicas over all racks; remove it, and set broker.rack or name the replicas of each topic"
     ),

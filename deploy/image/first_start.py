@@ -82,7 +82,7 @@ class FirstStart:
                 logger.error(
                     "%s is empty. If this is the first start of a new cluster, start all of its nodes with "
                     "KLAMM_NEW_QUORUM=true, and only this time. If the data is lost, readmit the controller: "
-                    'see "The first start of several nodes" in docs/reference/image.md',
+                    'see "The first start of several nodes" in docs/operations/containers.md',
                     folder,
                 )
                 return
@@ -104,7 +104,7 @@ class FirstStart:
                     logger.error(
                         "This controller has lost its data. If the others have theirs, run `python -m "
                         'klamm.deploy.image readmit` in this pod, and then delete the pod: see "Lost volumes" in '
-                        "docs/operations/kubernetes-maintenance.md"
+                        "docs/operations/kubernetes.md"
                     )
                     return
                 format_new(folder, config.quorum_id, first_users=encode_users(self.users()))

@@ -111,7 +111,7 @@ def unknown_image_refusals(settings: Mapping[str, str], environment: Mapping[str
     return [
         f"{', '.join(names)}: these are for an image that Klamm does not know. Set KAFKA_LISTENERS and "
         "KAFKA_ADVERTISED_LISTENERS, for several nodes also KAFKA_CONTROLLER_QUORUM_VOTERS, and for TLS and SASL the "
-        "stores and users (docs/reference/image.md)"
+        "stores and users (docs/operations/containers.md)"
     ]
 
 

@@ -124,7 +124,7 @@ class RegistryBesideNode:
         if is_node_protected and _is_open_by_accident(settings):
             raise KafkaConfigurationError(
                 "the node has TLS or logins, but everybody could change the schemas of its registry. Give the node a "
-                "listener GRPC and the registry a login (docs/reference/image.md), or set "
+                "listener GRPC and the registry a login (docs/operations/containers.md), or set "
                 f"{PREFIX}AUTHENTICATION_METHOD=NONE"
             )
         self._lock = threading.Lock()

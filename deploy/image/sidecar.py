@@ -81,7 +81,7 @@ class QuorumRecord:
         return (
             "This cluster has run before, but the volumes of its controllers are empty. Bring the volumes back, or "
             'restore a backup with `python -m klamm.deploy.image restore`: see "All volumes are lost" in '
-            "docs/operations/kubernetes-maintenance.md. "
+            "docs/operations/kubernetes.md. "
             f"To start afresh with no data, run: {self._delete_command()}"
         )
 

@@ -1,4 +1,4 @@
-"""The work of `klamm recover` (see docs/operations/lost-controllers.md).
+"""The work of `klamm recover` (see docs/operations/disaster-recovery.md).
 
 It reads the data folders that the configuration files name, and the reports of other machines. The controllers among
 these files get the recovered metadata, and are the whole quorum afterwards. The brokers' folders are only read.

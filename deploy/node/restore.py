@@ -1,4 +1,4 @@
-"""The work of `klamm restore URL` (docs/operations/restore.md)."""
+"""The work of `klamm restore URL` (docs/operations/disaster-recovery.md)."""
 
 from __future__ import annotations
 

@@ -105,4 +105,4 @@ groups:
         annotations:
           summary: "The certificate {{ $labels.file }} of {{ $labels.instance }} ends in {{ $value | humanizeDuration }}"
           description: "Replace the file. The node takes the new one without a restart."
-          page: docs/security/credentials.md#renew-a-certificate
+          page: docs/security/passwords.md#renew-a-certificate

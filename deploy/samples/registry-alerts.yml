@@ -36,4 +36,4 @@ groups:
         annotations:
           summary: "The schema registry {{ $labels.instance }} has used 80% of max.stored.bytes"
           description: "At the limit, it refuses new schemas. Delete unused versions permanently, or raise the setting."
-          page: docs/reference/registry-settings.md#size-limit
+          page: docs/operations/registry.md#size-limit

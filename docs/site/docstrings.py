@@ -24,7 +24,9 @@ sys.path.append(str(Path(__file__).parent))  # Griffe loads this file by its pat
 
 from reference import EXAMPLE, blocking_twin, documented, error_classes, repeated_methods, with_page_links
 
-_CONTAINER_EXAMPLE: Final = "The guide to Testcontainers has [an example](../../operations/testcontainers.md)."
+_CONTAINER_EXAMPLE: Final = (
+    "The guide to Testcontainers has [an example](../../testing/existing-suites.md#use-testcontainers)."
+)
 """The example needs Docker, so it is tested with the other samples of that page."""
 _WRAPPERS: Final = {"_blocking": set(), "awaitable": {"async"}}
 

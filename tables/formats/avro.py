@@ -1,4 +1,4 @@
-"""Avro records as Arrow arrays, and back. docs/reference/columns.md lists the main types.
+"""Avro records as Arrow arrays, and back. docs/reference/tables.md lists the main types.
 
 Each place in a schema is a column, whose values are all converted at once. Only unions deal with nulls: they take them
 out before encoding, and put them in after decoding.

@@ -1,4 +1,4 @@
-"""Charts as plain SVG: bars and ranges for the comparison with Apache Kafka, and curves for docs/internals/costs.md."""
+"""Charts as plain SVG: bars and ranges for the comparison with Apache Kafka, and curves for the page on sizing."""
 
 from __future__ import annotations
 

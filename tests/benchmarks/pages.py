@@ -20,7 +20,7 @@ from benchmarks.table import BY_KEY, EVERYDAY, ORDINARY, SETS, TAIL
 from harness.repository import ROOT
 
 PERFORMANCE: Final = ROOT / "docs" / "internals" / "performance.md"
-SCALING: Final = ROOT / "docs" / "internals" / "costs.md"
+SCALING: Final = ROOT / "docs" / "operations" / "scaling.md"
 NETWORK: Final = ROOT / "docs" / "operations" / "network-faults.md"
 PENDING: Final = ROOT / FOLDER / "results.json"
 """The results of earlier runs with `--publish`. They let the long comparison run in parts."""

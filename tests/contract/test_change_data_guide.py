@@ -41,7 +41,7 @@ from klamm.tables import scan
 pytestmark = [pytest.mark.job("java"), pytest.mark.timeout(900)]  # Maven may have to bring the jars
 
 DATABASE: Final = "shop"
-PAGES: Final = (ROOT / "docs" / "use" / "change-data.md", ROOT / "docs" / "use" / "change-data-risks.md")
+PAGE: Final = ROOT / "docs" / "use" / "change-data.md"
 IS_SAME: Final = """
     create function is_same(value anyelement, copied text, kind text) returns boolean language plpgsql as $$
     begin
@@ -139,7 +139,7 @@ class Guide:
 
 def quoted(text: str) -> str:
     """Returns a statement that the guide has within a sentence."""
-    assert any(f"`{text}`" in page.read_text(encoding="utf-8") for page in PAGES)
+    assert f"`{text}`" in PAGE.read_text(encoding="utf-8")
     return text
 
 

@@ -1,4 +1,4 @@
-"""The query of docs/use/change-data-risks.md finds migrations that stop a copy or its table. It needs no Debezium."""
+"""The query of docs/use/change-data.md finds migrations that stop a copy or its table. It needs no Debezium."""
 
 from __future__ import annotations
 

@@ -23,7 +23,7 @@ listeners=CONTROLLER://10.0.0.1:9292,GRPC://10.0.0.1:9192,NODES://10.0.0.1:9392
 
 
 def broker(more: str = "") -> BrokerConfig:
-    """With the listeners of the recipe in docs/security/client-logins.md."""
+    """With the listeners of the recipe in docs/security/index.md."""
     return BrokerConfig.from_properties(parse_properties(BROKER + sample("logins-listener") + more))
 
 

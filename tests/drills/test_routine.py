@@ -15,7 +15,7 @@ from klamm.client import Admin, Consumer
 
 
 def restart(drill: Drill, node: int, settings: Mapping[str, object]) -> None:
-    """Takes one step of a rolling restart, as docs/operations/restart.md says. The node is down for a minute."""
+    """Takes one step of a rolling restart, as docs/operations/upgrades.md says. The node is down for a minute."""
     drill.cluster.stop_node(node)
     drill.prometheus.scrape()
     drill.restart_with(node, settings)

@@ -149,7 +149,7 @@ TWO_DISKS: Final = 0.2
 SLOW_LINKS: Final = 0.06
 """The share of the runs without damage in which all links between nodes are slow."""
 SLOW_LINK_SETTINGS: Final[Mapping[int, Mapping[str, str]]] = {400: {}, 1_200: {"broker.session.timeout.ms": "10000"}}
-"""Round trips in ms, each with all that the controllers need for it (docs/operations/slow-networks.md)."""
+"""Round trips in ms, each with all that the controllers need for it (docs/operations/network-faults.md)."""
 BAD_LINKS: Final = (
     "narrow_node",
     "narrow_client",

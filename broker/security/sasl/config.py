@@ -35,7 +35,7 @@ def _parse_mechanisms(text: str) -> tuple[str, ...]:
 
 def _parse_handler(text: str) -> str:
     if text and not _OWN_HANDLER.fullmatch(text):
-        raise ValueError("Klamm runs no code that settings name; remove it, and see docs/security/login-methods.md")
+        raise ValueError("Klamm runs no code that settings name; remove it, and see docs/security/index.md")
     return text
 
 
@@ -85,7 +85,7 @@ class MechanismConfig:
         None,
         parse_jaas,
         "Kafka's login module for the mechanism. If that for PLAIN has "
-        "[users](../security/login-methods.md#users-in-jaas), only "
+        "[users](../security/index.md#users-in-jaas), only "
         "they can log in by PLAIN.",
         is_sensitive=True,
     )

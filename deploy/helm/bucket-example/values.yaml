@@ -1,4 +1,4 @@
-# Values for a cluster whose bucket is in the S3 server of s3.yaml. docs/reference/bucket.md has the commands.
+# Values for a cluster whose bucket is in the S3 server of s3.yaml. docs/operations/object-storage.md has the commands.
 # For a bucket of Amazon S3, set remote.log.storage.region in place of the endpoint and the trust store.
 extraSecretName: bucket
 settings:

@@ -1,7 +1,7 @@
 # How many nodes. Each is a broker. An upgrade can add more.
 nodes: 3
 # To lower `nodes`, first run `klamm broker drain`, and then confirm the new number here.
-# docs/operations/kubernetes-maintenance.md has the steps.
+# docs/operations/kubernetes.md has the steps.
 shrinkTo: 0
 # How many of the first nodes are also controllers: 1, 3 or 5. The number cannot change later. By default 3, or 1 if the
 # cluster begins with fewer nodes. If you apply the output of `helm template`, set it before you add nodes to a single one.
@@ -41,7 +41,7 @@ settings: {}
 
 # For a bucket with tiered topics and backups, see ../bucket-example/values.yaml.
 
-# An upgrade alone cannot change these. docs/operations/kubernetes-maintenance.md says how to enlarge the volumes.
+# An upgrade alone cannot change these. docs/operations/kubernetes.md says how to enlarge the volumes.
 storage:
   size: 20Gi
   className: "" # the default one
@@ -64,7 +64,7 @@ minReadySeconds: 30
 clusterDomain: cluster.local
 
 # The nodes know each other by certificates, which the pods make by themselves. To use those of your own authority, name
-# a secret with ca.pem, and a file for each pod, such as RELEASE-0.pem. docs/reference/chart.md has the commands.
+# a secret with ca.pem, and a file for each pod, such as RELEASE-0.pem. docs/operations/kubernetes.md has the commands.
 certificates:
   secretName: ""
 
@@ -73,7 +73,7 @@ extraSecretName: ""
 
 # The login of `helm test`, if `settings` give the listener GRPC TLS or logins. With `security`, the default is admin.
 # The secret is mounted in /etc/kafka/secrets, and its client.properties is a file for KLAMM_CLIENT_CONFIG
-# (docs/security/client-logins.md). The user must be allowed to create, write, read and delete topics whose names begin
+# (docs/security/index.md). The user must be allowed to create, write, read and delete topics whose names begin
 # with helm-test-.
 testSecretName: ""
 

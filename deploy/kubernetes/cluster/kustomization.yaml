@@ -1,4 +1,4 @@
-# Three nodes of Klamm, each a broker and a controller. docs/reference/chart.md says how to run them.
+# Three nodes of Klamm, each a broker and a controller. docs/operations/kubernetes.md says how to run them.
 #
 # kustomize can set the namespace, the image and everything else from outside. The nodes find each other by the names of
 # their pods, so leave those as they are.

@@ -1,4 +1,4 @@
-"""The rows for "Unusual sizes" in docs/internals/costs.md: work that must grow linearly and not stop other clients.
+"""The rows for "Unusual sizes" in docs/operations/scaling.md: work that must grow linearly and not stop other clients.
 
 Long logs are made by repeating the batches in the file of a killed node, because producing them would take minutes.
 """

@@ -1,4 +1,4 @@
-"""Rows for share groups. docs/operations/queues.md quotes them."""
+"""Rows for share groups. docs/use/queues.md quotes them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Rows for the schema registry. docs/reference/registry-settings.md quotes them."""
+"""Rows for the schema registry. docs/operations/registry.md quotes them."""
 
 from __future__ import annotations
 

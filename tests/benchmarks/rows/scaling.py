@@ -1,4 +1,4 @@
-"""Rows for docs/internals/costs.md: what a second worker gains, and how costs grow with size."""
+"""Rows for docs/operations/scaling.md: what a second worker gains, and how costs grow with size."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Typed events. docs/reference/event-types.md refers to this row."""
+"""Typed events. docs/use/typed-events.md refers to this row."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The compiled install of docs/reference/builds.md, in a new environment. `.ci/run compiled` runs it.
+"""The compiled install of docs/install.md, in a new environment. `.ci/run compiled` runs it.
 
 With `COMPILED_COPY=folder` the compiled package is copied there, so that its tests need not compile it again.
 """

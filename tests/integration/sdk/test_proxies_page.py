@@ -1,4 +1,4 @@
-"""The configurations of docs/operations/proxies.md work with the real proxies."""
+"""The configurations of docs/operations/network-faults.md work with the real proxies."""
 
 from __future__ import annotations
 

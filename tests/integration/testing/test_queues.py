@@ -1,6 +1,6 @@
 """Queues as tests and operators see them: the kit, `klamm queues`, the console, metrics and backups.
 
-Their pages are docs/testing/queues.md and docs/operations/queues.md.
+Their pages are docs/testing/queues.md and docs/use/queues.md.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The SDK under the faults of docs/reference/clients-under-faults.md. A to I are the letters in known-problems.md.
+"""The SDK under the faults of docs/reference/known-problems.md. A to I are the letters in known-problems.md.
 
 Each test is one program, and runs with one fault at a time. By default only the faults in `QUICK` are tried, with the
 blocking clients. ALL_FAULTS=1 tries all, also with the async clients. That takes some minutes, because many

@@ -1,4 +1,4 @@
-"""The files of docs/testing/index.md and applications.md are one project, whose tests pass without a warning."""
+"""The files of docs/testing/index.md are one project, whose tests pass without a warning."""
 
 from __future__ import annotations
 

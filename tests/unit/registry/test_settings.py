@@ -50,7 +50,7 @@ def test_mistakes_are_named(properties: dict[str, str], message: str) -> None:
 
 
 def test_the_page_lists_every_key_with_its_default() -> None:
-    page = (ROOT / "docs/reference/registry-settings.md").read_text()
+    page = (ROOT / "docs/operations/registry.md").read_text()
     section = page.partition("## Settings")[2].partition("\n## ")[0]
     listed = dict(re.findall(r"^\| `(\S+)` \| (.*?) \|", section, re.MULTILINE))
     keys = keys_of(RegistrySettings)

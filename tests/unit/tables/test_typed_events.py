@@ -1,6 +1,6 @@
 """Whatever a typed producer can write, a typed consumer, `scan` and the sink read as the same values.
 
-The registry, the topic and the table are in this process. docs/reference/columns.md says which values may be text.
+The registry, the topic and the table are in this process. docs/reference/tables.md says which values may be text.
 """
 
 from __future__ import annotations

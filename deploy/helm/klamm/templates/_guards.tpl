@@ -1,5 +1,5 @@
 {{- /* These compare the values with the cluster that exists. Under `helm template` and Argo CD, `lookup` finds nothing,
-so docs/reference/chart.md states each rule as well. */}}
+so docs/operations/kubernetes.md states each rule as well. */}}
 
 {{- /* Not empty if the cluster has ever run. Until then, the numbers of nodes and controllers can be corrected. */}}
 {{- define "klamm.hasFormed" -}}
@@ -34,7 +34,7 @@ so docs/reference/chart.md states each rule as well. */}}
 {{- $before := lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-settings" $name) | dig "data" dict | len -}}
 {{- if lt $nodes $before -}}
 {{- $last := sub $before 1 -}}
-{{- fail (printf "nodes is %d, but this cluster has %d, and the removed brokers may hold partitions. Set nodes=%d, or remove one at a time: run `klamm broker drain %d`, and upgrade with --set nodes=%d,shrinkTo=%d. See \"Remove nodes\" in docs/operations/kubernetes-maintenance.md" $nodes $before $before $last $last $last) -}}
+{{- fail (printf "nodes is %d, but this cluster has %d, and the removed brokers may hold partitions. Set nodes=%d, or remove one at a time: run `klamm broker drain %d`, and upgrade with --set nodes=%d,shrinkTo=%d. See \"Remove nodes\" in docs/operations/kubernetes.md" $nodes $before $before $last $last $last) -}}
 {{- end -}}
 {{- $claim := printf "data-%s-%d" $name $nodes -}}
 {{- if and (not $before) (lookup "v1" "PersistentVolumeClaim" .Release.Namespace $claim) -}}
@@ -58,7 +58,7 @@ so docs/reference/chart.md states each rule as well. */}}
 {{- else if $hasOtherClass -}}
 {{- fail (printf "storage.className was %q, and existing volumes cannot change their class. To use another one for new volumes, run `%s`, and upgrade again" $class $orphan) -}}
 {{- else if $hasOtherSize -}}
-{{- fail (printf "storage.size was %s, and an upgrade alone cannot change it. Enlarge the volume claims data-%s-*, run `%s`, and upgrade again. See \"Enlarge the volumes\" in docs/operations/kubernetes-maintenance.md" $size $name $orphan) -}}
+{{- fail (printf "storage.size was %s, and an upgrade alone cannot change it. Enlarge the volume claims data-%s-*, run `%s`, and upgrade again. See \"Enlarge the volumes\" in docs/operations/kubernetes.md" $size $name $orphan) -}}
 {{- end -}}
 {{- end -}}
 {{- end }}

@@ -8,7 +8,6 @@ from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any
 from unittest.mock import AsyncMock
-from unittest.mock import AsyncMock
 
 import pytest
 from harness.fake_clock import FakeClock

@@ -44,7 +44,7 @@ def test_no_subject_makes_a_pattern_slow() -> None:
     assert user_name(parse_principal_rules("RULE:(a+)+b/x/"), "a" * 10_000) is None
 
 
-@pytest.mark.parametrize("page", ["security/login-methods.md", "reference/configuration.md"])
+@pytest.mark.parametrize("page", ["security/index.md", "reference/configuration.md"])
 def test_the_rule_in_the_documentation_gives_no_two_subjects_one_name(page: str) -> None:
     text = (ROOT / "docs" / page).read_text(encoding="utf-8")
     examples = re.findall(r"RULE:\^[^`\s]+", text)

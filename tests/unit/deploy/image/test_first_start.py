@@ -33,7 +33,7 @@ def test_a_single_controller_that_lost_its_data_beside_a_broker_with_data_is_not
 ) -> None:
     (tmp_path / "meta.properties").touch()
     assert not is_formatted(tmp_path / "metadata", ONE, FirstStart(), tmp_path)
-    assert "docs/reference/image.md" in caplog.text
+    assert "docs/operations/containers.md" in caplog.text
 
 
 def test_one_of_several_controllers_is_new_only_if_configured(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
