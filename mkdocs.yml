@@ -130,8 +130,7 @@ nav:
           - operations/disaster-recovery.md
           - operations/backups.md
           - operations/standby.md
-      - Move from Kafka:
-          - operations/migration.md
+      - Move from Kafka: operations/migration.md
   - Reference:
       - Commands and API:  # docs/site/hooks.py adds the generated pages below each of these
           - reference/commands.md

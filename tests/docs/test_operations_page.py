@@ -16,11 +16,8 @@ from klamm.proto.problems_pb2 import ProblemKind
 
 PAGES = {
     name: (ROOT / "docs" / "operations" / f"{name}.md").read_text(encoding="utf-8")
-    for name in ("index", "troubleshooting", "lost-controllers", "slow-networks", "disks", "monitoring", "scaling")
-} | {
-    name: (ROOT / "docs" / "reference" / f"{name}.md").read_text(encoding="utf-8")
-    for name in ("problems", "large-clusters")
-}
+    for name in ("index", "troubleshooting", "disaster-recovery", "network-faults", "disks", "monitoring", "scaling")
+} | {"problems": (ROOT / "docs" / "reference" / "problems.md").read_text(encoding="utf-8")}
 SOURCES = "\n".join(
     path.read_text(encoding="utf-8") for folder in PACKAGES for path in sorted((ROOT / folder).rglob("*.py"))
 )
