@@ -26,13 +26,13 @@ _HEALTHY_AGAIN: Final = Step("klamm status --wait", "The cluster is healthy")
 START: Final = (
     Step("make cluster-up", _RUNNING),
     Step("source .venv/bin/activate"),
-    Step("python hello.py", " 9 b'greeter' b'hello 9'"),
-    Step("klamm broker kill 1"),
-    Step("python hello.py", "(?s) 0 b'greeter' b'hello 0'.* 19 b'greeter' b'hello 9'"),
-    Step("klamm up", "Started broker-1"),
     Step("klamm topics create letters --partitions 3", "Created topic letters with 3 partitions"),
     Step('echo "hello" | klamm produce letters'),
+    Step("python hello.py", " 9 b'greeter' b'hello 9'"),
+    Step("klamm broker kill 1"),
     Step("klamm consume letters --from-beginning --max-messages 1", "hello"),
+    Step("python hello.py", "(?s) 0 b'greeter' b'hello 0'.* 19 b'greeter' b'hello 9'"),
+    Step("klamm up", "Started broker-1"),
 )
 END: Final = (
     Step("make cluster-down", "The cluster has stopped"),
