@@ -10,15 +10,18 @@ from __future__ import annotations
 
 import dataclasses
 import struct
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import cache
+from itertools import chain, repeat, starmap
 from operator import attrgetter
 from typing import Any, Final, get_args, get_origin
 
 from ...proto.kafka_types import encoded_count, tagged, uvarint
-from .decoder import NUMBER_FORMATS, field_runs, struct_of, without_none
+from .decoder import LONG_ARRAY, NUMBER_FORMATS, field_runs, struct_of, without_none
 
 Encode = Callable[[Any], bytes]
+EncodeColumn = Callable[[Any], Iterable[bytes]]
+"""Takes the structures of an array, and encodes the same fields of each one."""
 
 _FORMATS: Final = {**NUMBER_FORMATS, "error_code": "h"}
 _NO_TAGGED_FIELDS: Final = b"\0"  # their count
@@ -38,7 +41,7 @@ def entity_encoder(kind: Any) -> Encode:
     """Returns the function that encodes a message of kio's class `kind`, or a part of a message."""
     flexible: bool = kind.__flexible__
     steps = [_run_encoder(run, flexible) for run in field_runs(kind, _FORMATS)]
-    tagged_fields = {field.metadata["tag"]: field for field in dataclasses.fields(kind) if "tag" in field.metadata}
+    tagged_fields = _tagged_fields(kind)
     if tagged_fields:
         steps.append(_tags_encoder(tagged_fields))
     ending = _NO_TAGGED_FIELDS if flexible and not tagged_fields else b""
@@ -60,6 +63,39 @@ def _run_encoder(run: list[dataclasses.Field[Any]], flexible: bool) -> Encode:
         return lambda entity: pack(*select(entity))
     encode = _field_encoder(run[0], flexible)
     return lambda entity: encode(select(entity))
+
+
+@cache
+def _table_encoder(kind: Any) -> Encode:
+    """Returns a function that encodes the structures of an array by columns, so that the loops run in C."""
+    flexible: bool = kind.__flexible__
+    columns = [_column_encoder(run, flexible) for run in field_runs(kind, _FORMATS)]
+    tagged_fields = _tagged_fields(kind)
+    if tagged_fields:
+        encode_tags = _tags_encoder(tagged_fields)
+        columns.append(lambda entities: map(encode_tags, entities))
+    elif flexible:
+        columns.append(lambda entities: repeat(_NO_TAGGED_FIELDS, len(entities)))
+
+    def encode_table(entities: Any) -> bytes:
+        rows = zip(*[column(entities) for column in columns], strict=True)
+        return b"".join(chain.from_iterable(rows))
+
+    return encode_table
+
+
+def _column_encoder(run: list[dataclasses.Field[Any]], flexible: bool) -> EncodeColumn:
+    """Like `_run_encoder`, for all structures of an array."""
+    select: Any = attrgetter(*[field.name for field in run])
+    if len(run) > 1:
+        pack = struct_of(run, _FORMATS).pack
+        return lambda entities: starmap(pack, map(select, entities))
+    encode = _field_encoder(run[0], flexible)
+    return lambda entities: map(encode, map(select, entities))
+
+
+def _tagged_fields(kind: Any) -> dict[int, dataclasses.Field[Any]]:
+    return {field.metadata["tag"]: field for field in dataclasses.fields(kind) if "tag" in field.metadata}
 
 
 def _tags_encoder(fields: dict[int, dataclasses.Field[Any]]) -> Encode:
@@ -86,7 +122,8 @@ def _field_encoder(field: dataclasses.Field[Any], flexible: bool) -> Encode:
     kafka_type: str | None = field.metadata.get("kafka_type")
     if get_origin(kind) is tuple:
         element_kind, _ = without_none(get_args(kind)[0])
-        return _array_encoder(_value_encoder(element_kind, kafka_type, flexible, nullable=False), flexible)
+        encode = _value_encoder(element_kind, kafka_type, flexible, nullable=False)
+        return _array_encoder(encode, _table_encoder(element_kind) if kafka_type is None else None, flexible)
     return _value_encoder(kind, kafka_type, flexible, nullable)
 
 
@@ -104,10 +141,13 @@ def _sized_encoder(is_text: bool, flexible: bool, nullable: bool) -> Encode:
     """Returns a function that encodes a string or a byte string, with its length."""
     classic_length = _INT16 if is_text else _INT32
     null = uvarint(0) if flexible else classic_length.pack(-1)
+    empty = uvarint(1) if flexible else classic_length.pack(0)
 
     def encode_sized(value: Any) -> bytes:
         if value is None and nullable:
             return null
+        if is_text and value == "":
+            return empty
         data: bytes = value.encode() if is_text else bytes(value)
         length = uvarint(len(data) + 1) if flexible else classic_length.pack(len(data))
         return length + data
@@ -115,11 +155,14 @@ def _sized_encoder(is_text: bool, flexible: bool, nullable: bool) -> Encode:
     return encode_sized
 
 
-def _array_encoder(encode: Encode, flexible: bool) -> Encode:
+def _array_encoder(encode: Encode, encode_table: Encode | None, flexible: bool) -> Encode:
     def encode_array(elements: Any) -> bytes:
         if elements is None:
             return encoded_count(-1, flexible)
-        return encoded_count(len(elements), flexible) + b"".join([encode(element) for element in elements])
+        count = len(elements)
+        if count >= LONG_ARRAY and encode_table is not None:
+            return encoded_count(count, flexible) + encode_table(elements)
+        return encoded_count(count, flexible) + b"".join([encode(element) for element in elements])
 
     return encode_array
 

@@ -7,6 +7,7 @@ import typing
 from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime, timedelta
 from enum import Enum
+from functools import cache
 from random import Random
 from typing import Any, NamedTuple
 from uuid import UUID
@@ -23,18 +24,48 @@ def message_of(
     :param texts: what text fields may hold
     :param numbers: what whole numbers may be besides their limits
     """
-    return _message(kind, random, _Choices(times_ms, texts, numbers))
+    return _message(kind, random, _Choices(times_ms, texts, numbers, (0, 1, 2)))
+
+
+def parts_of(kind: Any) -> Iterator[Any]:
+    """The class of a message, and those of the structures in it."""
+    if dataclasses.is_dataclass(kind):
+        yield kind
+        hints = [field.type for field in dataclasses.fields(kind)]
+    else:
+        hints = typing.get_args(kind)
+    for hint in hints:
+        yield from parts_of(hint)
+
+
+def with_arrays_of(length: int, kind: Any, random: Random) -> Any:
+    """A random structure whose own arrays have this length. Arrays further inside are short."""
+    choices = _Choices(2**31, _TEXTS, (), (0, 1))
+    values = {}
+    for name, hint in _hints(kind).items():
+        array = next((part for part in (hint, *typing.get_args(hint)) if typing.get_origin(part) is tuple), None)
+        if array is None:
+            values[name] = _value(hint, random, choices)
+        else:
+            values[name] = tuple(_value(typing.get_args(array)[0], random, choices) for _ in range(length))
+    return kind(**values)
 
 
 class _Choices(NamedTuple):
     times_ms: int
     texts: Sequence[str]
     numbers: Sequence[int]
+    lengths: Sequence[int]
+
+
+@cache
+def _hints(kind: Any) -> dict[str, Any]:
+    hints = typing.get_type_hints(kind)
+    return {field.name: hints[field.name] for field in dataclasses.fields(kind)}
 
 
 def _message(kind: Any, random: Random, choices: _Choices) -> Any:
-    hints = typing.get_type_hints(kind)
-    return kind(**{field.name: _value(hints[field.name], random, choices) for field in dataclasses.fields(kind)})
+    return kind(**{name: _value(hint, random, choices) for name, hint in _hints(kind).items()})
 
 
 def _value(hint: Any, random: Random, choices: _Choices) -> Any:
@@ -43,7 +74,7 @@ def _value(hint: Any, random: Random, choices: _Choices) -> Any:
         kind = next(part for part in arguments if part is not type(None))
         return None if random.random() < 0.3 else _value(kind, random, choices)
     if typing.get_origin(hint) is tuple:
-        return tuple(_value(arguments[0], random, choices) for _ in range(random.choice((0, 1, 2))))
+        return tuple(_value(arguments[0], random, choices) for _ in range(random.choice(choices.lengths)))
     if dataclasses.is_dataclass(hint):
         return _message(hint, random, choices)
     if hint is bool:

@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 import struct
+import tracemalloc
+from collections.abc import Sequence
 from datetime import timedelta
 from random import Random
+from typing import Any
 
 import pytest
 from harness.kafka_client import encode
 from harness.kafka_handlers import versions_of
-from harness.kafka_messages import message_of
+from harness.kafka_messages import message_of, parts_of, with_arrays_of
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from klamm.broker.kafka import messages
-from klamm.broker.kafka.decoder import decode
+from klamm.broker.kafka.decoder import LONG_ARRAY, decode
 from klamm.broker.kafka.handlers.shared.fetch_request import read_request
 from klamm.broker.kafka.table import APIS
 from klamm.proto.kafka_types import ELEMENTS_MAX, WireError, WireReader, uvarint
@@ -31,6 +34,11 @@ def test_every_request_survives_the_wire(name: str) -> None:
             request = message_of(kind, random)
             data = encode(request)
             assert decode(kind, bytearray(b"ab" + data + b"garbage"), 2) == (request, len(data))
+        for part in parts_of(kind):
+            for length in (LONG_ARRAY - 1, LONG_ARRAY, 3 * LONG_ARRAY):
+                structure = with_arrays_of(length, part, random)
+                data = encode(structure)
+                assert decode(part, bytearray(b"ab" + data + b"garbage"), 2) == (structure, len(data))
 
 
 @pytest.mark.job("slow")
@@ -102,6 +110,45 @@ def test_tagged_fields_are_skipped_or_read() -> None:
         decode(kind, b"\x02a\x02b\x01\x09\x7fabc")
     with pytest.raises(WireError):  # the cluster id claims to be longer than its field
         decode(messages.request_class("fetch", 12), encode_fetch_with_cluster_id(b"\x05ab"))
+
+
+def offsets_topic(count: int, tags: Sequence[bytes]) -> bytes:
+    """A topic of ListOffsets 6 that claims `count` partitions, and has one for each of `tags`."""
+    partitions = [struct.pack(">iiq", number, 7, -1) + tag for number, tag in enumerate(tags)]
+    return b"\x02t" + uvarint(count + 1) + b"".join(partitions) + b"\0"
+
+
+def decode_offsets_topic(data: bytes) -> tuple[Any, int]:
+    return decode(messages.request_schema("list_offsets", 6).ListOffsetsTopic, data)
+
+
+@pytest.mark.parametrize("tag", [b"\0", b"\x80\0", b"\x01\x09\x00", b"\x01\x09\x0e" + bytes(14)])
+@pytest.mark.parametrize("place", [0, 3, LONG_ARRAY - 1])
+def test_an_element_of_a_long_array_may_have_tagged_fields(place: int, tag: bytes) -> None:
+    data = offsets_topic(LONG_ARRAY, [tag if number == place else b"\0" for number in range(LONG_ARRAY)])
+    topic, size = decode_offsets_topic(data)
+    rows = [(row.partition_index, row.current_leader_epoch, row.timestamp) for row in topic.partitions]
+    assert rows == [(number, 7, -1) for number in range(LONG_ARRAY)]
+    assert size == len(data)
+    for end in range(len(data)):
+        with pytest.raises(WireError):
+            decode_offsets_topic(data[:end])
+
+
+@pytest.mark.parametrize(
+    ("claimed", "sent"), [(2**31, 10), (ELEMENTS_MAX, ELEMENTS_MAX // 10), (ELEMENTS_MAX + 1, ELEMENTS_MAX + 1)]
+)
+def test_a_long_array_is_refused_before_memory_is_taken_for_it(claimed: int, sent: int) -> None:
+    decode_offsets_topic(offsets_topic(0, []))  # builds the decoder
+    data = offsets_topic(claimed, [b"\0"] * sent)
+    tracemalloc.start()
+    try:
+        with pytest.raises(WireError):
+            decode_offsets_topic(data)
+        _, peak_bytes = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert peak_bytes < 100_000
 
 
 def encode_fetch() -> bytes:
