@@ -44,7 +44,12 @@ def is_outdated(topic: str, value: OffsetValue, topic_id_of: TopicIdOf) -> bool:
 
 
 def _is_deleted(topic: str, topic_id: TopicId | None, topic_id_of: TopicIdOf) -> bool:
-    return topic_id is None or topic_id != topic_id_of(topic)
+    return not is_of_topic(topic_id, topic_id_of(topic))
+
+
+def is_of_topic(committed_id: TopicId | None, current_id: TopicId | None) -> bool:
+    """Returns True if an offset was committed for the topic that has the name now."""
+    return committed_id is not None and (committed_id is current_id or committed_id == current_id)
 
 
 def no_added_age(since_ms: int) -> int:

@@ -128,9 +128,10 @@ def _list_offset(
         pending = max(partition.start_offset, partition.log.uploaded_below)
         is_empty = partition.start_offset == partition.high_watermark
         return _outcome(partition, None, pending) if partition.config.tiered and not is_empty else _NOTHING
-    end_offset = partition.log.log_end_offset
     if committed_only:
         end_offset = partition.last_stable_offset if read_committed else partition.high_watermark
+    else:
+        end_offset = partition.log.log_end_offset
     leader = partition.leader
     unsure = committed_only and leader is not None and partition.high_watermark < leader.state.leader_epoch_start_offset
     if timestamp == LATEST_TIMESTAMP:

@@ -7,7 +7,6 @@ from __future__ import annotations
 import asyncio
 import uuid
 from collections.abc import Iterable
-from dataclasses import replace
 from datetime import timedelta
 from types import SimpleNamespace
 from typing import Any
@@ -302,7 +301,7 @@ def test_offset_fetch_of_named_partitions(version: int) -> None:
 def test_offset_fetch_of_all(version: int) -> None:
     made, groups = handlers()
     ids = {name: topic.topic_id for name, topic in made.image.topics.items()}
-    offsets = tuple(replace(each, topic_id=ids[each.topic]) for each in FETCHED.offsets)
+    offsets = tuple(offset._replace(topic_id=ids[offset.topic]) for offset in FETCHED.offsets)
     groups.responses["fetch"] = OffsetFetchResult(NONE, offsets)
     response = made.ask("offset_fetch", version, **fetch_values(made, version, None))
     assert groups.asked[0].partitions is None
@@ -353,7 +352,7 @@ def test_offset_fetch_of_a_topic_id_that_is_not_there() -> None:
 
 
 def test_offset_fetch_of_a_topic_id_whose_name_the_coordinator_knows_as_another_topics() -> None:
-    committed = tuple(replace(each, topic_id=NO_ID) for each in FETCHED.offsets[:1])
+    committed = tuple(offset._replace(topic_id=NO_ID) for offset in FETCHED.offsets[:1])
     made, _ = handlers(fetch=OffsetFetchResult(NONE, committed))
     for version, offset in ((9, 7), (10, -1)):
         response = made.ask("offset_fetch", version, **fetch_values(made, version, {"a": (0,)}))
