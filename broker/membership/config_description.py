@@ -9,11 +9,11 @@ settings that delete data, the value of another broker comes before this broker'
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Hashable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import cached_property
-from typing import Any, Final
+from typing import Any, Final, Generic, TypeVar
 
 from ...cluster.config_key import ConfigKey
 from ...cluster.dynamic_keys import is_dynamic, scope_error, split_key
@@ -27,7 +27,7 @@ from ...cluster.group_settings import (
     GroupSettings,
     has_author,
 )
-from ...cluster.image import MetadataImage
+from ...cluster.image import MetadataImage, TopicImage
 from ...cluster.memory_scale import MEMORY_SCALE
 from ...cluster.records import (
     CONFIG_RESOURCE_BROKER,
@@ -57,6 +57,10 @@ from ...proto.errors import ErrorCode
 from ...proto.identifiers import BrokerId
 from .derived_settings import controller_configs, derived_configs, protocol_map
 from .described_config import ConfigSource, ConfigSynonym, DescribedConfig, DescribedResource, described_by
+
+Entry = TypeVar("Entry")
+Description = tuple[ErrorCode, str, tuple[Entry, ...]]
+"""An error, its message, and the settings of a resource."""
 
 RESOURCE_TYPES: Final = (
     CONFIG_RESOURCE_GROUP,
@@ -104,8 +108,7 @@ class ConfigDescriber:
                 if problem is not None:
                     return DescribedResource(ErrorCode.INVALID_TOPIC_EXCEPTION, problem)
                 return DescribedResource(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"no topic {name!r}")
-            replication_factor = topic.partitions[0].replication_factor if topic.partitions else 1
-            configs = self.of_topic(image, image.topic_overrides(name), replication_factor)
+            configs = self.of_topic(image, image.topic_overrides(name), _replication_factor(topic))
         elif problem := self._name_error(resource_type, name):
             return DescribedResource(ErrorCode.INVALID_REQUEST, problem)
         elif resource_type == CONFIG_RESOURCE_BROKER:
@@ -364,6 +367,39 @@ class ConfigDescriber:
         broker = image.brokers.get(self.broker_id)
         endpoints = {} if broker is None else broker.endpoints
         return ",".join(f"{name}://{endpoint}" for name, endpoint in sorted(endpoints.items()))
+
+
+class ConfigDescriptions(Generic[Entry]):
+    """Describes the resources of one request, all from the same image. Topics with equal settings are described once.
+
+    `convert` gives a setting the form that the protocol sends.
+    """
+
+    def __init__(
+        self, describer: ConfigDescriber, image: MetadataImage, convert: Callable[[DescribedConfig], Entry]
+    ) -> None:
+        self._describer = describer
+        self._image = image
+        self._convert = convert
+        self._of_topics: dict[Hashable, Description[Entry]] = {}
+
+    def describe(self, resource_type: int, name: str, keys: frozenset[str]) -> Description[Entry]:
+        """Like `ConfigDescriber.describe`, with converted settings."""
+        topic = self._image.topics.get(name) if resource_type == CONFIG_RESOURCE_TOPIC else None
+        if topic is None:
+            return self._converted(resource_type, name, keys)
+        likeness = _replication_factor(topic), frozenset(self._image.topic_overrides(name).items()), keys
+        if likeness not in self._of_topics:
+            self._of_topics[likeness] = self._converted(resource_type, name, keys)
+        return self._of_topics[likeness]
+
+    def _converted(self, resource_type: int, name: str, keys: frozenset[str]) -> Description[Entry]:
+        described = self._describer.describe(self._image, resource_type, name, keys)
+        return described.error, described.message, tuple(map(self._convert, described.configs))
+
+
+def _replication_factor(topic: TopicImage) -> int:
+    return topic.partitions[0].replication_factor if topic.partitions else 1
 
 
 def _held_back(image: MetadataImage, name: str, own: str | None) -> list[ConfigSynonym]:

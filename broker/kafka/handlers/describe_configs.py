@@ -10,14 +10,14 @@ forty settings.
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Sequence
+from collections.abc import Sequence
 from typing import Final
 
-from ....cluster.image import MetadataImage
 from ....cluster.process.time_slice import TimeSlice
 from ....proto.errors import ErrorCode
 from ....proto.kafka_types import NO_TAGS, WireWriter
-from ....proto.metadata_pb2 import CONFIG_RESOURCE_BROKER, CONFIG_RESOURCE_TOPIC
+from ....proto.metadata_pb2 import CONFIG_RESOURCE_BROKER
+from ...membership.config_description import ConfigDescriptions
 from ...membership.described_config import ConfigSource, DescribedConfig
 from ..context import RequestContext
 from ..messages import encoded
@@ -33,9 +33,6 @@ RESPONSE_BYTES_MAX: Final = 128 * 1024 * 1024
 """Enough for fifty thousand topics. Once a response is larger, its remaining resources get an error."""
 _TYPES: Final = {"boolean": 1, "string": 2, "int": 3, "short": 4, "long": 5, "double": 6, "list": 7, "password": 9}
 """Kafka's numbers for the types of settings."""
-
-EncodedConfigs = list[tuple[str, bytes]]
-"""The name of each setting, and its encoded description."""
 
 
 async def handle(request: DescribeConfigsRequest, context: RequestContext) -> bytes:
@@ -68,37 +65,28 @@ async def handle(request: DescribeConfigsRequest, context: RequestContext) -> by
 
 
 class _Results:
-    """Makes the results of one request, all from the same image. Topics with the same settings are encoded once."""
+    """Makes the results of one request."""
 
     def __init__(self, request: DescribeConfigsRequest, context: RequestContext) -> None:
         self._request = request
         self._context = context
-        self._image = context.broker.image()
-        self._of_topics: dict[Hashable, EncodedConfigs] = {}
+        self._descriptions = ConfigDescriptions(context.broker.admin.configs, context.broker.image(), self._encoded)
 
     def describe(self, kind: int, name: str, keys: frozenset[str]) -> bytes:
         """Returns the result for one resource, with only the settings in `keys`, or with all if `keys` is empty."""
-        likeness = _likeness(self._image, name) if kind == CONFIG_RESOURCE_TOPIC else None
-        configs = self._of_topics.get(likeness)
-        if configs is None:
-            # Topics share a complete description. A group's authors are described only if they are asked for.
-            asked_keys = keys if likeness is None else None
-            described = self._context.broker.admin.configs.describe(self._image, kind, name, asked_keys)
-            if described.error:
-                return self.refused(kind, name, described.error, described.message)
-            configs = [
-                (config.name, encoded(_config(self._request, config), self._context.api_version))
-                for config in map(in_kafkas_terms, described.configs)
-                # For the cluster-wide broker settings, Kafka returns those that were set, without defaults.
-                if kind != CONFIG_RESOURCE_BROKER or name or config.source is ConfigSource.CLUSTER
-            ]
-            if likeness is not None:
-                self._of_topics[likeness] = configs
-        return self._result(kind, name, [config for key, config in configs if not keys or key in keys])
+        error, message, entries = self._descriptions.describe(kind, name, keys)
+        # For the cluster-wide broker settings, Kafka returns those that were set, without defaults.
+        with_defaults = kind != CONFIG_RESOURCE_BROKER or name != ""
+        configs = [config for source, config in entries if with_defaults or source is ConfigSource.CLUSTER]
+        return self._result(kind, name, configs, error, message)
 
     def refused(self, kind: int, name: str, error: ErrorCode, message: str) -> bytes:
         """Returns the result for a resource that is answered with an error."""
         return self._result(kind, name, (), error, message)
+
+    def _encoded(self, config: DescribedConfig) -> tuple[ConfigSource, bytes]:
+        config = in_kafkas_terms(config)
+        return config.source, encoded(_config(self._request, config), self._context.api_version)
 
     def _result(
         self, kind: int, name: str, configs: Sequence[bytes], error: ErrorCode = ErrorCode.NONE, message: str = ""
@@ -112,15 +100,6 @@ class _Results:
         result.raw(b"".join(configs))
         result.tags(NO_TAGS)
         return result.getvalue()
-
-
-def _likeness(image: MetadataImage, name: str) -> Hashable | None:
-    """Returns a key that is equal for topics with equal settings. None if there is no topic of this name."""
-    topic = image.topics.get(name)
-    if topic is None:
-        return None
-    replication_factor = topic.partitions[0].replication_factor if topic.partitions else 1
-    return replication_factor, frozenset(image.topic_overrides(name).items())
 
 
 def _config(request: DescribeConfigsRequest, config: DescribedConfig) -> DescribeConfigsResourceResult:

@@ -10,6 +10,7 @@ from harness.metadata_cluster import cluster_of
 from kio.schema.errors import ErrorCode
 from klamm.broker.kafka.handlers import describe_configs
 from klamm.broker.kafka.handlers.describe_configs import _TYPES
+from klamm.broker.membership.config_description import ConfigDescriber
 from klamm.cluster.topic_config import CLUSTER_CONFIG_KEYS, THROTTLE_RATES, TOPIC_CONFIG_KEYS
 
 TOPIC, BROKER, LOGGER, METRICS, GROUP = 2, 4, 8, 16, 32
@@ -233,3 +234,21 @@ def test_what_is_asked_for_twice_is_answered_once_and_not_without_end(monkeypatc
     monkeypatch.setattr(describe_configs, "RESPONSE_BYTES_MAX", 2)
     results = handlers.ask("describe_configs", resources=wanted).results
     assert [result.error_code.name for result in results] == ["none", *["invalid_request"] * 3]
+
+
+def test_topics_with_equal_settings_are_described_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    handlers = handlers_with_topic()
+    for name, replication_factor in (("b", 3), ("c", 3), ("single", 1), ("d", 3)):
+        handlers.cluster.create_topic(name, 1, replication_factor)
+    wanted = [*(resource(TOPIC, name) for name in ("a", "b", "c", "single")), resource(TOPIC, "d", ["retention.ms"])]
+    alone = [handlers.ask("describe_configs", resources=[topic]).results[0] for topic in wanted]
+    described = []
+    describe = ConfigDescriber.describe
+
+    def noting(describer: ConfigDescriber, image: Any, kind: int, name: str, keys: Any) -> Any:
+        described.append(name)
+        return describe(describer, image, kind, name, keys)
+
+    monkeypatch.setattr(ConfigDescriber, "describe", noting)
+    assert list(handlers.ask("describe_configs", resources=wanted).results) == alone
+    assert described == ["a", "b", "single", "d"]
