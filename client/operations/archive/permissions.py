@@ -14,17 +14,16 @@ from .archive import Archive, Manifest
 from .restored import Restored
 
 
-async def checks_acls(admin: AsyncAdmin) -> bool:
-    """Returns True if the cluster has an authorizer."""
+async def has_acls(admin: AsyncAdmin) -> bool | None:
+    """Returns True if the cluster has ACLs or hides them from this user, and None if it has no authorizer."""
     try:
-        await admin.describe_acls()
+        return bool(await admin.describe_acls())
     except ClusterAuthorizationFailedError:
         return True
     except KafkaError as error:
         if error.error_code is not ErrorCode.SECURITY_DISABLED:
             raise
-        return False
-    return True
+        return None
 
 
 async def restore_permissions(admin: AsyncAdmin, archive: Archive, manifest: Manifest, restored: Restored) -> None:

@@ -8,12 +8,12 @@ from datetime import UTC, datetime
 from ...admin import AsyncAdmin
 from ..wording import count_of
 from .archive import ArchivedTopic, Manifest
-from .permissions import checks_acls
+from .permissions import has_acls
 
 
 async def lost_acls(admin: AsyncAdmin, manifest: Manifest) -> list[str]:
     """Returns the reason if the backup's records were protected by ACLs, and the cluster would show them to anybody."""
-    if not manifest.acls or await checks_acls(admin):
+    if not manifest.acls or await has_acls(admin) is not None:
         return []
     return [
         f"the backup has {count_of(len(manifest.acls), 'ACL')}, but this cluster checks none, so everybody could read "

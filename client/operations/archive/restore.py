@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from ....proto.delays import BINDING, INBOX_SUFFIX, LADDER_SUFFIX
-from ....proto.errors import ClusterAuthorizationFailedError, ErrorCode, KafkaConfigurationError, KafkaError
+from ....proto.errors import ClusterAuthorizationFailedError, KafkaConfigurationError
 from ....proto.identifiers import TopicPartition
 from ....proto.queues import KEEPS_JOBS
 from ....proto.restores import keeps_more
@@ -20,7 +20,7 @@ from ...structs import SCHEMAS_TOPIC, ConfigResource, ConfigResourceType, TopicI
 from .archive import Archive, ArchivedTopic, Manifest
 from .backup import READING
 from .former_queues import expiring_dead_letter_topics, unmarked_job_topics
-from .permissions import note_missing_permissions, restore_permissions, restore_quotas
+from .permissions import has_acls, note_missing_permissions, restore_permissions, restore_quotas
 from .refusals import early_clock, lost_acls, lost_replicas
 from .restore_target import examine_target
 from .restored import Restored
@@ -262,14 +262,7 @@ async def _may_have_topics(admin: AsyncAdmin, visible: Iterable[TopicInfo]) -> b
     """Returns True if the cluster has topics, or has ACLs that may hide them from this user."""
     if not all(topic.is_internal for topic in visible):
         return True
-    try:
-        return bool(await admin.describe_acls())
-    except ClusterAuthorizationFailedError:
-        return True
-    except KafkaError as error:
-        if error.error_code is not ErrorCode.SECURITY_DISABLED:
-            raise
-        return False
+    return bool(await has_acls(admin))
 
 
 async def _with_lifetime(
