@@ -34,7 +34,7 @@ SECTIONS: Final = {
     ),
     "Work with data": (
         LazyCommand("topics", "topics:commands", "Create, list, describe, alter, trim and delete topics."),
-        LazyCommand("produce", "produce:produce", "Write the lines of a file or of standard input to a topic."),
+        LazyCommand("produce", "produce.command:produce", "Write the lines of a file or of standard input to a topic."),
         LazyCommand("consume", "consume:consume", "Print the records of topics as they arrive."),
         LazyCommand("groups", "groups:commands", "Manage consumer groups and their committed offsets."),
         LazyCommand("queues", "queues:commands", "Manage queues (share groups) and their dead letters."),

@@ -10,9 +10,10 @@ from __future__ import annotations
 
 import base64
 import json
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Collection, Mapping
 from typing import Any, Final, NamedTuple
 
+from ...proto.exact_json import dump_json, parse_json
 from ...proto.spelling import did_you_mean
 from ..structs import ConsumerRecord
 
@@ -23,9 +24,6 @@ _FIELDS: Final = frozenset(
 )
 _EXAMPLE: Final = '{"key": "ann", "value": "paid"}'
 
-Encode = Callable[[str, Any], bytes]
-"""Gets "key" or "value", and the JSON value to encode with a schema."""
-
 
 class NewRecord(NamedTuple):
     """A record to write. A value of None is a tombstone. The producer chooses a missing timestamp or partition."""
@@ -35,6 +33,16 @@ class NewRecord(NamedTuple):
     headers: tuple[tuple[str, bytes | None], ...] = ()
     timestamp_ms: int | None = None
     partition: int | None = None
+
+
+class ParsedLine(NamedTuple):
+    """A record, and what a schema registry must still do for its parts, "key" and "value"."""
+
+    record: NewRecord
+    json_parts: Collection[str]
+    """The parts of the record that are JSON, and must be encoded."""
+    decoded: Mapping[str, Any]
+    """What the bytes of the other parts must decode to, if the line says it."""
 
 
 def json_line(record: ConsumerRecord, more: Mapping[str, str] | None = None) -> bytes:
@@ -56,34 +64,58 @@ def json_line(record: ConsumerRecord, more: Mapping[str, str] | None = None) -> 
     return text.encode(errors="backslashreplace") + b"\n"
 
 
-def parse_json_line(
-    line: bytes,
-    encode: Encode | None = None,
-    always: Collection[str] = (),
-    *,
-    on_ignored: Callable[[str], None] | None = None,
-) -> NewRecord:
+def parse_json_line(line: bytes, *, can_encode: bool = False, always: Collection[str] = ()) -> ParsedLine:
     """Reads what `json_line` returns. Only the value is required, so that a forgotten one makes no tombstone.
 
-    A string or Base64 is taken as the bytes. `encode` gets any other JSON, and for the parts in `always` also strings,
-    or the decoded form if the line has it.
+    A string or Base64 is taken as the bytes. Any other JSON must be encoded.
 
-    :param on_ignored: gets "key" or "value" if the line has its decoded form, but the bytes are taken instead
+    :param can_encode: there is a schema registry
+    :param always: the parts for which also a string is encoded, or the decoded form if the line has it
     :raises ValueError: says what is wrong with the line
     """
-    document = _document(line)
+    document = parse_object(line, _EXAMPLE, unique_names=True)
     if unknown := sorted(document.keys() - _FIELDS):
         hint = did_you_mean(unknown[0], _FIELDS) or f"; a line must look like {_EXAMPLE}"
         raise ValueError(f"a record has no field {unknown[0][:50]!r}{hint}")
     if not document.keys() & {"value", "value_base64", "value_decoded"}:
         raise ValueError('the field "value" is missing; for a tombstone, write "value": null')
-    return NewRecord(
-        key=_content(document, "key", encode, "key" in always, on_ignored),
-        value=_content(document, "value", encode, "value" in always, on_ignored),
+    contents: dict[str, bytes | None] = {}
+    json_parts = []
+    decoded = {}
+    for part in ("key", "value"):
+        if field := _field_to_encode(document, part, can_encode, part in always):
+            contents[part] = dump_json(document[field]).encode()
+            json_parts.append(part)
+            continue
+        binary = f"{part}_base64"
+        is_binary = binary in document
+        contents[part] = _from_base64(document[binary], binary) if is_binary else _from_text(document.get(part), part)
+        if f"{part}_decoded" in document:
+            decoded[part] = document[f"{part}_decoded"]
+    record = NewRecord(
+        key=contents["key"],
+        value=contents["value"],
         headers=_headers(document.get("headers")),
         timestamp_ms=_number(document, "timestamp", range(-1, 2**63)),  # -1 is Kafka's "no timestamp"
         partition=_number(document, "partition", range(2**31)),
     )
+    return ParsedLine(record, json_parts, decoded)
+
+
+def parse_object(line: bytes, example: str, *, unique_names: bool = False) -> dict[str, Any]:
+    """Reads a line that must be a JSON object, such as `example`.
+
+    :raises ValueError: says what is wrong with the line
+    """
+    try:
+        document = parse_json(line, unique_names=unique_names)
+    except UnicodeDecodeError:
+        raise ValueError("it is not UTF-8") from None
+    except json.JSONDecodeError as error:
+        raise ValueError(f"it is not JSON ({error.msg}: column {error.colno}); each record takes one line") from None
+    if not isinstance(document, dict):
+        raise ValueError(f"it must be an object such as {example}")
+    return document
 
 
 def _encoded(content: bytes | None) -> str | dict[str, str] | None:
@@ -95,45 +127,22 @@ def _encoded(content: bytes | None) -> str | dict[str, str] | None:
         return {"base64": base64.b64encode(content).decode()}
 
 
-def _document(line: bytes) -> dict[str, Any]:
-    try:
-        document = json.loads(line.decode("utf-8-sig"), object_pairs_hook=_without_repeats)
-    except UnicodeDecodeError:
-        raise ValueError("it is not UTF-8") from None
-    except json.JSONDecodeError as error:
-        raise ValueError(f"it is not JSON ({error.msg}: column {error.colno}); each record takes one line") from None
-    except RecursionError:
-        document = None
-    if not isinstance(document, dict):
-        raise ValueError(f"it must be an object such as {_EXAMPLE}")
-    return document
-
-
-def _without_repeats(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
-    fields = dict(pairs)
-    if len(fields) < len(pairs):
-        raise ValueError("it has a field twice")
-    return fields
-
-
-def _content(
-    document: dict[str, Any], name: str, encode: Encode | None, always: bool, on_ignored: Callable[[str], None] | None
-) -> bytes | None:
-    binary = f"{name}_base64"
-    decoded = f"{name}_decoded"
-    if binary in document and name in document:
-        raise ValueError(f'it has both "{name}" and "{binary}"')
-    if decoded in document and (always or not document.keys() & {name, binary}):
-        if encode is None:
+def _field_to_encode(document: dict[str, Any], part: str, can_encode: bool, always: bool) -> str | None:
+    """Returns the field whose JSON must be encoded for this part, or None if the line has the bytes."""
+    binary = f"{part}_base64"
+    decoded = f"{part}_decoded"
+    if binary in document and part in document:
+        raise ValueError(f'it has both "{part}" and "{binary}"')
+    if decoded in document:
+        if not always and (part in document or binary in document):
+            return None
+        if not can_encode:
             raise ValueError(f'it has only "{decoded}", which needs a schema registry')
-        return encode(name, document[decoded])
+        return decoded
     if always and binary in document:
         raise ValueError(f'it has "{binary}" without "{decoded}", so there is no JSON to encode')
-    if encode is not None and document.get(name) is not None and (always or not isinstance(document[name], str)):
-        return encode(name, document[name])
-    if decoded in document and on_ignored is not None:
-        on_ignored(name)
-    return _from_base64(document[binary], binary) if binary in document else _from_text(document.get(name), name)
+    is_json = document.get(part) is not None and (always or not isinstance(document[part], str))
+    return part if can_encode and is_json else None
 
 
 def _from_text(text: object, name: str) -> bytes | None:

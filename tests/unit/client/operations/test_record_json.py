@@ -18,7 +18,7 @@ def test_a_line_loses_nothing(
 ) -> None:
     line = json_line(ConsumerRecord("t", 3, 0, 9, timestamp, 0, key, value, headers, None, -1, -1, -1))
     assert len(line.splitlines()) == 1
-    assert parse_json_line(line) == (key, value, tuple(headers), timestamp, 3)
+    assert parse_json_line(line).record == (key, value, tuple(headers), timestamp, 3)
 
 
 @pytest.mark.parametrize(
@@ -27,7 +27,7 @@ def test_a_line_loses_nothing(
         (b"", "not JSON"),
         (b"\xff", "not UTF-8"),
         (b"[1]", "must be an object"),
-        pytest.param(b"[" * 100_000, "must be an object", id="nested"),
+        pytest.param(b"[" * 100_000, "nested too deeply", id="nested"),
         (b'{"key": "a"}', "for a tombstone"),
         (b'{"value": "a", "header": []}', "did you mean 'headers'"),
         (b'{"value": "a", "value": "b"}', "twice"),
