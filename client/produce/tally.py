@@ -33,7 +33,7 @@ class Tally:
     def add(self, future: BaseDeliveryFuture, label: int) -> None:
         """Adds the record that was just sent. The label, such as the number of a line, names it if it fails."""
         if future._batch is not self._batch:
-            self._switch_to(future._batch, future._added.offset)
+            self._switch_to_batch_of(future)
         self._labels.append(label)
         self._count += 1
 
@@ -44,20 +44,22 @@ class Tally:
         first = min(((labels[0], error) for labels, error in failures), key=lambda failure: failure[0], default=None)
         return Outcome(self._count - failed_count, failed_count, first)
 
-    def _switch_to(self, batch: ProducerBatch, index: int) -> None:
+    def _switch_to_batch_of(self, future: BaseDeliveryFuture) -> None:
+        batch = future._batch
         last = self._last_batches.get(batch.topic_partition)
         if last is None or last[0] is not batch:
             last = self._last_batches[batch.topic_partition] = batch, []
-            self._watch(batch, last[1], -index)
+            batch.add_listener(partial(self._on_done, batch, last[1], -future._added.offset, future))
         self._batch, self._labels = last
 
-    def _watch(self, batch: ProducerBatch, labels: list[int], start: int) -> None:
-        """`start` is the place in `labels` of the batch's first record, or negative if their records begin later."""
-        batch.add_listener(partial(self._on_done, batch, labels, start))
+    def _on_done(self, batch: ProducerBatch, labels: list[int], start: int, future: BaseDeliveryFuture) -> None:
+        """Notes the failure of a batch, or follows its parts.
 
-    def _on_done(self, batch: ProducerBatch, labels: list[int], start: int) -> None:
+        :param start: the place in `labels` of the batch's first record, or negative if their records begin later
+        :param future: one of the batch. The producer raises a failure itself if nobody holds a future for it.
+        """
         for index, part in batch.parts or ():
-            self._watch(part, labels, start + index)
+            part.add_listener(partial(self._on_done, part, labels, start + index, future))
         if batch.error is not None:
             self._failures.append((labels, slice(max(0, start), max(0, start + batch.record_count)), batch.error))
             if batch.mark_seen is not None:

@@ -199,23 +199,24 @@ def test_bad_records_are_shown_named_and_copied_exactly(shell: Shell) -> None:
     assert decoded == [TEA | {"note": ""}, None, TEA | {"note": ""}]
 
 
-def test_produce_says_once_that_it_ignores_an_edit_of_the_decoded_value(shell: Shell) -> None:
+def test_an_edit_of_the_decoded_value_is_refused_or_written(shell: Shell) -> None:
     shell("topics create edited --partitions 1")
     shell("produce edited --value-schema order.avsc", json.dumps(TEA))
     [record] = shell.lines("consume edited -o :end --json")
     record["value_decoded"]["count"] = 7
     two_lines = f"{json.dumps(record)}\n" * 2
 
-    assert shell("produce edited --json", two_lines).count("value_decoded") == 1
-    assert shell("produce edited --json --raw", two_lines).count("value_decoded") == 1
-    assert "value_decoded" not in shell("produce edited --json --value-schema latest", two_lines)
-    assert [order["count"] for order in shell.lines("consume edited -o :end")] == [2, 2, 2, 2, 2, 7, 7]
+    for options in ("--json", "--json --raw"):
+        refusal = shell(f"produce edited {options}", two_lines, code=1)
+        assert "line 1: " in refusal and "--value-schema" in refusal
+    shell("produce edited --json --value-schema latest", two_lines)
+    assert [order["count"] for order in shell.lines("consume edited -o :end")] == [2, 7, 7]
 
 
 def test_keys_have_their_own_schema(shell: Shell) -> None:
     Path("name.avsc").write_text('"string"')
-    shell("produce keyed -k : --key-schema name.avsc", "ann:text")
-    assert shell("consume keyed -o :end -f %k=%s/%K") == '"ann"=text/9'
+    shell("produce keyed -p 0 -k : --key-schema name.avsc", "ann:text\n12345:digits")
+    assert shell("consume keyed -o :end -f %k=%s/%K,") == '"ann"=text/9,"12345"=digits/11,'
 
 
 def test_async_serializers_lose_no_record_around_a_bad_one(shell: Shell) -> None:

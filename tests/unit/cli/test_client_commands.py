@@ -13,6 +13,7 @@ import pytest
 from harness.fake_broker import FakeCluster, ProduceFault
 from harness.fake_orders import cluster_with_orders
 from harness.klamm_command import KLAMM, klamm
+from harness.samples import sample
 from klamm.cli.terminal import output
 from klamm.client import Admin
 from klamm.client.network.wait_log import WaitLog
@@ -253,6 +254,9 @@ def test_consume_from_an_offset_and_from_the_end(cluster: FakeCluster, tmp_path:
         (["produce", "orders", "--keep-partitions"], 2, "requires --json"),
         (["produce", "orders", "--key", "ann", "-k", ":"], 2, "cannot be used together"),
         (["produce", "orders", "--key", "ann", "--json"], 2, "cannot be used together"),
+        (["produce", "orders", "--key-field", "id", "--json"], 2, "cannot be used together"),
+        (["produce", "orders", "--time-field", "at", "-k", ":"], 2, "--time-field cannot"),
+        (["produce", "orders", "--time-field", "at", "--delay", "1s"], 2, "--time-field cannot"),
         (["produce", "orders", "-o", "json"], 2, "No such option"),
         (["topics", "list", "-o", "yaml"], 2, "only the value json"),
         (["produce", "orders", "--json", "-k", ":"], 2, "cannot be used together"),
@@ -393,6 +397,26 @@ def test_produce_stops_at_a_bad_line_and_says_what_was_written(
     done = klamm("produce", "orders", "--json", *options, cluster=cluster, stdin=lines)
     assert done.exit_code == 1 and done.stderr.startswith(f"Wrote 1 record to orders.\nklamm: {message}")
     assert klamm("consume", "orders", "-o", ":end", cluster=cluster).stdout == "a\n"
+
+
+def test_produce_loads_json_lines_and_counts_the_empty_ones(
+    cluster: FakeCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    line = '{"customer": {"id": 7}, "created_at": 4102444800}'
+    Path("orders.jsonl").write_bytes(f"{line}\r\n\r\n{{}}\r\n".encode("utf-8-sig"))
+    done = klamm(*sample("cli-load").split()[1:], cluster=cluster)
+    assert done.stderr.startswith("Wrote 1 record to orders.\nklamm: line 3: it has no field 'customer.id'")
+    [record] = map(json.loads, klamm("consume", "orders", "-o", ":end", "--json", cluster=cluster).stdout.splitlines())
+    assert (record["key"], record["timestamp"], record["value"]) == ("7", 4102444800000, line)
+
+
+def test_produce_names_the_first_line_that_a_broker_refuses(cluster: FakeCluster) -> None:
+    cluster.faults.append(ProduceFault(error=ErrorCode.INVALID_RECORD, partition=1, times=2))
+    lines = b"".join(b'{"value": "a", "partition": %d}\n\n' % (number % 2) for number in range(5))
+    done = klamm("produce", "orders", "--json", "--keep-partitions", cluster=cluster, stdin=lines)
+    assert done.exit_code == 1
+    assert "Wrote 3 records to orders.\nklamm: 2 records failed, the first in line 3: " in done.stderr
 
 
 def test_suggested_commands_name_the_cluster_that_the_user_has_named(cluster: FakeCluster) -> None:
