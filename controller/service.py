@@ -43,8 +43,8 @@ logger = logging.getLogger(__name__)
 # The response comes a little before the caller gives up, so that it learns the reason.
 _RESPONSE_MARGIN_MS: Final = 50
 TIMEOUT_EXCESS_MAX: Final = 1.05
-"""The timeout that a server sees is at most this many times the caller's own. gRPC rounds it up by 1 %, and may send a
-recent one that is 3 % longer (findings/grpcio-lengthens-a-timeout.sh)."""
+"""The timeout that a server sees is at most this many times the caller's own. grpcio 1.86.1 rounds it up by 1 %, and
+may send a recent one that is 3 % longer, because HPACK has that in its table."""
 
 Context = grpc.aio.ServicerContext
 

@@ -42,8 +42,8 @@ for name, handler in (("SIGINT", signal.default_int_handler), ("SIGHUP", signal.
     if ignored and signal.getsignal(ignored) is signal.SIG_IGN:
         signal.signal(ignored, handler)
 
-# freezegun reads every attribute of every module. One of testcontainers then asks Docker, and without a daemon leaves a
-# socket that fails whichever test runs when it is collected (findings/freezegun-makes-testcontainers-call-docker.sh).
+# freezegun 1.5.5 reads every attribute of every module. One of testcontainers 4.15.0 then asks Docker, and without a
+# daemon leaves a socket that fails whichever test runs when it is collected.
 with contextlib.suppress(ImportError):
     import freezegun
 

@@ -1,8 +1,8 @@
 """Ends tasks that wait for gRPC.
 
 One `Task.cancel` is not enough for them. If a stream fails in the moment in which its task is cancelled, `grpc.aio`
-raises the error of the stream, and drops the CancelledError (findings/grpcio-aio-drops-a-cancellation.sh). A loop that
-retries after such errors would then never end.
+of grpcio 1.86.1 raises the error of the stream, and drops the CancelledError. A loop that retries after such errors
+would then never end.
 """
 
 from __future__ import annotations

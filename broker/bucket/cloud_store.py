@@ -154,7 +154,8 @@ class CloudStore:
                 options[name] = endpoint
         if scheme == "s3":
             options["unsigned_payload"] = not is_exposed  # signing a body costs more than all the rest of a put
-            options["disable_bulk_delete"] = True  # Garage's bulk delete fails for a missing key
+            # obstore 0.12.1 deletes even one key with a bulk request, which Garage 2.2.0 fails for a missing key.
+            options["disable_bulk_delete"] = True
             if config.region:
                 options["region"] = config.region
         return {"config": options, "client_options": client, "retry_config": _RETRIES}

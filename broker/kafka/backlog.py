@@ -1,6 +1,6 @@
 """Accepts the connections that wait in the kernel while the broker is busy.
 
-uvloop accepts one connection in each turn of its event loop (findings/uvloop-accepts-one-per-turn.sh). A turn of a busy
+uvloop 0.24.0 accepts one connection in each turn of its event loop, whatever the backlog is. A turn of a busy
 broker takes 50 ms, so the last of 400 clients would wait for 20 seconds. Accepting all at once would instead let a
 flood of connections stop the clients that have one. So the longer the last turn was, the more are accepted.
 """

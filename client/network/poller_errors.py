@@ -5,7 +5,7 @@ socket that all loops watch. Whichever loop wakes first reads a byte and hands t
 (`PollerCompletionQueue._handle_events`). That function raises an error, in a loop that has nothing to do with it, if
 
 * an event belongs to a loop that is closed: RuntimeError, "Event loop is closed". A tidy program cannot avoid this,
-  because `Channel.close` cancels calls without waiting for their events (findings/grpcio-aio-closed-loop.sh);
+  because `Channel.close` of grpcio 1.86.1 cancels calls without waiting for their events;
 * another loop has read the byte first: BlockingIOError. Newer versions of grpcio catch this one.
 
 Nothing is lost. Nobody waits on a closed loop, and each event that is still queued has its own byte, which wakes a loop

@@ -1,6 +1,7 @@
 """Protobuf messages as Arrow structs, and back. `formats.Format` describes `columns` and `schema_for`.
 
-ptars is fast, but skips unknown fields and changes some values (findings/ptars-changes-values.sh). So it sees neither
+ptars 0.0.25 is fast, but skips unknown fields and changes some values: a date without a year becomes 1970-01-01, an
+unknown enum number is written back as 0, and merged messages get wrong oneofs and timestamps. So it sees neither
 the user's schema nor unchecked bytes. Google's parser checks many records at once and writes them again. ptars reads
 them with the plain schema of `protobuf_types.py`. For groups, and where ptars is not installed, Google's parser also
 does its work. `unknown_fields.py` describes the column for fields that the schema lacks.

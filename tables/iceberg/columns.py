@@ -293,7 +293,7 @@ def _fitted_primitive(values: pa.Array, column: pa.DataType | None) -> pa.Array:
         return values.cast(column)
     if column is None or kind == column or _WIDER.get(column) == kind:
         return values
-    # pyiceberg would also accept another scale, after which the old files mean other numbers.
+    # pyiceberg 0.12.0 would also accept another scale, after which the old files mean other numbers.
     has_same_scale = pa.types.is_decimal(kind) and pa.types.is_decimal(column) and kind.scale == column.scale
     if has_same_scale and kind.precision > column.precision:
         return values

@@ -12,7 +12,7 @@ _ID_COLUMN: Final = "upsert_key"
 """The column with the id of each row's key, without the table's prefix."""
 _ID_BYTES_MAX: Final = 1024
 """A file with a longer id gets no bounds. Parquet leaves very long values out of a row group's statistics, and
-pyiceberg would then take the bounds of the other row groups for those of the file."""
+pyiceberg 0.12.0 would then take the bounds of the other row groups for those of the file."""
 
 
 def bounds_properties(rows: pa.Table) -> dict[str, str]:

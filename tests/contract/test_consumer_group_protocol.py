@@ -66,8 +66,8 @@ class Topic:
         return PolledConsumer(self.servers, self.group, [self.name], **{"auto_commit_interval_ms": 600_000, **config})
 
     def commit_beginning(self) -> None:
-        """Then no member resets an offset. librdkafka lets an unfinished reset override the committed offset if it gets
-        the partition again (findings/librdkafka-reset-overrides-assigned-offset.sh)."""
+        """Then no member resets an offset. librdkafka 2.16 lets an unfinished reset override the committed offset if
+        it gets the partition again."""
         offsets = ConsumerGroupTopicPartitions(self.group, [TopicPartition(*each, 0) for each in self.partitions])
         committed = self.admin.alter_consumer_group_offsets([offsets])[self.group].result()
         assert [each.error for each in committed.topic_partitions] == [None] * self.count

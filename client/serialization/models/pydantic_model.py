@@ -65,8 +65,8 @@ class PydanticModel(DataModel):
             raise TypeError(self._missing_tag)
 
     def _to_json(self, value: Any) -> bytes:
-        # Reading the record back finds wrong types. warnings="error" would release the GIL for each record, which costs
-        # more than that (findings/pydantic-releases-the-gil-for-a-warnings-mode.sh).
+        # Reading the record back finds wrong types. With warnings="error", pydantic 2.14.4 releases the GIL for each
+        # record, and the producer's thread then wakes up between records, which costs more than that.
         return self._serializer.to_json(value, by_alias=True, round_trip=True, warnings=False)
 
     def check_writable(self, *, with_json_schema: bool = False) -> None:

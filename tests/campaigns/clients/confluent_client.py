@@ -183,8 +183,8 @@ class ConfluentClient:
             raise ClientError("unknown", f"{left} records were not delivered")
 
     def _replace_consumer(self) -> None:
-        """An offset that was looked up for the group's assignment can arrive later, and replace one that is assigned
-        by hand (findings/librdkafka-reset-overrides-assigned-offset.sh, and issue 5345 of confluentinc/librdkafka)."""
+        """In librdkafka 2.16, an offset that was looked up for the group's assignment can arrive later, and replace
+        one that is assigned explicitly (issue 5345 of confluentinc/librdkafka)."""
         old, self._consumer, self._has_subscribed = self._consumer, Consumer(self._consumer_settings), False
         self._leaving = [thread for thread in self._leaving if thread.is_alive()]
         # In a thread, because it may wait for a dead coordinator.

@@ -20,7 +20,7 @@ NONE = -1
 ROWS_AT_ONCE = 4_096  # the columns grow in steps of this size
 _CHANGE_PRODUCER_IDS: Final = frozenset({"kafka-python"})
 """After a timeout, these producers take a new id instead of a new epoch, so no broker can refuse the batch that they
-gave up. It may arrive after later ones: see findings/kafka-python-late-batch.sh.
+gave up. It may arrive after later ones. kafka-python does so in version 3.0.13.
 """
 
 

@@ -74,7 +74,7 @@ def test_committed_records_come_at_once_and_from_the_offset_asked_for() -> None:
 
 
 def test_the_controller_stops_waiting_for_a_command_before_its_caller_does() -> None:
-    """gRPC sends the first timeout again in place of the second (findings/grpcio-lengthens-a-timeout.sh)."""
+    """grpcio 1.86.1 sends the first timeout again in place of the second, which is less than 3 % shorter."""
 
     async def test(node: OneController, stub: ControllerStub) -> None:
         for timeout_ms in (24_000, 23_400):

@@ -116,8 +116,8 @@ async def one_of(message: Any) -> AsyncIterator[Any]:
 async def every_call(channel: grpc.aio.Channel, node_id: int, *, writes: bool = True) -> list[str]:
     """Makes each kind of call in a node's name, and returns how they ended.
 
-    A caller that is refused before its first message must not write to streams: gRPC may lose the status then
-    (findings/grpcio-aio-hides-the-status.sh).
+    A caller that is refused before its first message must not write to streams: `grpc.aio` of grpcio 1.86.1 may then
+    report INTERNAL in place of the server's status.
     """
     register = Command()
     register.register_broker.broker_id = node_id

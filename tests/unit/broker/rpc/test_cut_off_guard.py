@@ -36,7 +36,7 @@ def test_only_the_status_is_served_while_the_broker_is_cut_off() -> None:
                 await call(client.stub(address).GetMetadata, MetadataRequest(), 20_000)
             with pytest.raises(NetworkError, match="cut off"):
                 await call(status.stub(address).ListOffsets, ListOffsetsRequest(), 20_000)
-            # This one is a stream, so its reason may get lost (findings/grpcio-aio-hides-the-status.sh).
+            # This one is a stream, so grpcio 1.86.1 may replace its reason with "Internal error from Core".
             with pytest.raises(NetworkError):
                 await call(status.stub(address).Fetch, FetchRequest(), 20_000)
             await call(status.stub(address).GetMetadata, MetadataRequest(), 20_000)
