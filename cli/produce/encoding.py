@@ -197,7 +197,7 @@ def _check_copy(part: Part, expected: Any, content: Content | None) -> None:
 def _copy_error(part: Part, reason: str) -> ValueError:
     return ValueError(
         f'the bytes of the {part} must decode to "{part}_decoded", but {reason.rstrip(".")}. To write '
-        f'"{part}_decoded", use --{part}-schema. To copy bytes unchecked, get the lines from `klamm consume --raw`'
+        f'"{part}_decoded", use --{part}-schema. To copy bytes unchecked, add --raw to `consume`'
     )
 
 
