@@ -18,13 +18,13 @@ class Codec(Protocol):
     """
 
     def decode(self, data: bytes) -> Any:
-        """Returns what `json.dumps` takes, and what `encode` turns into equal data.
+        """Returns what `dump_json` takes, and what `encode` turns into equal data.
 
         :raises InvalidRecordError: the data does not fit, or there is more of it than the schema says
         """
 
     def encode(self, value: Any) -> bytes:
-        """Encodes a value of JSON's types.
+        """Encodes a value of JSON's types, as `parse_json` returns them.
 
         :raises InvalidRecordError: the value does not fit
         """

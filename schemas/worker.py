@@ -19,6 +19,7 @@ from dataclasses import astuple
 from functools import lru_cache, partial
 from typing import IO, Any, Final
 
+from ..proto.exact_json import dump_json, parse_json
 from .formats import Codec, format_of
 from .schema import BranchName, Direction, Import, InvalidRecordError, InvalidSchemaError, Schema, SchemaType
 from .worker_limits import confine, folder_for_request
@@ -97,11 +98,10 @@ class _Worker:
 
 def _decode(codec: Codec, data: bytes) -> tuple[str, list[str]]:
     value = codec.decode(data)
-    text = json.dumps(value, ensure_ascii=False)
+    text = dump_json(value)
     if len(text) > _TEXT_ALLOWANCE + _TEXT_PER_BYTE_MAX * len(data):
         raise InvalidRecordError("it is too large as JSON")
-    # Half of a surrogate pair cannot be printed, and its escape means the same in JSON.
-    return text.encode(errors="backslashreplace").decode(), _branch_names(value)
+    return text, _branch_names(value)
 
 
 def _branch_names(value: Any) -> list[str]:
@@ -119,11 +119,13 @@ def _branch_names(value: Any) -> list[str]:
 
 def _encode(codec: Codec, text: bytes) -> str:
     try:
-        value = json.loads(text)
+        value = parse_json(text, unique_names=True)
     except json.JSONDecodeError as error:
         raise InvalidRecordError(f"it is not JSON ({error})") from None
     except UnicodeDecodeError:
         raise InvalidRecordError("it is not JSON (not UTF-8)") from None
+    except ValueError as error:
+        raise InvalidRecordError(str(error)) from None
     return base64.b64encode(codec.encode(value)).decode()
 
 

@@ -10,6 +10,7 @@ import contextlib
 import json
 import struct
 from collections.abc import Iterator
+from decimal import Decimal
 from io import BytesIO
 from typing import Any, Final, Literal
 
@@ -17,6 +18,7 @@ import fastavro
 from fastavro.io.binary_decoder import BinaryDecoder
 from fastavro.io.binary_encoder import BinaryEncoder
 
+from ...proto.exact_json import JsonNumber
 from ..schema import BranchName, InvalidRecordError
 from .bare_bytes import from_avro, to_avro
 from .model import INTEGERS, NO_DEFAULT, Field, Type, is_default_of
@@ -221,6 +223,8 @@ def _readings(value: Any, union: Type, form: _Form = "json") -> list[tuple[Type,
         return [(branch, value[1]) for branch in union.members if branch.branch_name == value[0]]
     alike = [branch for branch in union.members if _CONTAINERS.get(branch.kind) is _shape(value)]
     plain = [(branch, value) for branch in sorted(alike, key=_rank) if (branch.kind == "null") == (value is None)]
+    if isinstance(value, JsonNumber) and value != Decimal(repr(float(value))):  # a double would change its digits
+        plain.sort(key=lambda reading: notation(reading[0]) != "decimal")
     if form != "python":
         return named + plain
     # A dict, a text or a number is what it seems to be, if any branch takes it that way.

@@ -17,6 +17,7 @@ from decimal import Decimal
 from typing import Any, Final
 from uuid import UUID
 
+from ...proto.exact_json import JsonNumber
 from ..formats import is_exact_float
 from .model import INTEGERS, Type
 
@@ -106,7 +107,9 @@ def raw_of(value: Any, schema: Type) -> Any:
             return value
         case "float" | "double", int() | float() | "NaN" | "Infinity" | "-Infinity":
             return float(value)
-        case "bytes" | "fixed", str() | int() | float() if name == "decimal":
+        case "float" | "double", JsonNumber() if math.isfinite(value) or not value.is_finite():
+            return float(value)
+        case "bytes" | "fixed", str() | int() | float() | JsonNumber() if name == "decimal":
             return _raw_decimal(Decimal(str(value)), schema)
         case "bytes" | "fixed", str():
             raw = UUID(value).bytes if name else base64.b64decode(value, validate=True)

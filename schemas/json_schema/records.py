@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from jsonschema import ValidationError
 
+from ...proto import exact_json
 from ..schema import InvalidRecordError
 from .document import parse_json
 from .findings import Budget, TooComplexError, show
@@ -15,6 +16,7 @@ from .validation import Validation
 
 _STEPS: Final = 100_000
 _STEPS_PER_BYTE: Final = 200
+_UNREADABLE: Final = "is not UTF-8, is nested too deeply, or has a number that is too large"
 _PROBLEMS: Final = {
     "enum": "is not one of the values that the schema allows",
     "const": "is not the value that the schema asks for",
@@ -36,17 +38,24 @@ class JsonCodec:
         self._validation = Validation(self._budget)
 
     def decode(self, data: bytes) -> Any:
-        """Parses a record, and checks it against the schema.
+        """Parses a record with all its digits, and checks it against the schema.
 
         :raises InvalidRecordError: the data is not JSON, or does not fit
         """
+        self.decode_python(data)
+        try:
+            return exact_json.parse_json(data)
+        except ValueError:
+            raise InvalidRecordError(f"{self._name} {_UNREADABLE}") from None
+
+    def decode_python(self, data: bytes) -> Any:
+        """Like `decode`, but with floats. Programs expect them, and the numbers in the schema are floats too."""
         try:
             value = parse_json(data.decode())
         except json.JSONDecodeError as error:
             raise InvalidRecordError(f"{self._name} is not valid JSON, from character {error.pos + 1}") from None
         except (ValueError, RecursionError):
-            problem = "is not UTF-8, is nested too deeply, or has a number that is too large"
-            raise InvalidRecordError(f"{self._name} {problem}") from None
+            raise InvalidRecordError(f"{self._name} {_UNREADABLE}") from None
         self._budget.steps = _STEPS + _STEPS_PER_BYTE * len(data)
         try:
             mistake = next(self._validation.errors(self._root, value), None)
@@ -62,14 +71,12 @@ class JsonCodec:
         :raises InvalidRecordError: the value does not fit
         """
         try:
-            text = json.dumps(value, separators=(",", ":"), ensure_ascii=False, allow_nan=False)
-        except (ValueError, TypeError, RecursionError):
+            data = exact_json.dump_json(value, compact=True, allow_nan=False).encode()
+        except (ValueError, TypeError):
             raise InvalidRecordError(f"{self._name} has a value that JSON cannot express") from None
-        data = text.encode(errors="backslashreplace")  # half of a surrogate pair becomes its escape in JSON
-        self.decode(data)
+        self.decode_python(data)
         return data
 
-    decode_python = decode
     encode_python = encode
 
 

@@ -7,6 +7,7 @@ from typing import Any
 
 from google.protobuf.message import DecodeError, Message
 
+from ...proto.exact_json import JsonNumber
 from ..schema import InvalidRecordError, InvalidSchemaError
 from . import record_errors
 from .descriptors import Indexes, messages_of, qualified
@@ -37,6 +38,7 @@ class MessageCodec:
 
     def encode(self, value: Any) -> bytes:
         try:
+            value = _with_plain_numbers(value)
             leaves = list(record_errors.json_leaves(self._descriptor, value, self._name))
         except RecursionError:
             raise InvalidRecordError(f"{self._name} is nested too deeply") from None
@@ -58,6 +60,18 @@ class MessageCodec:
         if self.decode(data) != record_errors.to_json(value):
             raise InvalidRecordError(f"the class of {self._name} has other fields than the schema")
         return data
+
+
+def _with_plain_numbers(value: Any) -> Any:
+    """`json_format` takes only ints and floats. An integer such as 9007199254740993.0 must not become a float."""
+    if isinstance(value, JsonNumber):
+        is_large_integer = value.is_finite() and 2**53 < value.copy_abs() < 2**64 and value == int(value)
+        return int(value) if is_large_integer else float(value)
+    if isinstance(value, dict):
+        return {name: _with_plain_numbers(member) for name, member in value.items()}
+    if isinstance(value, list):
+        return [_with_plain_numbers(item) for item in value]
+    return value
 
 
 def _fits(descriptor: Any, value: Any) -> bool:

@@ -20,6 +20,7 @@ from typing import Any, Final, NamedTuple
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from ...proto.exact_json import parse_json
 from ...proto.records.scan import write_varint
 from ...schemas.avro.bare_bytes import is_bare
 from ...schemas.avro.model import NO_DEFAULT, Field, Type
@@ -362,7 +363,7 @@ def _encode_scalars(column: _Column, values: pa.Array) -> list[bytes]:
     else:
         values = _validated(cast(values, column.type, column.path))
         if kind == "json":
-            return [AvroCodec(schema).encode(json.loads(text)) for text in values.to_pylist()]
+            return [AvroCodec(schema).encode(parse_json(text)) for text in values.to_pylist()]
         if kind == "enum":
             return [write_varint(schema.symbols.index(symbol)) for symbol in values.to_pylist()]
         if kind in ("int", "long"):

@@ -19,7 +19,7 @@ from .casts import has_repeated_keys, map_items, require
 from .connect_types import logical_type, unscaled_bytes
 from .json_reader import JsonReader
 from .json_types import DEPTH_MAX, Part, are_column_names
-from .json_values import array_of, converted
+from .json_values import NUMBER_CLASSES, array_of, converted
 
 START: Final = r'\A\s*\{\s*"schema"\s*:\s*'
 """The pattern for what comes before the schema."""
@@ -172,7 +172,7 @@ def _not_finite(value: Any) -> float | None:
 
 def _numeric_decimal(value: Any, scale: int) -> str | None:
     """Returns the usual form of a decimal that was written with `decimal.format=NUMERIC`."""
-    return base64.b64encode(unscaled_bytes(Decimal(value), scale)).decode() if type(value) in (int, Decimal) else None
+    return base64.b64encode(unscaled_bytes(Decimal(value), scale)).decode() if type(value) in NUMBER_CLASSES else None
 
 
 def _from_base64(texts: pa.Array, path: str) -> pa.Array:

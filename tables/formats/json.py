@@ -92,7 +92,7 @@ class JsonColumns(JsonReader):
         records: list[bytes] = texts.cast(pa.binary()).to_pylist()
         if self._has_rules:
             for record in records:
-                self._codec.decode(record)  # checks it against the whole schema
+                self._codec.decode_python(record)  # checks it against the whole schema
         return records
 
     def _row(self, value: Any) -> Any:

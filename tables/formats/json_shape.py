@@ -22,7 +22,7 @@ from ...schemas.schema import InvalidRecordError
 from ..sources import source_of, with_source
 from .casts import LISTS, family, type_name
 from .json_types import BAD_NAME, DEPTH_MAX, EXTRA, Part
-from .json_values import NUMBERS, converted, number_for
+from .json_values import NUMBER_CLASSES, NUMBERS, converted, number_for
 
 FIELDS_MAX: Final = 1000
 """For all levels together. One record can take half of those that are free, so that it cannot shut out the others."""
@@ -285,7 +285,7 @@ def _kinds_in(members: dict[str, Any], outer: str, level: int) -> Iterator[tuple
 
 def _kind_of(depth: int, leaves: list[Any]) -> Kind | None:
     """Returns None for a value without leaves, or with several types of them."""
-    types = {Decimal if type(leaf) is int else type(leaf) for leaf in leaves}
+    types = {Decimal if type(leaf) in NUMBER_CLASSES else type(leaf) for leaf in leaves}
     return (depth, types.pop()) if len(types) == 1 else None
 
 
@@ -308,7 +308,7 @@ def _leaf_for(leaves: list[Any], path: str, level: int) -> Part | Fields | None:
     if kinds == {str}:
         text = Part(path, "string")
         return text if Column("", "", 0, text).holds(0, leaves) else None
-    if kinds and kinds <= {int, Decimal}:
+    if kinds and kinds <= NUMBER_CLASSES:
         for arrow_type in _NUMBER_TYPES if kinds == {int} else [pa.float64()]:
             if all(number_for(number, arrow_type) is not None for number in leaves):
                 return _number_part(path, arrow_type)

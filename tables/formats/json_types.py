@@ -8,7 +8,6 @@ from collections import defaultdict
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
-from decimal import Decimal
 from functools import partial
 from typing import Any, Final, NamedTuple
 
@@ -20,6 +19,7 @@ from ...schemas.json_schema.findings import Budget, TooComplexError
 from ...schemas.json_schema.graph import COMBINATIONS, NO_FRACTION, NOTHING, Node
 from ...schemas.schema import InvalidSchemaError
 from .casts import LISTS, family
+from .json_values import NUMBER_CLASSES
 
 TEXT: Final = {b"klamm.json": b"text"}
 """The metadata of a string field that holds any value as JSON text."""
@@ -158,7 +158,7 @@ def _part(alternatives: Alternatives, path: str, outer: tuple[set[Node], ...], d
 
 
 def _number_as_text(value: Any) -> str | None:
-    return str(value) if type(value) in (int, Decimal) else None
+    return str(value) if type(value) in NUMBER_CLASSES else None
 
 
 def _named_float(value: Any) -> float | None:

@@ -12,6 +12,7 @@ from typing import Any, Final
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from ...proto.exact_json import JsonNumber, RepeatedNameError, parse_json
 from ...schemas.schema import InvalidRecordError
 from .casts import family, require
 from .json_types import Part
@@ -21,20 +22,11 @@ _TEXT_DEPTH_MAX: Final = 400
 """Python's own limit on recursion would refuse different records in each version."""
 _DECIMAL_TEXT: Final = re.compile(r"-?[0-9]{1,99}(\.[0-9]{1,99})?([eE][-+]?[0-9]{1,3})?")
 """Such as "2.50", which is how many programs keep JSON from rounding a decimal."""
+NUMBER_CLASSES: Final = frozenset({int, Decimal, JsonNumber})
 quote: Final = json.JSONEncoder(ensure_ascii=False).encode
 
 Place = tuple[str | int, ...]
 """The names and list indexes that lead to a value in a record."""
-
-
-def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
-    members = dict(pairs)
-    if len(members) < len(pairs):
-        raise KeyError
-    return members
-
-
-_DECODER: Final = json.JSONDecoder(object_pairs_hook=_object, parse_float=Decimal, parse_constant=Decimal)
 
 
 def parse(data: bytes, path: str = "$") -> Any:
@@ -43,12 +35,12 @@ def parse(data: bytes, path: str = "$") -> Any:
     :raises InvalidRecordError: it is not JSON. The message calls the record `path`.
     """
     try:
-        return _DECODER.decode(data.decode().removeprefix("\ufeff"))
+        return parse_json(data, unique_names=True)
     except json.JSONDecodeError as error:
         raise InvalidRecordError(f"{path} is not valid JSON, from character {error.pos + 1}") from None
-    except KeyError:
+    except RepeatedNameError:
         raise InvalidRecordError(f"{path} has an object in which a name occurs twice") from None
-    except (ValueError, ArithmeticError, RecursionError):
+    except ValueError:
         raise InvalidRecordError(f"{path} is not UTF-8, is nested too deeply, or has a huge number") from None
 
 
@@ -64,7 +56,7 @@ def dump(value: Any, depth: int = 0) -> str:
         return "{" + ",".join(members) + "}"
     if isinstance(value, list):
         return "[" + ",".join([dump(element, depth + 1) for element in value]) + "]"
-    if type(value) in (int, Decimal):
+    if type(value) in NUMBER_CLASSES:
         return str(value)
     return quote(value).encode(errors="backslashreplace").decode()  # half of a surrogate pair becomes its escape again
 
@@ -87,7 +79,7 @@ def converted(value: Any, part: Part, place: Place = (), extra: dict[Any, Any] |
         return [(key, converted(member, part.children["item"], (*place, key), extra)) for key, member in value.items()]
     if kind is list and part.kind == "array":
         return [converted(item, part.children["item"], (*place, index), extra) for index, item in enumerate(value)]
-    if kind in (int, Decimal) and part.kind in NUMBERS and (number := number_for(value, part.type)) is not None:
+    if kind in NUMBER_CLASSES and part.kind in NUMBERS and (number := number_for(value, part.type)) is not None:
         return number
     is_decimal_text = kind is str and pa.types.is_decimal(part.type) and _DECIMAL_TEXT.fullmatch(value)
     if is_decimal_text and (number := number_for(Decimal(value), part.type)) is not None:

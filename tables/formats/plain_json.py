@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import suppress
-from decimal import Decimal
 from typing import Any, Final
 
 import pyarrow as pa
@@ -15,7 +14,7 @@ from .casts import map_items, type_name
 from .json_reader import JsonReader, are_usual
 from .json_shape import FIELDS_MAX, Column, Fields, Shape, commonest_kinds, is_blank, leaves_of
 from .json_types import BAD_NAME, EXTRA, Part
-from .json_values import Place, add_extra, array_of, converted, dump, parse
+from .json_values import NUMBER_CLASSES, Place, add_extra, array_of, converted, dump, parse
 
 ENVELOPE_FIELDS: Final = frozenset({"before", "after", "source", "op"})
 """A value with these fields is an event of Debezium, which calls it an envelope."""
@@ -147,7 +146,7 @@ def _misfit(fields: Fields, source: str, value: Any) -> str:
         return "has a column of a type that JSON lacks"
     kind = columns[0].field().type
     problem = f"has another type than its column of {type_name(kind)}"
-    may_widen = columns[0].is_new and kind == pa.int64() and type(value) in (int, Decimal)
+    may_widen = columns[0].is_new and kind == pa.int64() and type(value) in NUMBER_CLASSES
     return f"{problem}; infer from a larger sample_size" if may_widen else problem
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from decimal import Decimal
 from pathlib import Path
 from typing import Any
 
@@ -74,7 +75,8 @@ def test_references_have_their_own_draft_and_references(base: str) -> None:
 
 def test_a_record_that_fits_comes_back() -> None:
     codec, value = json_schema.codec(schema(ORDER)), {"price": 19.99, "address": {"zip": "aa"}}
-    assert codec.decode(codec.encode(value)) == value
+    assert codec.decode_python(codec.encode(value)) == value
+    assert codec.decode(codec.encode(value)) == {**value, "price": Decimal("19.99")}
 
 
 @pytest.mark.parametrize(
