@@ -177,7 +177,7 @@ def reset_command(operation: Callable[..., list[OffsetChange]]) -> Any:
             typer.Option(
                 "--to-datetime",
                 metavar="TIME",
-                help="Reset to this time: 2026-01-31T12:00:00, or milliseconds since 1970.",
+                help="Reset to this time: 2026-01-31T12:00:00Z, or seconds or milliseconds since 1970.",
             ),
         ] = None,
         execute: Annotated[

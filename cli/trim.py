@@ -46,8 +46,8 @@ def trim_topic(
             "--timestamp",
             "-t",
             metavar="TIME",
-            help="Delete up to the first record that is at least this new: -7d (seven days ago), 2026-01-31T12:00:00 "
-            "(local time, unless it has a zone), or milliseconds since 1970.",
+            help="Delete up to the first record that is at least this new: -7d (seven days ago), 2026-01-31T12:00:00Z, "
+            "or seconds or milliseconds since 1970.",
         ),
     ] = None,
     partition: Annotated[

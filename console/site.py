@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
-from datetime import UTC, datetime
 from functools import wraps
 from pathlib import Path
 from typing import Any, Final, Generic, TypeVar
@@ -17,6 +17,7 @@ from starlette.exceptions import HTTPException
 from starlette.requests import Request
 from starlette.responses import HTMLResponse, JSONResponse, RedirectResponse, Response
 
+from ..client.operations.times import parse_time_ms
 from ..client.operations.units import duration_text, size_text, timestamp_text
 from ..client.operations.wording import count_of, partition_list, time_span
 from ..deploy.machine.errors import DeployError
@@ -239,14 +240,11 @@ def text_of(form: FormData, name: str) -> str:
 
 
 def time_ms_of(text: str) -> int:
-    """Returns milliseconds since 1970 of a time in UTC.
+    """Returns milliseconds since 1970. The console's fields say that a time without a zone is in UTC.
 
-    :raises ValueError: it is none
+    :raises ValueError: it is not a time
     """
-    try:
-        return round(datetime.fromisoformat(text).replace(tzinfo=UTC).timestamp() * 1000)
-    except ValueError:
-        raise ValueError(f"write the time like this: 2026-01-31T12:00 (not {text!r})") from None
+    return parse_time_ms(text.strip(), int(time.time() * 1000), is_utc=True)
 
 
 def number_of(form: FormData, name: str) -> int:

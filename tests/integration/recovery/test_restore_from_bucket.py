@@ -93,7 +93,9 @@ def test_the_command_restores_on_separate_machines_and_into_a_smaller_local_clus
 
         first, *others = dict.fromkeys(spec.config_path for spec in cluster.layout.nodes)
         assert "have data" in _klamm("restore", url, "--config", first, code=1)
-        assert "no complete restore point" in _klamm("restore", url, "--folder", folder, "--at", "2001-01-01", code=1)
+        assert "no complete restore point" in _klamm(
+            "restore", url, "--folder", folder, "--at", "2001-01-01T00:00Z", code=1
+        )
         try:
             output = _follow(sample("bucket-restore", {URL: url, "restored": folder, "2030": "2100"}))
             assert "with --secure" in output

@@ -65,7 +65,7 @@ def test_ranges_end_by_position(connect: Callable[..., Any], capfd: pytest.Captu
         names = partitions_of(source, ["orders"], ())
         last_two = offsets_of_range(source, names, parse_offset_range("-2:end", 0))
         assert last_two == ({FIRST: 3, SECOND: 3}, {FIRST: 8, SECOND: 8})
-        assert offsets_of_range(source, names, parse_offset_range("@1:9999999999999", 0))[0] == {FIRST: 0, SECOND: 1}
+        assert offsets_of_range(source, names, parse_offset_range("@0:9999999999999", 0))[0] == {FIRST: 0, SECOND: 1}
         for _ in range(2):
             found = rows(source, {FIRST: (0, 8), SECOND: (2, 4)})
             assert [row["_offset"] for row in found] == [0, 1, 2, 3, 4, 2, 3]

@@ -37,7 +37,7 @@ def test_ranges(text: str, start: Position, end: Position | None) -> None:
 
 
 def test_the_colon_between_two_dates_is_no_part_of_a_time() -> None:
-    start, end = parse_offset_range("@2026-01-30:2026-01-31", NOW)
+    start, end = parse_offset_range("@2026-01-30T00Z:2026-01-31T00Z", NOW)
     assert start.timestamp is not None and end == Position(start.timestamp + 24 * HOUR)
 
 

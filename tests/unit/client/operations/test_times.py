@@ -85,7 +85,9 @@ def test_a_range_names_its_ambiguous_time(set_zone, text):
         parse_time_range(text, NOW)
 
 
-@pytest.mark.parametrize("text", ["20270301:20270302", "1803859200:1d", "2027-03-01T00:00:00:1803945600"])
+@pytest.mark.parametrize(
+    "text", ["20270301:20270302", "2027-03-01:2027-03-02", "1803859200:1d", "2027-03-01T00:00:00:1803945600"]
+)
 def test_a_range_takes_digits(set_zone, text):
     set_zone("UTC0")
     assert parse_time_range(text, NOW) == (Position(MARCH_FIRST), Position(MARCH_FIRST + 24 * HOUR))

@@ -28,6 +28,7 @@ def test_without_the_form_nothing_is_reset() -> None:
         ({"to": "offset", "at": "11"}, LOG, 9),
         (NOON, {**LOG, NOON_MS: 4}, 4),
         (NOON, {**LOG, NOON_MS: None}, 9),
+        ({"to": "time", "at": "2026-01-31T07:00-05:00"}, {**LOG, NOON_MS: 4}, 4),
         ({"to": "end"}, {}, None),
         ({"to": "end", "partition": "orders-1"}, LOG, None),
         ({"to": "end", "partition": "orders-0"}, LOG, 9),
@@ -47,7 +48,7 @@ def test_new_offsets_are_within_the_log(given: dict[str, str], found: dict[int, 
     ("given", "reason"),
     [
         ({"to": "offset", "at": "x"}, "a whole number"),
-        ({"to": "time", "at": "noon"}, "write the time like this"),
+        ({"to": "time", "at": "noon"}, "must be a time such as"),
         ({"to": "moon"}, "choose start"),
     ],
 )
