@@ -128,14 +128,12 @@ def alter_configs(
 
 
 def _read_settings(file: Path) -> dict[str, str]:
-    import javaproperties
+    from ..kafka_client.client_settings import read_properties  # here, because it would slow down every command
 
     try:
-        return {name: value.strip() for name, value in javaproperties.loads(file.read_text(encoding="utf-8")).items()}
+        return read_properties(file)
     except OSError as error:
         raise typer.BadParameter(f"{file}: {error.strerror}") from None
-    except ValueError:  # its message may quote a password
-        raise typer.BadParameter(f"{file} is not a properties file in UTF-8") from None
 
 
 @commands.command("list")

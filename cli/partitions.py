@@ -18,6 +18,7 @@ from ..client.operations.wording import count_of, id_list
 from ..deploy.machine.layout import BROKER
 from ..proto.errors import ErrorCode, KafkaConfigurationError, KafkaError
 from ..proto.identifiers import TopicPartition
+from ..proto.text_files import read_text
 from .arguments import parse_brokers, parse_node, parse_scope
 from .commands import command_group
 from .completion import complete_topic
@@ -311,8 +312,9 @@ def _read_plan(file: Path) -> tuple[Assignment, DiskPlan]:
 
     :raises KafkaConfigurationError: it has another form
     """
+    text = read_text(file)
     try:
-        document = json.loads(file.read_text(encoding="utf-8"))
+        document = json.loads(text)
         if document.get("version", FILE_VERSION) != FILE_VERSION:
             raise ValueError(f"version {document['version']} is not known")
         assignment = {}

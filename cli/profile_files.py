@@ -17,6 +17,7 @@ from ..deploy.machine.errors import DeployError
 from ..deploy.machine.security_files import write_private
 from ..proto.spelling import did_you_mean
 from ..proto.suggested_command import klamm_command
+from ..proto.text_files import read_text
 
 FOLDER_VARIABLE: Final = "KLAMM_PROFILE_FOLDER"
 PROFILE_VARIABLE: Final = "KLAMM_PROFILE"
@@ -51,13 +52,17 @@ def profile_names() -> list[str]:
 def load_profile(name: str) -> Profile:
     """Reads the profile with this name.
 
-    :raises DeployError: there is none with this name, or its file has no address
+    :raises DeployError: there is none with this name, or its file is not UTF-8 or has no address
     """
     path = _path(name)
     if not path.is_file():
         hint = did_you_mean(name, {*profile_names(), LOCAL} - {name})
         raise DeployError(f"profile {name!r} does not exist{hint or '; see `klamm profile list`'}")
-    if servers := value_in(path, _SERVERS):
+    try:
+        servers = value_in(path, _SERVERS)
+    except ValueError as error:
+        raise DeployError(str(error)) from None
+    if servers:
         return Profile(name, servers, path)
     raise DeployError(f"{path} must have a line such as {_SERVERS}=10.0.0.1:9192")
 
@@ -101,7 +106,7 @@ def current_profile() -> str | None:
 def _stored_profile() -> str | None:
     path = profile_folder() / _CURRENT
     # Unlike `Path.is_file`, this is false for a home folder that may not be read, as a service's may be.
-    return path.read_text(encoding="utf-8", errors="replace").strip() or None if os.path.isfile(path) else None
+    return read_text(path).strip() or None if os.path.isfile(path) else None
 
 
 def set_current_profile(name: str | None) -> None:

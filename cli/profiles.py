@@ -26,7 +26,7 @@ from .profile_files import (
     set_current_profile,
 )
 from .terminal.output import Json, client_errors, describe_os_error, print_json, print_table, say
-from .users import read_password
+from .users import given_password
 
 commands = command_group()
 
@@ -72,7 +72,7 @@ def create(
     settings = {key: str(path.absolute()) for key, path in files.items() if path is not None}
     settings["security_protocol"] = ("" if user is None else "SASL_") + ("SSL" if tls or settings else "PLAINTEXT")
     if user is not None:
-        settings |= {"sasl_plain_username": user, "sasl_plain_password": read_password(user, password_file)}
+        settings |= {"sasl_plain_username": user, "sasl_plain_password": given_password(user, password_file)}
     if mechanism is not None:
         settings["sasl_mechanism"] = mechanism.upper()
     os.environ.pop(FILE_VARIABLE, None)  # the check would fill in from it

@@ -10,6 +10,7 @@ from typing import Annotated, Any, Final
 import typer
 
 from ..client.operations.wording import count_of
+from ..proto.text_files import decode_text, read_text
 from ..schemas import subjects
 from ..schemas.export import export_registry, parse_export
 from ..schemas.importing import import_registry
@@ -268,7 +269,7 @@ def import_(
 
     Nothing is overwritten. If an import was interrupted, run it again.
     """
-    text = sys.stdin.read() if str(file) == "-" else file.read_text(encoding="utf-8-sig")
+    text = _export_text(file)
     with reading_option("FILE"):
         exported = parse_export(text)
     client = required_registry(context, registry_url)
@@ -278,3 +279,7 @@ def import_(
         say(note)
     if done.conflicts:
         fail("\n  ".join(("these were not imported as they are:", *done.conflicts)))
+
+
+def _export_text(file: Path) -> str:
+    return decode_text(sys.stdin.buffer.read(), "standard input") if str(file) == "-" else read_text(file)

@@ -5,13 +5,14 @@ from __future__ import annotations
 import os
 import sys
 from pathlib import Path
-from typing import Annotated, Final
+from typing import Annotated
 
 import typer
 
 from ..client.operations.user_acls import OPENS_WITHOUT_ACLS, STORED_ACLS_STAY, allows_leaving_with, remove_allows
 from ..client.security import FILE_VARIABLE, settings_in_file
 from ..proto.spelling import did_you_mean
+from ..proto.text_files import read_password, read_password_from
 from .commands import command_group
 from .terminal.output import (
     BootstrapServers,
@@ -29,7 +30,6 @@ from .terminal.output import (
 
 commands = command_group()
 
-PASSWORD_LENGTH_MAX: Final = 4096
 
 User = Annotated[str, typer.Argument(help="The name of the user, without User: in front.")]
 Mechanism = Annotated[
@@ -78,7 +78,7 @@ def set_password(
 
     A password cannot be given as an option, because every user of a machine can read command lines.
     """
-    password = read_password(name, password_file)
+    password = given_password(name, password_file)
     wanted = None if mechanism is None else mechanism.upper()
     with connected_admin(bootstrap_servers) as admin:
         # Look this up before the change, which may replace the password that this command logs in with.
@@ -146,22 +146,14 @@ def replace_secret(yes: Yes = False, bootstrap_servers: BootstrapServers = None)
     say(f"Replaced the secret on {cluster_at(bootstrap_servers)}. Older login tokens are now refused.")
 
 
-def read_password(name: str, file: Path | None) -> str:
+def given_password(name: str, file: Path | None) -> str:
     """Returns the first line of the file or of standard input.
 
     On a terminal, asks for it twice and does not show it.
     """
-    if file is None and sys.stdin.isatty():
-        prompted: str = typer.prompt(f"Password for {name}", hide_input=True, confirmation_prompt=True, err=True)
-        return prompted
-    if file is None:
-        line = sys.stdin.readline(PASSWORD_LENGTH_MAX + 2)
-    else:
-        with file.open(encoding="utf-8-sig") as stream:
-            line = stream.readline(PASSWORD_LENGTH_MAX + 2)
-    password = line.rstrip("\r\n")
-    if not password:
-        fail("the password is empty: its line must be the first one")
-    if len(password) > PASSWORD_LENGTH_MAX:
-        fail(f"a password has at most {PASSWORD_LENGTH_MAX} characters")
-    return password
+    if file is not None:
+        return read_password(file)
+    if not sys.stdin.isatty():
+        return read_password_from(sys.stdin.buffer, "standard input")
+    prompted: str = typer.prompt(f"Password for {name}", hide_input=True, confirmation_prompt=True, err=True)
+    return prompted

@@ -7,6 +7,8 @@ import re
 from pathlib import Path
 from typing import Final
 
+from ..proto.text_files import parse_settings, read_text
+
 BOOTSTRAP_SERVERS_VARIABLE: Final = "KLAMM_BOOTSTRAP_SERVERS"
 REGISTRY_VARIABLE: Final = "KLAMM_REGISTRY_URL"
 REGISTRY_KEY: Final = "registry_url"
@@ -40,11 +42,13 @@ def registry_url_in(path: Path) -> str | None:
 
 
 def value_in(path: Path, wanted: str) -> str | None:
-    """Returns the value of a key in such a file."""
-    for line in path.read_text(encoding="utf-8", errors="replace").splitlines():
-        key, _, value = line.partition("=")
-        if key.strip().replace(".", "_") == wanted.replace(".", "_") and value.strip():
-            return value.strip()
+    """Returns the value of a key in such a file.
+
+    :raises OSError, KafkaConfigurationError: it cannot be read, or is not UTF-8
+    """
+    for _, key, value in parse_settings(read_text(path)):
+        if value and key.replace(".", "_") == wanted.replace(".", "_"):
+            return value
     return None
 
 

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Literal, Protocol, TypedDict, get_args
 
 from ..proto.errors import KafkaConfigurationError
+from ..proto.text_files import parse_settings, read_password, read_text
 
 if TYPE_CHECKING:
     from ..transport.tls.certificates import Certificates
@@ -163,21 +164,18 @@ def _read(path: Path) -> dict[str, str]:
     :raises KafkaConfigurationError: the file cannot be read, or has something else
     """
     try:
-        lines = path.read_text(encoding="utf-8").splitlines()
-    except (OSError, UnicodeDecodeError) as error:
+        settings = parse_settings(read_text(path))
+    except OSError as error:
         raise KafkaConfigurationError(f"{FILE_VARIABLE}={path}: cannot be read: {error}") from None
     arguments: dict[str, str] = {}
-    for number, line in enumerate(lines, start=1):
-        name, equals, value = (part.strip() for part in line.partition("="))
-        if not line.strip() or line.lstrip().startswith("#"):
-            continue
-        name = argument_name(name)
+    for number, key, value in settings:
+        name = argument_name(key)
         if name in ("bootstrap_servers", "registry_url"):  # for Kafka clients, and for the klamm command
             continue
         if name == "sasl_password_file" and value:
             name = "sasl_plain_password"
             value = _password_in(path.parent / value)
-        if not equals or name not in SECURITY_DEFAULTS:
+        if value is None or name not in SECURITY_DEFAULTS:
             names = ", ".join(SECURITY_DEFAULTS)
             raise KafkaConfigurationError(f"{path}: line {number} must have the form key=value, with one of {names}")
         arguments[name] = value
@@ -186,11 +184,9 @@ def _read(path: Path) -> dict[str, str]:
 
 def _password_in(path: Path) -> str:
     try:
-        return path.read_text(encoding="utf-8").partition("\n")[0]
-    except OSError as error:
+        return read_password(path)
+    except (OSError, KafkaConfigurationError) as error:
         raise KafkaConfigurationError(f"sasl.password.file: {error}") from None
-    except UnicodeDecodeError:  # its message would quote a part of the password
-        raise KafkaConfigurationError(f"sasl.password.file: {path} is not text in UTF-8") from None
 
 
 def _check_sasl(values: dict[str, Any], *, has_sasl: bool) -> None:

@@ -13,12 +13,13 @@ import sys
 from argparse import ArgumentParser
 from collections.abc import Iterable, Sequence
 from pathlib import Path
-from typing import Final, TextIO
+from typing import Final
 
 from ..cluster.security.scram_credential import ITERATIONS_MIN, ScramCredential, ScramMechanism
 from ..proto.command_pb2 import AlterScramCredentialsCommand
 from ..proto.errors import KafkaConfigurationError
 from ..proto.scram_salt import new_salt
+from ..proto.text_files import read_password, read_password_from
 from .decisions.result import ItemError
 from .decisions.security import decide_credential
 from .raft.checked_properties import decode_properties, encode_properties
@@ -27,7 +28,6 @@ from .raft.durable_files import DiskFiles, DurableFiles, read_or_refuse
 from .raft.quorum_folder import FIRST_USERS
 
 FIRST_USERS_MAX: Final = 100
-PASSWORD_LENGTH_MAX: Final = 4096
 _FORM: Final = "SCRAM-SHA-512=[name=admin,password-file=FILE]"
 _OPTION: Final = re.compile(r"([^=]*)=\[?(.*?)\]?")
 
@@ -101,18 +101,10 @@ def _pair(text: str) -> tuple[str, str]:
 
 def _password(name: str, file: str) -> str:
     if file:
-        with Path(file).open(encoding="utf-8") as stream:
-            return _first_line(stream, file)
+        return read_password(file)
     if sys.stdin is not None and sys.stdin.isatty():
         return getpass.getpass(f"Password for {name}: ")
-    return _first_line(sys.stdin, "standard input")
-
-
-def _first_line(stream: TextIO, where: str) -> str:
-    password = stream.readline(PASSWORD_LENGTH_MAX + 2).rstrip("\r\n")
-    if not 0 < len(password) <= PASSWORD_LENGTH_MAX:
-        raise ValueError(f"{where} needs a line with a password of 1 to {PASSWORD_LENGTH_MAX} characters")
-    return password
+    return read_password_from(sys.stdin.buffer, "standard input")
 
 
 def encode_users(users: Iterable[ScramCredential]) -> bytes:

@@ -5,13 +5,13 @@ from __future__ import annotations
 import base64
 import json
 from collections.abc import Mapping
-from pathlib import Path
 from typing import Final
 from urllib.error import HTTPError
 from urllib.parse import urlencode, urlsplit
 from urllib.request import Request, url2pathname, urlopen
 
 from ..proto.errors import KafkaConfigurationError
+from ..proto.text_files import read_text
 from ..schemas.registry_client import is_private
 from ..transport.tls.trust import trusting_context
 
@@ -32,7 +32,7 @@ def bearer_token(properties: Mapping[str, str], options: Mapping[str, str], ca_p
     """
     url = properties.get(_URL, "")
     if url.startswith("file:"):
-        return Path(url2pathname(urlsplit(url).path)).read_text("utf-8").strip()
+        return read_text(url2pathname(urlsplit(url).path)).strip()
     client = properties.get(f"{_CREDENTIALS}.id") or options.get("clientId")
     secret = properties.get(f"{_CREDENTIALS}.secret") or options.get("clientSecret")
     if not (url.startswith("http") and is_private(url) and client and secret):

@@ -16,6 +16,7 @@ from ..client.structs import BrokerAddress
 from ..cluster.security.jaas import LoginModule, parse_modules, parse_sections
 from ..cluster.settings.node_config import parse_properties
 from ..proto.errors import KafkaConfigurationError
+from ..proto.text_files import read_text
 
 if TYPE_CHECKING:
     from ..transport.tls.certificates import TlsFiles
@@ -37,7 +38,7 @@ def read_properties(path: Path | str | None) -> dict[str, str]:
 
     :raises KafkaConfigurationError, OSError: it cannot be read
     """
-    return parse_properties(Path(path).read_text("utf-8")) if path else {}
+    return parse_properties(read_text(path)) if path else {}
 
 
 @dataclass(frozen=True, slots=True)
@@ -155,9 +156,10 @@ class ClientSettings:
         As in Java, the property comes before the file that the variable KAFKA_OPTS names.
         """
         file = _JAAS_FILE.search(os.environ.get("KAFKA_OPTS", ""))
+        text = None if "sasl.jaas.config" in self.properties or file is None else read_text(file[1])
         try:
-            if "sasl.jaas.config" in self.properties or file is None:
+            if text is None:
                 return parse_modules(self.properties.get("sasl.jaas.config", ""))
-            return parse_sections(Path(file[1]).read_text("utf-8")).get("KafkaClient", ())
+            return parse_sections(text).get("KafkaClient", ())
         except ValueError as error:
             raise KafkaConfigurationError(f"the JAAS configuration {error}") from None

@@ -1,6 +1,6 @@
 """Reads the text files that users write: any text, a password, and plain `key=value` lines.
 
-Java's properties, which have escapes and continued lines, are in `properties.py`.
+Java's properties, which have escapes and continued lines, are in `cluster/settings/node_config.py`.
 """
 
 from __future__ import annotations
@@ -8,6 +8,8 @@ from __future__ import annotations
 import io
 import os
 from typing import BinaryIO, Final, NamedTuple
+
+from .errors import KafkaConfigurationError
 
 PASSWORD_LENGTH_MAX: Final = 4096
 
@@ -25,7 +27,7 @@ def read_text(path: str | os.PathLike[str]) -> str:
     """Returns the text of a file in UTF-8, without a byte order mark, and with "\\n" at the ends of its lines.
 
     :raises OSError: it cannot be read
-    :raises ValueError: it is not UTF-8
+    :raises KafkaConfigurationError: it is not UTF-8
     """
     with open(path, "rb") as file:
         return decode_text(file.read(), os.fspath(path))
@@ -34,19 +36,19 @@ def read_text(path: str | os.PathLike[str]) -> str:
 def decode_text(data: bytes, source: str) -> str:
     """Like `read_text`, for bytes from elsewhere. An error names `source`, such as "standard input".
 
-    :raises ValueError: they are not UTF-8
+    :raises KafkaConfigurationError: they are not UTF-8
     """
     try:
         return io.TextIOWrapper(io.BytesIO(data), encoding="utf-8-sig").read()
     except UnicodeDecodeError:  # its message would quote a byte, which may belong to a password
-        raise ValueError(f"{source} is not text in UTF-8; save it as UTF-8") from None
+        raise KafkaConfigurationError(f"{source} is not text in UTF-8; save it as UTF-8") from None
 
 
 def read_password(path: str | os.PathLike[str]) -> str:
     """Returns the first line of a file. Spaces belong to the password.
 
     :raises OSError: the file cannot be read
-    :raises ValueError: it is not UTF-8, or the line is empty or too long
+    :raises KafkaConfigurationError: it is not UTF-8, or the line is empty or too long
     """
     with open(path, "rb") as file:
         return read_password_from(file, os.fspath(path))
@@ -55,13 +57,13 @@ def read_password(path: str | os.PathLike[str]) -> str:
 def read_password_from(stream: BinaryIO, source: str) -> str:
     """Like `read_password`, for the next line of a stream. An error names `source`, such as "standard input".
 
-    :raises ValueError: the line is not UTF-8, is empty, or is too long
+    :raises KafkaConfigurationError: the line is not UTF-8, is empty, or is too long
     """
     bytes_max = 4 * (PASSWORD_LENGTH_MAX + 2)  # the longest characters, a byte order mark, and the end of the line
     line = stream.readline(bytes_max)
     password = "" if len(line) == bytes_max else decode_text(line, source).partition("\n")[0]
     if not 0 < len(password) <= PASSWORD_LENGTH_MAX:
-        raise ValueError(f"{source} needs a line with a password of 1 to {PASSWORD_LENGTH_MAX} characters")
+        raise KafkaConfigurationError(f"{source} needs a line with a password of 1 to {PASSWORD_LENGTH_MAX} characters")
     return password
 
 

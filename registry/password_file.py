@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Final
 
 from ..cluster.security.jaas import parse_sections
-from ..cluster.settings.config_file import read_properties, read_text
+from ..cluster.settings.config_file import read_config, read_properties
 from ..cluster.settings.jaas_keys import JAAS_FILE
 from ..proto.errors import KafkaConfigurationError
 
@@ -54,7 +54,7 @@ class PasswordFile:
 
 
 def _path(jaas_file: str | None, realm: str) -> Path:
-    modules = parse_sections(read_text(Path(jaas_file))).get(realm, ()) if jaas_file else ()
+    modules = parse_sections(read_config(Path(jaas_file))).get(realm, ()) if jaas_file else ()
     if (
         len(modules) != 1
         or not modules[0].name.endswith(".PropertyFileLoginModule")

@@ -7,11 +7,11 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import replace
-from pathlib import Path
 from typing import Any, Final
 from urllib.parse import unquote, urlsplit
 
 from ..client.security import settings_in_file
+from ..proto.text_files import read_text
 from .registry_client import RegistrySettings, is_private, parse_urls, without_login
 
 TIMEOUT_S: Final = 30.0
@@ -59,7 +59,7 @@ def with_login(
 
 def _with_secrets(settings: RegistrySettings, login: Mapping[str, Any]) -> RegistrySettings:
     if provider := login.get("sasl_oauth_token_provider"):
-        token = provider.token() if hasattr(provider, "token") else Path(provider).read_text(encoding="utf-8")
+        token = provider.token() if hasattr(provider, "token") else read_text(provider)
         return replace(settings, token=token.strip(), login_advice="")
     if user := login.get("sasl_plain_username"):
         return replace(settings, user=user, password=login.get("sasl_plain_password", ""), login_advice="")

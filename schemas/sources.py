@@ -12,6 +12,7 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path, PurePosixPath
 from typing import Final, NamedTuple
 
+from ..proto.text_files import read_text
 from .model_schema import BUILT_IN_FOLDERS, schema_of_model
 from .schema import Import, InvalidSchemaError, Schema, SchemaType
 
@@ -50,7 +51,7 @@ def read_source(source: str, options: SourceOptions) -> Schema:
     path = Path(source)
     if _MODEL.fullmatch(source) and not path.exists():
         return _model_schema(source, is_open=options.is_open())
-    text = path.read_text(encoding="utf-8-sig")
+    text = read_text(path)
     schema_type = options.type or _TYPES.get(path.suffix.lower())
     if schema_type is None:
         raise InvalidSchemaError(f"the name {source} must end with .avsc, .proto or .json, which tells the format")
@@ -89,7 +90,7 @@ def _read_imports(text: str, folders: Sequence[Path], provided: Sequence[str]) -
             if name in chain:
                 raise InvalidSchemaError(f"the imports form a cycle: {' -> '.join((*chain, name))}")
             if name not in texts and name not in provided:
-                imported = _find(name, folders).read_text(encoding="utf-8-sig")
+                imported = read_text(_find(name, folders))
                 add(imported, (*chain, name))
                 texts[name] = imported
 
@@ -129,7 +130,7 @@ def schema_of(source: object, schema_type: str | None = None) -> Schema:
     :raises ValueError: there is no such `schema_type`
     """
     if isinstance(source, os.PathLike):
-        source = Path(source).read_text(encoding="utf-8")
+        source = read_text(source)
     if not isinstance(source, str | Mapping | list):
         raise TypeError(f'a schema is a dict, a list, a text, the Path of a file, or "{LATEST}", not {source!r}')
     if isinstance(source, Mapping):

@@ -11,7 +11,6 @@ import re
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from datetime import timedelta
-from pathlib import Path
 from typing import Any, Final
 from urllib.parse import urlsplit
 
@@ -20,6 +19,7 @@ from obstore.store import AzureStore, GCSStore, S3Store
 
 from ...proto.bucket_url import BucketUrl
 from ...proto.records.batch import Buffer
+from ...proto.text_files import parse_settings, read_text
 from .config import ALLOW_HTTP, BucketConfig
 from .store import BucketError, Listed, MissingObjectError
 
@@ -33,7 +33,7 @@ _ENDPOINT_OPTIONS: Final = {"s3": ("endpoint", "aws_endpoint_url_s3"), "gs": ("b
 _RETRIES: Final = {"max_retries": 2, "retry_timeout": timedelta(seconds=5)}  # the callers try again, too
 _LOOPBACK: Final = ("localhost", "127.0.0.1", "::1")
 _ROLE_SERVERS: Final = ("169.254.169.254", "metadata.google.internal")
-_KEY_LINE: Final = re.compile(r"^(?:export +)?((?:aws|azure|google)_\w+) *= *(.*\S)", re.IGNORECASE | re.MULTILINE)
+_KEY_NAME: Final = re.compile(r"(?:export +)?((?:aws|azure|google)_\w+)", re.IGNORECASE)
 _QUOTED: Final = re.compile(r"""(["'])(.*)\1""")
 _SECRET_NAME: Final = re.compile(r"(aws|azure|google)_\w*(key|secret|token)", re.IGNORECASE)
 _REGION_SETTING: Final = "remote.log.storage.region"
@@ -143,7 +143,7 @@ class CloudStore:
         if config.credentials is not None:
             options.update(_read_keys(config.credentials))
         if config.truststore is not None:
-            client["root_certificate"] = Path(config.truststore).read_bytes()
+            client["root_certificate"] = read_text(config.truststore).encode()
         endpoint = config.endpoint or _endpoint_in_environment(scheme)
         is_exposed = endpoint.startswith("http:") and urlsplit(endpoint).hostname not in _LOOPBACK
         if is_exposed and not config.allows_http:
@@ -199,12 +199,13 @@ class CloudStore:
 
 def _read_keys(path: str) -> dict[str, str]:
     """Reads a file of credentials, and returns them as options of obstore."""
-    lines = _KEY_LINE.findall(Path(path).read_text(encoding="utf-8", errors="replace"))
-    keys = {}
-    for name, value in lines:
-        quoted = _QUOTED.fullmatch(value)
-        keys[name.lower()] = quoted[2] if quoted else value
-    if not keys or len(keys) != len(lines):
+    pairs = []
+    for _, key, value in parse_settings(read_text(path)):
+        if value and (name := _KEY_NAME.fullmatch(key)):
+            quoted = _QUOTED.fullmatch(value)
+            pairs.append((name[1].lower(), quoted[2] if quoted else value))
+    keys = dict(pairs)
+    if not keys or len(keys) != len(pairs):
         raise ValueError(f"{path} must have one set of keys, in lines like AWS_ACCESS_KEY_ID=...")
     keys.pop("aws_credential_expiration", None)  # `aws configure export-credentials` writes it, and obstore refuses it
     return keys

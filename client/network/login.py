@@ -10,7 +10,6 @@ import asyncio
 import copy
 import re
 from collections.abc import Awaitable, Callable
-from pathlib import Path
 from typing import Any, Final
 
 import grpc
@@ -18,6 +17,7 @@ import grpc.aio
 
 from ...proto.broker_pb2 import LoginRequest, LoginResponse
 from ...proto.errors import ErrorCode, RequestTimedOutError, SaslAuthenticationFailedError
+from ...proto.text_files import read_text
 from ...transport.channels import error_number
 from ...transport.login_metadata import LoginMessage
 from ...transport.real_time import is_wall_time_faked
@@ -112,7 +112,7 @@ def _oauth_token(provider: Any) -> str:
     :raises SaslAuthenticationFailedError: there is none
     """
     try:
-        token = provider.token() if hasattr(provider, "token") else Path(provider).read_text(encoding="ascii").strip()
+        token = provider.token() if hasattr(provider, "token") else read_text(provider).strip()
     except Exception as error:
         raise SaslAuthenticationFailedError(f"sasl_oauth_token_provider has no token: {error}") from error
     if not isinstance(token, str) or not _TOKEN.fullmatch(token):

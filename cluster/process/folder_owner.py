@@ -17,6 +17,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final, Protocol
 
+from ...proto.text_files import parse_settings
+
 META_PROPERTIES: Final = "meta.properties"
 QUORUM_PROPERTIES: Final = "quorum.properties"
 LOCK: Final = ".lock"
@@ -46,11 +48,12 @@ def parse_meta_properties(text: str) -> dict[str, str]:
 
     :raises ValueError: a line has no value.
     """
-    lines = (line.strip() for line in text.splitlines())
-    entries = [line.partition("=") for line in lines if line and not line.startswith("#")]
-    if not all(sign for _, sign, _ in entries):
-        raise ValueError("a line lacks the form key=value")
-    return {key: value for key, _, value in entries}
+    settings = {}
+    for _, key, value in parse_settings(text):
+        if value is None:
+            raise ValueError("a line lacks the form key=value")
+        settings[key] = value
+    return settings
 
 
 def is_klamms(meta_properties: str) -> bool:

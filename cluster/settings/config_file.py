@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from ...proto.errors import KafkaConfigurationError
+from ...proto.text_files import read_text
 from .config_errors import ConfigErrors
 from .node_config import parse_properties
 
@@ -14,21 +15,18 @@ def read_properties(path: Path, errors: ConfigErrors | None = None) -> dict[str,
 
     :raises KafkaConfigurationError: it cannot be read, or is not valid
     """
-    return parse_properties(read_text(path), errors)
+    return parse_properties(read_config(path), errors)
 
 
-def read_text(path: Path) -> str:
-    """Reads UTF-8, or else Latin-1, which Java assumes.
+def read_config(path: Path) -> str:
+    """Returns the text of a file that configures a node.
 
-    :raises KafkaConfigurationError: the file cannot be read
+    :raises KafkaConfigurationError: the file cannot be read, or is not text in UTF-8
     """
     try:
-        data = path.read_bytes()
+        text = read_text(path)
     except (OSError, ValueError) as error:
         raise KafkaConfigurationError(f"cannot read the file: {error}") from error
-    if b"\0" in data:
+    if "\0" in text:
         raise KafkaConfigurationError(f"cannot read the file: {path} is not text")
-    try:
-        return data.decode("utf-8-sig")
-    except UnicodeDecodeError:
-        return data.decode("latin-1")
+    return text

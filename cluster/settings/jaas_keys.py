@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from pathlib import Path
 from typing import Final
 
 from ...proto.errors import KafkaConfigurationError
+from ...proto.text_files import read_text
 from ..security.jaas import (
     OAUTH_MODULE,
     PLAIN_MODULE,
@@ -46,7 +46,7 @@ def read_jaas_file(settings: dict[str, str], listeners: Iterable[str], remarks: 
     if not path or not names:
         return
     try:
-        sections = parse_sections(Path(path).read_text(encoding="utf-8"))
+        sections = parse_sections(read_text(path))
         for name in names:
             if modules := sections.get(f"{name}.{_SECTION}") or sections.get(_SECTION):
                 settings[f"listener.name.{name}.{JAAS_CONFIG}"] = _setting(modules)
@@ -58,8 +58,8 @@ def read_jaas_file(settings: dict[str, str], listeners: Iterable[str], remarks: 
         raise KafkaConfigurationError(
             f"{JAAS_FILE}={path}: {error.strerror}; provide it, or remove that option"
         ) from None
-    except UnicodeDecodeError:
-        raise KafkaConfigurationError(f"{JAAS_FILE}={path}: must be text in UTF-8") from None
+    except KafkaConfigurationError as error:
+        raise KafkaConfigurationError(f"{JAAS_FILE}: {error}") from None
     except ValueError as error:
         raise KafkaConfigurationError(f"{JAAS_FILE}={path}: {error}") from None
 

@@ -17,7 +17,7 @@ from typing import Final
 
 from ...proto.errors import KafkaConfigurationError
 from .config_errors import ConfigErrors
-from .config_file import read_text
+from .config_file import read_config
 from .node_config import parse_properties
 
 PROVIDERS: Final = "config.providers"
@@ -64,11 +64,11 @@ def _provide(placeholder: re.Match[str], settings: Mapping[str, str]) -> str:
 
 
 def _from_file(path: str, key: str, parameters: Mapping[str, str]) -> str | None:
-    return parse_properties(read_text(_allowed(Path(path), parameters))).get(key)
+    return parse_properties(read_config(_allowed(Path(path), parameters))).get(key)
 
 
 def _from_directory(path: str, key: str, parameters: Mapping[str, str]) -> str | None:
-    return None if "/" in key else read_text(_allowed(Path(path, key), parameters))
+    return None if "/" in key else read_config(_allowed(Path(path, key), parameters))
 
 
 def _from_environment(path: str, key: str, parameters: Mapping[str, str]) -> str | None:

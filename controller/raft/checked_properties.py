@@ -6,6 +6,7 @@ import zlib
 from collections.abc import Mapping
 from pathlib import Path
 
+from ...proto.text_files import parse_settings
 from .contract import DataFolderError
 
 
@@ -23,5 +24,4 @@ def decode_properties(data: bytes, path: Path, way_out: str) -> dict[str, str]:
     body, mark, checksum = data.rpartition(b"crc32=")
     if not mark or checksum != f"{zlib.crc32(body):08x}\n".encode():
         raise DataFolderError(f"{path}: the file is corrupt or incomplete (its checksum does not match); {way_out}")
-    lines = (line.partition("=") for line in body.decode().splitlines())
-    return {key: value for key, _, value in lines}
+    return {key: value or "" for _, key, value in parse_settings(body.decode())}

@@ -37,7 +37,7 @@ from ...cluster.process.log_format import report_to_starter
 from ...cluster.process.node_main import NEEDS_A_HUMAN, run_process
 from ...cluster.security.scram_credential import ScramCredential
 from ...cluster.settings.config_errors import ConfigErrors
-from ...cluster.settings.config_file import read_text
+from ...cluster.settings.config_file import read_config
 from ...cluster.settings.node_config import Address, parse_properties
 from ...controller import __main__ as controller
 from ...controller.config import ControllerConfig
@@ -128,7 +128,7 @@ def _variable(argument: str) -> tuple[str, str]:
 
 
 def _read(path: Path) -> str:
-    return read_text(path) if path_exists(path) else ""
+    return read_config(path) if path_exists(path) else ""
 
 
 def _settings(environment: Mapping[str, str], named: str) -> NodeSettings:
@@ -277,7 +277,7 @@ def read_arguments(arguments: Sequence[str]) -> tuple[str, dict[str, str]]:
         words = name.replace("_", "__").replace("-", "___").replace(".", "_")
         variables[f"KAFKA_{words.upper()}"] = value.replace("\\", "\\\\")
     is_left_out = _DEFAULT_FILES.fullmatch(arguments[0]) and not path_exists(path)
-    return "" if is_left_out else read_text(path), variables
+    return "" if is_left_out else read_config(path), variables
 
 
 if __name__ == "__main__":

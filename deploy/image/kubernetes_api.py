@@ -16,6 +16,7 @@ from http.client import HTTPException, HTTPSConnection
 from pathlib import Path
 from typing import Any, Final, Literal
 
+from ...proto.text_files import read_text
 from ...transport.tls.trust import trusting_context
 
 _ACCOUNT: Final = Path("/var/run/secrets/kubernetes.io/serviceaccount")
@@ -30,7 +31,7 @@ class KubernetesObject:
 
     def __init__(self, kind: Literal["Secret", "ConfigMap"], name: str) -> None:
         self.name: Final = name
-        self.namespace: Final = (_ACCOUNT / "namespace").read_text().strip()
+        self.namespace: Final = read_text(_ACCOUNT / "namespace").strip()
         self._kind = kind
         self._path = f"/api/v1/namespaces/{self.namespace}/{kind.lower()}s/{name}"
 
@@ -53,7 +54,7 @@ def _request(method: str, path: str, body: str | None, *, expected_error: HTTPSt
     host = os.environ.get("KUBERNETES_SERVICE_HOST", "kubernetes.default.svc")
     port = int(os.environ.get("KUBERNETES_SERVICE_PORT", "443"))
     context = trusting_context(ca_file=_ACCOUNT / "ca.crt")
-    token = (_ACCOUNT / "token").read_text().strip()
+    token = read_text(_ACCOUNT / "token").strip()
     headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/apply-patch+yaml"}
     with closing(HTTPSConnection(host, port, timeout=_TIMEOUT_S, context=context)) as connection:
         try:

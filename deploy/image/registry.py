@@ -23,7 +23,7 @@ from ...client.structs import BrokerAddress
 from ...cluster.process.node_main import NEEDS_A_HUMAN, STOPPED, run_process
 from ...cluster.security.jaas import modules_text, parse_sections
 from ...cluster.settings.config_errors import ConfigErrors
-from ...cluster.settings.config_file import read_text
+from ...cluster.settings.config_file import read_config
 from ...cluster.settings.jaas_keys import JAAS_CONFIG, JAAS_FILE
 from ...cluster.settings.node_config import Address, parse_address
 from ...kafka_client.client_settings import ClientSettings
@@ -95,7 +95,7 @@ def _from_java(variables: RegistryVariables) -> dict[str, str]:
 def _client_section(path: str) -> dict[str, str]:
     """Returns the login for the brokers in a JAAS file, as a setting of Java's client. Empty if there is none."""
     with suppress(KafkaConfigurationError, KeyError, ValueError):  # the client says what it lacks
-        return {JAAS_CONFIG: modules_text(parse_sections(read_text(Path(path)))["KafkaClient"])}
+        return {JAAS_CONFIG: modules_text(parse_sections(read_config(Path(path)))["KafkaClient"])}
     return {}
 
 

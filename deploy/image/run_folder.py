@@ -14,6 +14,7 @@ from typing import Final
 
 from ...cluster.security.scram_credential import ScramMechanism
 from ...proto.errors import KafkaConfigurationError
+from ...proto.text_files import read_text
 from ...transport.node_network import make_private
 from .environment import RUN_FOLDER
 from .security_variables import FirstUser
@@ -39,7 +40,7 @@ def read(name: str) -> str:
     if not (FOLDER / name).exists():
         return ""
     make_private(FOLDER)  # ignore a file that another user has put there
-    return (FOLDER / name).read_text(encoding="utf-8")
+    return read_text(FOLDER / name)
 
 
 def note_user(name: str, mechanism: str, password: str) -> None:

@@ -14,6 +14,7 @@ import os
 from pathlib import Path
 from typing import Final
 
+from ...proto.text_files import read_text
 from .paths import path_exists
 
 _ID_FILE: Final = "quorum-id"
@@ -27,7 +28,7 @@ def load_or_draw_quorum_id(folder: Path) -> str:
     if not path_exists(path):
         folder.mkdir(parents=True, exist_ok=True)
         write_atomically(path, os.urandom(16).hex())
-    return path.read_text(encoding="ascii").strip()
+    return read_text(path).strip()
 
 
 def is_formed(folder: Path) -> bool:

@@ -18,6 +18,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
+from ...proto import text_files
 from ...transport.real_time import wall_time
 from .errors import ClusterStateError
 from .git_ignore import ignore_in_git, remove_git_ignore
@@ -82,7 +83,7 @@ def user_folder(folder: Path, user: str) -> Path:
 
 def read_password(folder: Path, user: str) -> str:
     """Returns the password of one of the two first users."""
-    return (user_folder(folder, user) / _PASSWORD).read_text(encoding="utf-8").strip()
+    return text_files.read_password(user_folder(folder, user) / _PASSWORD)
 
 
 def metrics_token_path(folder: Path) -> Path:

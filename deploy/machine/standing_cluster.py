@@ -25,6 +25,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Self
 
 from ...proto.operating_system import can_run_servers, lock_file
+from ...proto.text_files import read_text
 from ...transport.log_rotation import ROTATED_LOG_VARIABLE
 from . import control_process
 from .cluster_processes import ClusterProcesses
@@ -182,7 +183,7 @@ class StandingCluster:
         check_owner(folder)
         path = state_path(folder)
         try:
-            state = json.loads(path.read_text(encoding="utf-8"))
+            state = json.loads(read_text(path))
             if state["version"] != STATE_VERSION:
                 raise ClusterStateError(
                     f"{path} has version {state['version']}, but this version of klamm supports {STATE_VERSION}; use "

@@ -36,6 +36,7 @@ from ....proto.records.codec import (
     read_batch,
     set_producer,
 )
+from ....proto.text_files import read_text
 from ...admin.security import ClientQuota, StoredCredential
 from ...structs import ConsumerRecord
 from .confinement import check_names, check_plain, check_tree
@@ -273,7 +274,7 @@ class Archive:
                     int(entry["iterations"]),
                     *(base64.b64decode(entry[key], validate=True) for key in _KEYS),
                 )
-                for entry in json.loads(path.read_text(encoding="utf-8"))
+                for entry in json.loads(read_text(path))
             ]
         except FileNotFoundError:
             return []
@@ -569,7 +570,7 @@ def _read_manifest(path: Path) -> tuple[Manifest | None, bool]:
     :raises KafkaConfigurationError: it cannot be read
     """
     try:
-        content = json.loads(path.read_text(encoding="utf-8"))
+        content = json.loads(read_text(path))
         check_shape(content, dict[str, Any], "the file")
         checksum = content.pop("checksum", None)
         is_intact = checksum == _checksum(content)

@@ -8,6 +8,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from ....proto.text_files import read_text
+
 NEEDED_METRICS: Final = ("klamm_needed_replicas", "klamm_controller_needed")
 RECOVERY_METRICS: Final = ("klamm_replicas_under_repair", "klamm_controller_catching_up")
 _HEALTH_METRICS: Final = frozenset({*NEEDED_METRICS, *RECOVERY_METRICS})
@@ -32,7 +34,7 @@ class MetricsAccess:
             return True
         try:
             return bool(token) and hmac.compare_digest(token, self._read_token())
-        except OSError:
+        except (OSError, ValueError):
             return False
 
     def why_unreadable(self) -> str | None:
@@ -43,9 +45,11 @@ class MetricsAccess:
             return None if self._read_token() else f"metrics.token.file: {self.token_file} is empty"
         except OSError as error:
             return f"metrics.token.file: cannot read {self.token_file}: {error.strerror}"
+        except ValueError as error:
+            return f"metrics.token.file: {error}"
 
     def _read_token(self) -> bytes:
-        return b"" if self.token_file is None else self.token_file.read_bytes().strip()
+        return b"" if self.token_file is None else read_text(self.token_file).strip().encode()
 
 
 OPEN_METRICS: Final = MetricsAccess()

@@ -579,7 +579,7 @@ def test_status_of_a_named_cluster_ignores_the_cluster_of_this_folder(
 def test_a_password_that_is_not_utf_8_is_refused_without_showing_it(klamm: Klamm, tmp_path: Path) -> None:
     (tmp_path / "password").write_text("hidden", encoding="utf-16")
     done = klamm("users", "set", "ann", "--password-file", "password", "--bootstrap-servers", "127.0.0.1:1")
-    assert done.code == 2 and "is not UTF-8" in done.errors and "0xff" not in done.errors
+    assert done.code == 2 and "password is not text in UTF-8" in done.errors and "0xff" not in done.errors
 
 
 @pytest.mark.parametrize(

@@ -137,7 +137,7 @@ def test_a_damaged_profile_does_not_hide_the_others() -> None:
     create_production()
     Path("profiles/broken.properties").write_bytes(b"\xff")
     code, said = klamm("profile list")
-    assert code == 0 and PRODUCTION in said and "(damaged)" in said and "broken.properties must have a line" in said
+    assert code == 0 and PRODUCTION in said and "(damaged)" in said and "broken.properties is not text in UTF-8" in said
 
 
 @pytest.mark.parametrize("error", [KafkaError, DeployError])

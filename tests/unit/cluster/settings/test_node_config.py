@@ -2,13 +2,10 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from klamm.cluster.settings.config_errors import ConfigErrors
-from klamm.cluster.settings.config_file import read_properties
 from klamm.cluster.settings.node_config import (
     REQUIRED,
     Address,
@@ -81,12 +78,6 @@ def test_a_line_that_may_surprise_gets_a_remark(text: str, value: str, words: st
     errors = ConfigErrors()
     assert parse_properties(text, errors) == {"a.b": value}
     assert [words in remark for remark in errors.take_remarks()] == [True]
-
-
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "latin-1"])
-def test_a_file_may_have_javas_encoding(tmp_path: Path, encoding: str) -> None:
-    (tmp_path / "file").write_text("a=ü", encoding=encoding)
-    assert read_properties(tmp_path / "file") == {"a": "ü"}
 
 
 @pytest.mark.job("slow")
