@@ -38,3 +38,9 @@ def test_problems_and_alerts_name_a_section_that_exists() -> None:
         name, _, anchor = link.partition("#")
         assert (ROOT / name).exists(), link
         assert not anchor or anchor in sections(ROOT / name), link
+
+
+def test_the_home_page_links_to_every_page() -> None:
+    home = ROOT / "docs" / "index.md"
+    linked = {home.parent / name for name, _ in _LINK.findall(prose_of(home))}
+    assert set(home.parent.rglob("*.md")) - linked == {home}

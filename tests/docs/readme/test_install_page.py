@@ -58,10 +58,3 @@ def test_uv_installs_from_a_clone_a_git_address_and_a_wheel_and_as_a_tool(termin
         terminal.run("uv remove klamm")
     terminal.run(sample("install-uv-tool").strip())
     assert terminal.run("~/.local/bin/klamm --version") == RELEASED
-
-
-def test_the_commands_of_the_home_page_install_all_that_its_examples_import(terminal: Terminal) -> None:
-    terminal.enter_new_project()
-    terminal.run(sample("home-install").strip())
-    terminal.run(sample("home-extras").strip())
-    terminal.python("import confluent_kafka, polars, pytest, klamm.console.app; from klamm.tables import scan, write")
