@@ -6,6 +6,7 @@ import re
 
 import pytest
 from harness.repository import ROOT
+from harness.sections import sections
 from klamm.deploy.control.rule_check import check_rule
 from klamm.faults.api_errors import API_ERRORS
 from klamm.faults.fault_rule import Action, FaultRule, Selector
@@ -34,8 +35,8 @@ def test_the_topic_of_a_subject() -> None:
 
 
 def test_the_page_lists_all_names_and_none_is_kafkas() -> None:
-    page = (ROOT / "docs" / "testing" / "schemas.md").read_text(encoding="utf-8")
-    assert re.findall(r"^\| `(\w+)` \|", page, re.MULTILINE) == list(REGISTRY_APIS)
+    section = sections(ROOT / "docs" / "testing" / "queues.md")["inject-registry-faults"]
+    assert re.findall(r"^\| `(\w+)` \|", section, re.MULTILINE) == list(REGISTRY_APIS)
     assert not REGISTRY_APIS.keys() & API_ERRORS.keys()
 
 
