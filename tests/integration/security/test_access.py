@@ -87,7 +87,7 @@ def test_users_are_created_and_deleted_and_their_passwords_come_from_files_or_st
     only = klamm(cluster, "users", "set", "ann", "--mechanism", "scram-sha-256", answer="newer\n")
     assert "password for SCRAM-SHA-512 has not changed" in only
     assert "did you mean 'ann'" in klamm(cluster, "users", "delete", "anne", code=1)
-    assert "the password is empty" in klamm(cluster, "users", "set", "bob", code=1)
+    assert "needs a line with a password" in klamm(cluster, "users", "set", "bob", code=2)
     assert "Deleted user ann" in klamm(cluster, "users", "delete", "ann")
     assert "There are no users" in klamm(cluster, "users", "list")
 

@@ -216,7 +216,7 @@ def test_consume_from_an_offset_and_from_the_end(cluster: FakeCluster, tmp_path:
     arguments = ("consume", "orders", "-p", "1", "-e", "-f", "%p:%o:%s ")
     assert klamm(*arguments, "-o", "17", cluster=cluster).stdout == "1:17:17 1:18:18 1:19:19 "
     assert klamm(*arguments, "-o", "-2", cluster=cluster).stdout == "1:18:18 1:19:19 "
-    assert klamm(*arguments, "-t", "2999-01-01T00:00:00", cluster=cluster).stdout == ""
+    assert klamm(*arguments, "-t", "2999-01-01T00:00:00Z", cluster=cluster).stdout == ""
     assert len(klamm(*arguments, "-t", "0", cluster=cluster).stdout.split()) == 20
 
 
@@ -265,7 +265,7 @@ def test_consume_from_an_offset_and_from_the_end(cluster: FakeCluster, tmp_path:
         (["topics", "trim", "orders"], 2, "either --offset or --timestamp"),
         (["topics", "trim", "orders", "-o", "-1"], 2, "must be an offset or end"),
         (["topics", "trim", "orders", "-t", "7d"], 2, "such as -1h"),
-        (["topics", "trim", "orders", "-t", "2999-01-01"], 2, "in the future"),
+        (["topics", "trim", "orders", "-t", "2999-01-01T00:00Z"], 2, "in the future"),
         (["topics", "trim", "orders", "-o", "5"], 1, "orders-0 ends at offset 0, so nothing was deleted"),
         (["topics", "trim", "orders", "-o", "end", "-p", "9"], 1, "has no partition 9"),
         (["topics", "trim", "ordres", "-o", "end"], 1, "did you mean 'orders'?"),
