@@ -81,6 +81,7 @@ class BucketCheck:
         self._folder = f"{bucket.prefix}{MARKERS}{self._broker_id}/"
         self._probed_errors = -1  # how many calls had failed before the last probe that has passed
         self._checks = 0  # since then; -1 while a probe has not passed
+        self._first_probe = ""  # its key, until it is proposed as the marker
         self._reported = ""
         self._went_back_in: int | None = None  # the offset of the last recovery when the bucket was found to be ahead
         bucket.refusal = "the bucket is not checked yet"
@@ -110,10 +111,14 @@ class BucketCheck:
         await self._step("read", bucket.read_marker())
         if self._went_back:
             raise BucketError(_WENT_BACK)
+        if not marker and not self._first_probe:  # before the listing, as SeaweedFS creates a bucket at its first put
+            self._first_probe = await self._put_probe()
         if bucket.refusal:
             await self.require_current(await self._list(bucket.prefix + RESTORE_POINTS))
         if not marker.startswith(bucket.prefix):
-            await self._commit_marker(await self._put_probe(), replaces=marker)
+            probe = self._first_probe or await self._put_probe()
+            self._first_probe = ""
+            await self._commit_marker(probe, replaces=marker)
             bucket.marker = self._metadata.image.bucket_marker
             await self._step("read", bucket.read_marker())
         bucket.refusal = ""

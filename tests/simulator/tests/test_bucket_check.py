@@ -160,3 +160,32 @@ def test_no_client_can_change_the_bucket() -> None:
                     )
 
     with_topic(scenario, brokers=1)
+
+
+@pytest.mark.job("recovery")
+def test_a_bucket_that_its_first_put_creates_is_used() -> None:
+    listing = SimulatedBucket.list
+
+    def list_once_created(bucket: SimulatedBucket, prefix: str):
+        if not bucket.objects:
+            raise BucketError("404 NoSuchBucket")
+        return listing(bucket, prefix)
+
+    async def scenario(it: Tiered) -> None:
+        await it.write(30)
+        assert it.object_keys()
+        assert not fault_messages(it)
+
+    with patch.object(SimulatedBucket, "list", list_once_created):
+        with_topic(scenario, brokers=1)
+
+
+@pytest.mark.job("recovery")
+def test_probes_do_not_pile_up_in_a_new_bucket_that_cannot_be_listed() -> None:
+    async def scenario(it: Tiered) -> None:
+        await asyncio.sleep(30)  # of simulated time
+        assert "cannot list" in fault_messages(it)[1]
+        assert len(markers(it)) == 1
+
+    with patch.object(SimulatedBucket, "list", side_effect=BucketError("denied")):
+        with_topic(scenario, brokers=1)
