@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-import json
 import sys
+from collections import defaultdict
 from collections.abc import Sequence
+from operator import attrgetter
 from typing import Final
 
-from ..client.operations.record_json import json_line
+from ..client.operations.record_files import Meaning, decoded_json_line
 from ..client.structs import ConsumerRecord
 from ..schemas.record_decoder import Content, decode_all
 from ..schemas.registry_client import RegistryClient
@@ -17,51 +18,47 @@ from ..schemas.wire_format import Part
 from .terminal.output import say
 
 _LOOKUPS_MAX: Final = 1000
+_PARTS: Final[tuple[Part, ...]] = ("key", "value")
 
 
 class Decoding:
-    """Decodes the records of each poll together, and then hands them out one by one."""
+    """Decodes records with the schemas that they name. A call costs much more than a record, so pass a whole poll.
 
-    def __init__(self, client: RegistryClient, sandbox: BlockingSandbox, parts: Sequence[Part]) -> None:
-        self._resolver = Resolver(client, _LOOKUPS_MAX)
+    :param client: None leaves all records as they are
+    """
+
+    def __init__(self, client: RegistryClient | None, sandbox: BlockingSandbox) -> None:
+        self._resolver = None if client is None else Resolver(client, _LOOKUPS_MAX)
         self._sandbox = sandbox
-        self._parts = parts
-        self._contents: dict[tuple[int, Part], Content] = {}
 
-    def prepare(self, records: Sequence[ConsumerRecord]) -> None:
-        """Decodes the records of a poll. Call it before the other methods."""
-        self._contents = {
-            (id(record), part): content
-            for part in self._parts
-            for record, content in zip(records, decode_all(self._resolver, self._sandbox, records, part), strict=True)
-            if content is not None
-        }
+    def contents(self, records: Sequence[ConsumerRecord], part: Part) -> dict[int, Content]:
+        """Returns the keys or values that name a schema, by the place of their record in the list."""
+        if self._resolver is None:
+            return {}
+        contents = decode_all(self._resolver, self._sandbox, records, part)
+        return {place: content for place, content in enumerate(contents) if content is not None}
 
-    def decoded(self, record: ConsumerRecord) -> ConsumerRecord:
-        """Returns the record with JSON in place of what could be decoded."""
-        for part, content in self._reported(record).items():
+    def shown(self, records: Sequence[ConsumerRecord], part: Part) -> list[bytes]:
+        """Returns the keys or values, with JSON in place of those that can be decoded."""
+        shown = [data or b"" for data in map(attrgetter(part), records)]
+        for place, content in self._reported(records, part).items():
             if not content.problem:
-                text = content.text.encode(errors="backslashreplace")
-                record = record._replace(key=text) if part == "key" else record._replace(value=text)
-        return record
+                shown[place] = content.text.encode(errors="backslashreplace")
+        return shown
 
-    def json_line(self, record: ConsumerRecord) -> bytes:
-        """Returns the line with the exact bytes, and what they mean."""
-        more = {}
-        for part, content in self._reported(record).items():
-            more[f"{part}_schema_id"] = json.dumps(content.schema_id)
-            if content.problem:
-                more[f"{part}_error"] = json.dumps(content.problem)
-            else:
-                more[f"{part}_decoded"] = content.text
-        return json_line(record, more)
+    def json_lines(self, records: Sequence[ConsumerRecord]) -> list[bytes]:
+        """Returns the lines with the exact bytes, and what they mean."""
+        meanings: defaultdict[int, dict[str, Meaning]] = defaultdict(dict)
+        for part in _PARTS:
+            for place, content in self._reported(records, part).items():
+                meanings[place][part] = Meaning(content.schema_id, content.text, content.problem)
+        return [decoded_json_line(record, meanings.get(place, {})) for place, record in enumerate(records)]
 
-    def _reported(self, record: ConsumerRecord) -> dict[Part, Content]:
-        contents = {
-            part: self._contents[id(record), part] for part in self._parts if (id(record), part) in self._contents
-        }
-        for part, content in contents.items():
+    def _reported(self, records: Sequence[ConsumerRecord], part: Part) -> dict[int, Content]:
+        contents = self.contents(records, part)
+        for place, content in contents.items():
             if content.problem:
+                record = records[place]
                 say(
                     f"klamm: {record.topic}-{record.partition}, offset {record.offset}: the {part} is shown as it is, "
                     f"because it cannot be decoded with schema {content.schema_id}: {content.problem}",

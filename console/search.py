@@ -2,55 +2,95 @@
 
 from __future__ import annotations
 
+import asyncio
 import time
-from collections.abc import AsyncGenerator, AsyncIterator, Iterator, Mapping
+from collections.abc import AsyncGenerator, AsyncIterator, Mapping
 from contextlib import aclosing
 from dataclasses import dataclass
-from heapq import heappop, heappush
+from enum import Enum, auto
+from itertools import count
 from typing import Any, Final
 
-from ..client import AsyncConsumer, ConsumerRecord
+from ..client import AsyncConsumer
 from ..client.arguments import WITH_RETRIES
+from ..client.operations.field_filter import Condition
+from ..client.operations.reading import check_start
+from ..client.operations.record_search import fit_conditions, is_key
+from ..client.operations.searched_text import folded
 from ..proto.identifiers import TopicPartition
+from .merged_reader import MergedReader, size_bytes
 from .records.contents import Contents, ShownRecord
-from .records.field_filter import Condition
 
 BYTES_MAX: Final = 100 * 1024 * 1024
 SECONDS_MAX: Final = 15.0
-NEWEST_MAX: Final = 100_000
-"""How many of each partition's newest records are searched for a text or a field."""
 _NEWEST_WITH_HEADER_MAX: Final = 1_000
-"""How many are searched for a header. Pages do this unprompted, so it must be quick."""
+"""How many of each partition's newest records are searched for a header. Pages do this unprompted, so it is quick."""
 _READING: Final = {"isolation_level": "read_committed", "auto_offset_reset": "earliest", **WITH_RETRIES}
 """If retention deletes the records being read, a search continues with the rest."""
-_POLL_MS: Final = 500
-_RECORDS_A_POLL: Final = 500
 _DECODED_AT_ONCE: Final = 8
 """A few bytes of a record can become megabytes of text, so the limits are checked after this many."""
+_STEPS_A_TURN: Final = 32
+"""After this many such steps, the requests of other visitors are served."""
 
 
 @dataclass(frozen=True, slots=True)
 class Query:
-    """What to look for. All texts are compared without regard to case."""
+    """What to look for. It sees a record only after the masks, so it cannot tell anything about what they hide."""
 
     topic: str
     partition: int | None = None
     start: str = "newest"  # or "oldest", "offset" or "time", with a number in `at`
     at: int = 0  # an offset, or milliseconds since 1970
-    text: str = ""  # in key, value or headers
+    before_ms: int | None = None  # only records with an earlier timestamp
+    text: str = ""  # in key, value or headers, without regard to case
+    key: str | None = None  # exactly
     without: frozenset[int] = frozenset()  # partitions that are not read
     limit: int = 50
     fields: tuple[Condition, ...] = ()  # of the value
     header: tuple[str, str] | None = None  # a name and its exact text
 
-    def selects(self, record: ShownRecord) -> bool:
-        """Returns True if the record has the text, and its value fits all conditions."""
-        if self.text and self.text.lower() not in record.searched:
-            return False
+    def has_time(self, timestamp: int) -> bool:
+        """Returns True if a record with this timestamp is in the range of time."""
+        is_too_old = self.start == "time" and timestamp < self.at
+        return not is_too_old and (self.before_ms is None or timestamp < self.before_ms)
+
+    def selects(self, record: ShownRecord) -> bool | None:
+        """Returns whether the record matches, or None if a part that decides this could not be read."""
         if self.header is not None and dict(record.headers).get(self.header[0]) != self.header[1]:
             return False
-        data = record.value.data if self.fields and record.value is not None else None
-        return all(condition.holds(data) for condition in self.fields)
+        verdicts = {self._has_key(record), self._has_text(record), self._has_fields(record)}
+        if False in verdicts:
+            return False
+        return None if None in verdicts else True
+
+    def _has_key(self, record: ShownRecord) -> bool | None:
+        if self.key is None or record.key is None:
+            return self.key is None
+        if is_key(self.key, record.visible.key, record.key.text if record.key.is_decoded else None):
+            return True
+        return None if record.key.lacks_decoding else False
+
+    def _has_text(self, record: ShownRecord) -> bool | None:
+        if not self.text or folded(self.text) in record.searched:
+            return True
+        return None if any(content and content.lacks_decoding for content in (record.key, record.value)) else False
+
+    def _has_fields(self, record: ShownRecord) -> bool | None:
+        if not self.fields:
+            return True
+        value = record.visible.value
+        if record.value is not None and record.value.schema:
+            value = record.value.text.encode(errors="backslashreplace")
+        return fit_conditions(self.fields, [value])[0]
+
+
+class Limit(Enum):
+    """Why a search has left out records."""
+
+    MATCHES = auto()  # there is at least one more than the query's limit
+    BYTES = auto()
+    TIME = auto()
+    DEPTH = auto()  # a search for a header reads only the end of each partition
 
 
 @dataclass(slots=True)
@@ -59,92 +99,80 @@ class Scanned:
 
     records: int = 0
     size_bytes: int = 0
-    is_complete: bool = False  # it has read everything up to the end that was there when it began
-    leaves_out_older: bool = False  # the search was for the newest records, and older ones were not read or not shown
+    unsearched: int = 0  # how many of the records could not be decoded, or are not JSON
+    limit: Limit | None = None  # None if it has read everything that was there when it began
 
 
 async def search(
     settings: Mapping[str, Any], query: Query, scanned: Scanned, contents: Contents
 ) -> AsyncIterator[ShownRecord]:
-    """Yields records as they are found, until there are `limit`, or the search has read or taken too much.
+    """Yields the matches, the oldest first, until there are `limit`, or the search has read or taken too much.
 
-    :raises KafkaError: the topic cannot be read
+    A search from the newest reads backwards, so that a limit leaves out only older matches.
+
+    :raises KafkaError: the topic cannot be read, or the search starts at an offset that was deleted
     """
-    async with AsyncConsumer(**{**settings, **_READING}) as consumer:
-        partitions = await _partitions(consumer, query)
-        ends = await consumer.end_offsets(partitions)
-        has_skipped = await _seek(consumer, query, partitions, ends)
-        scanned.leaves_out_older = has_skipped and query.start == "newest"
-        match_count = 0
-        newest: list[tuple[int, int, int, ShownRecord]] = []  # a heap, the oldest first
-        async with aclosing(_scan(consumer, query.topic, ends, scanned, contents)) as records:
-            async for record in records:
-                if not query.selects(record):
-                    continue
-                if query.start == "newest":  # known only when all partitions were read
-                    heappush(newest, (record.timestamp, record.offset, record.partition, record))
-                    if len(newest) > query.limit:
-                        heappop(newest)
-                        scanned.leaves_out_older = True
-                    continue
+    async with aclosing(_matches(settings, query, scanned, contents)) as matches:
+        if query.start == "newest":
+            for record in reversed([record async for record in matches]):
                 yield record
-                match_count += 1
-                if match_count >= query.limit:
+        else:
+            async for record in matches:
+                yield record
+
+
+async def _matches(
+    settings: Mapping[str, Any], query: Query, scanned: Scanned, contents: Contents
+) -> AsyncGenerator[ShownRecord]:
+    async with AsyncConsumer(**{**settings, **_READING}) as consumer:
+        offsets = await _offsets(consumer, query, await _partitions(consumer, query))
+        if query.header is not None and any(len(unread) > _NEWEST_WITH_HEADER_MAX for unread in offsets.values()):
+            offsets = {partition: unread[-_NEWEST_WITH_HEADER_MAX:] for partition, unread in offsets.items()}
+            scanned.limit = Limit.DEPTH
+        reader = MergedReader(consumer, offsets, backwards=query.start == "newest")
+        match_count = 0
+        async with aclosing(_scan(reader, query, scanned, contents)) as records:
+            async for record in records:
+                verdict = query.selects(record)
+                if verdict and match_count == query.limit:
+                    scanned.limit = Limit.MATCHES
                     return
-        for *_, record in sorted(newest, key=lambda entry: entry[:3]):
-            yield record
+                scanned.records += 1
+                scanned.unsearched += verdict is None
+                if verdict:
+                    match_count += 1
+                    yield record
 
 
 async def _scan(
-    consumer: AsyncConsumer, topic: str, ends: Mapping[TopicPartition, int], scanned: Scanned, contents: Contents
+    reader: MergedReader, query: Query, scanned: Scanned, contents: Contents
 ) -> AsyncGenerator[ShownRecord]:
-    """Yields all records up to the ends, or until the search has read, decoded or taken too much."""
+    """Yields the records in the range of time, until the search has read, decoded or taken too much."""
     until_s = time.monotonic() + SECONDS_MAX
-
-    def may_go_on() -> bool:
-        return scanned.size_bytes < BYTES_MAX and time.monotonic() < until_s
-
-    left = {partition for partition, end in ends.items() if await consumer.position(partition) < end}
-    while left and may_go_on():
-        polled = await consumer.poll(timeout_ms=_POLL_MS, max_records=_RECORDS_A_POLL)
-        for some in _pieces(
-            [record for name, records in polled.items() for record in records if record.offset < ends[name]]
-        ):
-            if not may_go_on():
-                return
-            shown = await contents.show(topic, some)
-            scanned.records += len(some)
-            scanned.size_bytes += sum(map(_size_bytes, some, shown))
-            for record in shown:
-                yield record
-        for partition in tuple(left):
-            if await consumer.position(partition) >= ends[partition]:
-                left.discard(partition)
-                consumer.pause(partition)
-    scanned.is_complete = not left
-
-
-def _pieces(records: list[ConsumerRecord]) -> Iterator[list[ConsumerRecord]]:
-    return (records[start : start + _DECODED_AT_ONCE] for start in range(0, len(records), _DECODED_AT_ONCE))
-
-
-def _size_bytes(record: ConsumerRecord, shown: ShownRecord) -> int:
-    """Returns the size of a record as it was read, plus its size after decoding."""
-    read = sum(len(data or b"") for data in (record.key, record.value, *(data for _, data in record.headers)))
-    return read + sum(
-        len(content.text) for content in (shown.key, shown.value) if content is not None and content.schema
-    )
+    for step in count(1):
+        if scanned.size_bytes >= BYTES_MAX or time.monotonic() >= until_s:
+            break
+        if not (records := await reader.take(_DECODED_AT_ONCE, until_s)):
+            break
+        scanned.size_bytes += sum(map(size_bytes, records))
+        in_range = [record for record in records if query.has_time(record.timestamp)]
+        for shown in await contents.show(query.topic, in_range):
+            scanned.size_bytes += sum(len(part.text) for part in (shown.key, shown.value) if part and part.schema)
+            yield shown
+        if step % _STEPS_A_TURN == 0:
+            await asyncio.sleep(0)
+    if not reader.is_at_end:
+        scanned.limit = Limit.BYTES if scanned.size_bytes >= BYTES_MAX else Limit.TIME
 
 
 async def tail(settings: Mapping[str, Any], query: Query, contents: Contents) -> AsyncIterator[ShownRecord]:
     """Yields new records as they are written, without an end."""
     async with AsyncConsumer(**{**settings, **_READING}) as consumer:
-        partitions = await _partitions(consumer, query)
-        await _seek(consumer, Query(query.topic, start="end"), partitions, await consumer.end_offsets(partitions))
+        for partition, end in (await consumer.end_offsets(await _partitions(consumer, query))).items():
+            consumer.seek(partition, end)
         while True:
-            polled = await consumer.poll(timeout_ms=_POLL_MS, max_records=_RECORDS_A_POLL)
-            for some in _pieces([record for records in polled.values() for record in records]):
-                for record in await contents.show(query.topic, some):
+            for records in (await consumer.poll(timeout_ms=500, max_records=_DECODED_AT_ONCE)).values():
+                for record in await contents.show(query.topic, records):
                     if query.selects(record):
                         yield record
 
@@ -160,47 +188,16 @@ async def _partitions(consumer: AsyncConsumer, query: Query) -> list[TopicPartit
     return partitions
 
 
-async def _seek(
-    consumer: AsyncConsumer, query: Query, partitions: list[TopicPartition], ends: Mapping[TopicPartition, int]
-) -> bool:
-    """Moves to the start of the search. Returns True if any partition has records before that position."""
+async def _offsets(
+    consumer: AsyncConsumer, query: Query, partitions: list[TopicPartition]
+) -> dict[TopicPartition, range]:
+    """Returns the offsets to read. They go to the present end, since even the last record may have an old timestamp."""
     starts = await consumer.beginning_offsets(partitions)
-    by_time = {}
-    has_skipped = False
-    if query.start == "time":
+    ends = await consumer.end_offsets(partitions)
+    if query.start == "offset":
+        check_start(query.at, starts, "search from the oldest")
+        starts = dict.fromkeys(partitions, query.at)
+    elif query.start == "time":
         by_time = await consumer.offsets_for_times(dict.fromkeys(partitions, query.at))
-    for partition in partitions:
-        first, end = starts[partition], ends[partition]
-        if query.start == "oldest":
-            offset = first
-        elif query.start == "offset":
-            offset = query.at
-        elif query.start == "time":
-            timed_offset = by_time.get(partition)
-            offset = end if timed_offset is None else timed_offset.offset
-        elif query.start == "newest":  # a text may be anywhere, so then more is read
-            few = _NEWEST_WITH_HEADER_MAX if query.header else query.limit
-            offset = end - (NEWEST_MAX if query.text or query.fields else few)
-        else:
-            offset = end
-        consumer.seek(partition, min(max(offset, first), end))
-        has_skipped |= min(offset, end) > first
-    return has_skipped
-
-
-def as_dict(record: ShownRecord) -> dict[str, Any]:
-    """Returns the record as a dict that can be written as JSON.
-
-    A key or value that is JSON itself becomes a part of it. A repeated header has a list of values.
-    """
-    headers: dict[str, list[str]] = {}
-    for name, text in record.headers:
-        headers.setdefault(name, []).append(text)
-    return {
-        "partition": record.partition,
-        "offset": record.offset,
-        "timestamp": record.timestamp,
-        "key": None if record.key is None else record.key.data,
-        "value": None if record.value is None else record.value.data,
-        "headers": {name: texts if len(texts) > 1 else texts[0] for name, texts in headers.items()},
-    }
+        starts = {name: ends[name] if first is None else first.offset for name, first in by_time.items()}
+    return {partition: range(starts[partition], ends[partition]) for partition in partitions}

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import json
-import os
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Any
 
 import pyarrow as pa
-import pyarrow.csv
+import pyarrow.compute as pc
 import pyarrow.parquet
+
+from ..client.operations.record_files import complete_file, csv_line, escaped_bytes
 
 
 def save(reader: pa.RecordBatchReader, path: Path, count_max: int | None = None) -> int:
@@ -17,38 +18,52 @@ def save(reader: pa.RecordBatchReader, path: Path, count_max: int | None = None)
 
     The file appears, or replaces an older one, only when it is complete.
     """
-    is_csv = path.suffix.lower() == ".csv"
-    writer_class = pyarrow.csv.CSVWriter if is_csv else pyarrow.parquet.ParquetWriter
-    schema = _for_csv(pa.RecordBatch.from_pylist([], reader.schema)).schema if is_csv else reader.schema
-    unfinished = path.with_name(f".{path.name}.{os.getpid()}.partial")
     count = 0
-    try:
-        with unfinished.open("xb") as file:
-            with writer_class(file, schema) as writer:
-                while count != count_max and (batch := next(reader, None)) is not None:
-                    if count_max is not None:
-                        batch = batch[: count_max - count]
-                    writer.write_batch(_for_csv(batch) if is_csv else batch)
+    with complete_file(path) as file:
+        if path.suffix.lower() == ".csv":
+            file.write(csv_line(reader.schema.names))
+            for batch in _first_rows(reader, count_max):
+                file.writelines(map(csv_line, zip(*map(_cells, batch.columns), strict=True)))
+                count += len(batch)
+        else:
+            with pyarrow.parquet.ParquetWriter(file, reader.schema) as writer:
+                for batch in _first_rows(reader, count_max):
+                    writer.write_batch(batch)
                     count += len(batch)
-            file.flush()
-            os.fsync(file.fileno())
-        unfinished.replace(path)
-    finally:
-        unfinished.unlink(missing_ok=True)
     return count
 
 
-def _for_csv(batch: pa.RecordBatch) -> pa.RecordBatch:
-    """Converts nested values to JSON, and bytes to text."""
-    columns = []
-    for column in batch.columns:
-        is_nested = pa.types.is_nested(column.type)
-        if is_nested or pa.types.is_binary(column.type) or pa.types.is_fixed_size_binary(column.type):
-            to_text = json.JSONEncoder(ensure_ascii=False, default=_text).encode if is_nested else _text
-            values = column.cast(_with_texts(column.type)).to_pylist(maps_as_pydicts="lossy")
-            column = pa.array([None if value is None else to_text(value) for value in values], pa.string())
-        columns.append(column)
-    return pa.record_batch(columns, batch.schema.names)
+def rows_at(reader: pa.RecordBatchReader, offsets: Mapping[int, Sequence[int]], prefix: str) -> pa.RecordBatchReader:
+    """Returns the rows of the records that have these offsets, which are listed by partition."""
+    arrays = {partition: pa.array(numbers, pa.int64()) for partition, numbers in offsets.items()}
+
+    def chosen(batch: pa.RecordBatch) -> pa.RecordBatch:
+        is_chosen = pa.repeat(False, len(batch))
+        for partition in arrays.keys() & set(pc.unique(batch[f"{prefix}partition"]).to_pylist()):
+            is_there = pc.equal(batch[f"{prefix}partition"], partition)
+            is_chosen = pc.or_(is_chosen, pc.and_(is_there, pc.is_in(batch[f"{prefix}offset"], arrays[partition])))
+        return batch.filter(is_chosen)
+
+    return pa.RecordBatchReader.from_batches(reader.schema, filter(len, map(chosen, reader)))
+
+
+def _first_rows(reader: pa.RecordBatchReader, count_max: int | None) -> Iterator[pa.RecordBatch]:
+    remaining = count_max
+    while remaining != 0 and (batch := next(reader, None)) is not None:
+        if remaining is not None:
+            batch = batch[:remaining]
+            remaining -= len(batch)
+        yield batch
+
+
+def _cells(column: pa.Array) -> list[str | None]:
+    """Returns a column as text, with nested values as JSON."""
+    is_nested = pa.types.is_nested(column.type)
+    if not (is_nested or pa.types.is_binary(column.type) or pa.types.is_fixed_size_binary(column.type)):
+        return list(column.cast(pa.string()).to_pylist())
+    to_text = json.JSONEncoder(ensure_ascii=False, default=escaped_bytes).encode if is_nested else escaped_bytes
+    values = column.cast(_with_texts(column.type)).to_pylist(maps_as_pydicts="lossy")
+    return [None if value is None else to_text(value) for value in values]
 
 
 def _with_texts(arrow_type: pa.DataType) -> pa.DataType:
@@ -63,11 +78,3 @@ def _with_texts(arrow_type: pa.DataType) -> pa.DataType:
     if pa.types.is_list(arrow_type):
         return pa.list_(_with_texts(arrow_type.value_type))
     return pa.string() if pa.types.is_temporal(arrow_type) or pa.types.is_decimal(arrow_type) else arrow_type
-
-
-def _text(data: Any) -> str:
-    r"""Decodes bytes as UTF-8.
-
-    A backslash, a NUL and each byte that is not UTF-8 become \xNN, so that the bytes can be restored.
-    """
-    return str(data.replace(b"\\", rb"\x5c").replace(b"\0", rb"\x00"), errors="backslashreplace")

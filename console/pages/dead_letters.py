@@ -71,7 +71,7 @@ async def newest_dead_letters(request: Request, group_id: str, topic: str) -> Ne
         return NewestDeadLetters(topic, error=str(error))
     sent = await if_allowed(visit.admin().list_consumer_group_offsets(PROGRESS_PREFIX + group_id)) if records else None
     sent_until = {name.partition: end.offset for name, end in (sent or {}).items() if name.topic == topic}
-    return NewestDeadLetters(topic, records[::-1], sent_until, scanned.leaves_out_older)
+    return NewestDeadLetters(topic, records[::-1], sent_until, scanned.limit is not None)
 
 
 async def _with_dead_letters(request: Request, work: Callable[[DeadLetters], Result]) -> Result:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import csv
-import io
 import json
 from collections.abc import AsyncIterator, Mapping
 from contextlib import suppress
@@ -15,28 +13,33 @@ from starlette.requests import Request
 from starlette.responses import Response, StreamingResponse
 from starlette.routing import Route
 
+from ...client.operations.field_filter import parse_filter
+from ...client.operations.units import size_text
 from ...client.structs import LATEST
 from ...proto.errors import KafkaError
 from ..records.contents import ShownRecord
-from ..records.field_filter import parse_filter
-from ..search import Query, Scanned, as_dict, search, tail
-from ..site import OFFSETS_MS_MAX, admit_reader, encoded, fragment, render, time_ms_of, visit_of
+from ..records.saved_files import FORMATS
+from ..search import SECONDS_MAX, Limit, Query, Scanned, search, tail
+from ..site import OFFSETS_MS_MAX, admit_reader, fragment, render, time_ms_of, visit_of
 
 _SHOWN_MAX: Final = 500
 _EXPORTED_MAX: Final = 100_000
-_INCOMPLETE: Final = "incomplete"
 _STARTS: Final = ("newest", "oldest", "offset", "time")
 
 
 def _query(topic: str, given: Mapping[str, str], limit_max: int) -> Query:
     """Reads a query from the fields of the search form.
 
-    :raises ValueError: a field has something else than a number, or the filter cannot be read
+    :raises ValueError: a field has something else than a number or a time, or the filter cannot be read
     """
-    partition, at, limit = (given.get(name, "").strip() for name in ("partition", "at", "limit"))
+    partition, at, before, limit = (given.get(name, "").strip() for name in ("partition", "at", "before", "limit"))
     start = given.get("start", _STARTS[0])
-    if start == "time" and not at.isdecimal():
+    if start == "time":
         at = str(time_ms_of(at))
+    elif start != "offset":
+        at = ""  # the form keeps what was typed for an earlier search
+    elif not at:
+        start = "oldest"
     for name, value in (("partition", partition), ("at", at), ("limit", limit)):
         if value and not value.isdecimal():
             raise ValueError(f"{name} must be a whole number, not {value!r}")
@@ -45,7 +48,9 @@ def _query(topic: str, given: Mapping[str, str], limit_max: int) -> Query:
         partition=int(partition) if partition else None,
         start=start if start in _STARTS else _STARTS[0],
         at=int(at or 0),
+        before_ms=time_ms_of(before) if before else None,
         text=given.get("text", ""),
+        key=given.get("key") or None,
         limit=min(int(limit or 50), limit_max),
         fields=parse_filter(given.get("filter", "")),
     )
@@ -86,8 +91,10 @@ async def page(request: Request) -> Response:
         topic=topic,
         query=query,
         given=request.query_params,
-        records=records[: query.limit],
+        records=records,
         scanned=scanned,
+        has_more=scanned.limit is Limit.MATCHES,
+        stop=_stop(scanned),
         error=error,
         warnings=sorted({warning for record in records for warning in record.warnings}),
         hides=workspace.contents.hides_in(topic),
@@ -127,54 +134,48 @@ async def export(request: Request) -> Response:
     kind = request.path_params["kind"]
     workspace = visit_of(request).workspace
     query = await _checked_query(request, {**request.query_params, "limit": str(_EXPORTED_MAX)}, _EXPORTED_MAX)
+    if (file_format := FORMATS.get(kind)) is None:
+        raise HTTPException(404, f"Records can be saved as {' or '.join(f'.{suffix}' for suffix in FORMATS)}.")
 
-    async def matches() -> AsyncIterator[ShownRecord | str]:
+    async def lines() -> AsyncIterator[bytes]:
         scanned = Scanned()
+        yield file_format.heading
         try:
             async for record in search(workspace.settings, query, scanned, workspace.contents):
-                yield record
+                yield file_format.line(record)
         except (KafkaError, ValueError) as error:
-            yield str(error)
-            return
-        if not scanned.is_complete or scanned.leaves_out_older:
-            yield "the file is at its record limit; export the rest from an offset or a time, or use klamm consume"
-        elif query.without and query.partition in (None, *query.without):
-            yield f"these partitions cannot be read now: {', '.join(map(str, sorted(query.without)))}"
+            yield file_format.last_line(str(error))
+        else:
+            if gaps := _gaps(query, scanned):
+                yield file_format.last_line("; ".join(gaps))
 
     return StreamingResponse(
-        _csv(matches()) if kind == "csv" else _json(matches()),
-        media_type="text/csv" if kind == "csv" else "application/x-ndjson",
+        lines(),
+        media_type=file_format.media_type,
         headers={"Content-Disposition": f'attachment; filename="{query.topic}.{kind}"'},
     )
 
 
-async def _json(records: AsyncIterator[ShownRecord | str]) -> AsyncIterator[str]:
-    async for record in records:
-        yield json.dumps({_INCOMPLETE: record} if isinstance(record, str) else as_dict(record)) + "\n"
+def _stop(scanned: Scanned) -> str:
+    """Returns after how much the search has stopped, or "" if it has not run out of bytes or time."""
+    if scanned.limit is Limit.BYTES:
+        return f"reading {size_text(scanned.size_bytes)}"
+    return f"{SECONDS_MAX:g} seconds" if scanned.limit is Limit.TIME else ""
 
 
-async def _csv(records: AsyncIterator[ShownRecord | str]) -> AsyncIterator[bytes]:
-    def line(*cells: object) -> bytes:
-        text = io.StringIO()
-        csv.writer(text).writerow([_harmless(str(cell)) for cell in cells])
-        return encoded(text.getvalue())
-
-    yield line("partition", "offset", "timestamp", "key", "value")
-    async for record in records:
-        if isinstance(record, str):
-            yield line("", "", "", _INCOMPLETE, record)
-            continue
-        key, value = ("" if content is None else content.text for content in (record.key, record.value))
-        yield line(record.partition, record.offset, record.timestamp, key, value)
-
-
-def _harmless(cell: str) -> str:
-    """Escapes a cell that begins like a formula, because a spreadsheet would run it."""
-    return (
-        f"'{cell}"
-        if cell[:1] in ("=", "+", "@", "\t", "\r") or (cell[:1] == "-" and not cell[1:].isdecimal())
-        else cell
-    )
+def _gaps(query: Query, scanned: Scanned) -> list[str]:
+    """Returns the reasons why a file may lack records."""
+    gaps = []
+    missing = f"{'older' if query.start == 'newest' else 'later'} records are missing, which klamm consume can save"
+    if scanned.limit is Limit.MATCHES:
+        gaps.append(f"the file is at its limit of {query.limit:,} records, so {missing}")
+    elif stop := _stop(scanned):
+        gaps.append(f"the search stopped after {stop}, so {missing}")
+    if scanned.unsearched:
+        gaps.append(f"{scanned.unsearched:,} of the records could not be searched, as they are not JSON or not decoded")
+    if query.without and query.partition in (None, *query.without):
+        gaps.append(f"these partitions cannot be read now: {', '.join(map(str, sorted(query.without)))}")
+    return gaps
 
 
 _MESSAGES = "/topics/{topic}/messages"

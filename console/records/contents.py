@@ -1,23 +1,24 @@
-"""Turns records into the text that visitors may see, and typed text into records. No other module reads their bytes."""
+"""Turns records into what visitors may see, and typed text into records. Other modules use no unmasked bytes."""
 
 from __future__ import annotations
 
 import copy
-import json
-import math
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Any, Final
 from urllib.parse import urlencode
 
 from ...client import ConsumerRecord
+from ...client.operations.searched_text import searched_text
+from ...proto.exact_json import dump_json, parse_json
 from ...proto.identifiers import USUAL_BATCH_BYTES_MAX
 from ...schemas.registry_client import RegistryError, RegistrySettings
 from ...schemas.resolver import get_version
 from ...schemas.rules import check_writable, reader_warning
 from ...schemas.sandbox import Decoded, Job, Sandbox
 from ...schemas.schema import SchemaType
-from ...schemas.wire_format import Part, frame, subject_of, unframe
+from ...schemas.wire_format import Part, SchemaId, frame, subject_of, unframe
 from ..registry_access import RegistryAccess, with_login
 from .file_schemas import FileSchema
 from .masks import HIDDEN, TopicMask, hide, mask_of, mask_of_record
@@ -40,15 +41,25 @@ class Content:
     """Names the rules of the schema that were not applied."""
     branch_names: frozenset[str] = frozenset()
     """The keys in the text that name a branch of an Avro union."""
+    schema_id: SchemaId | None = None
+    """The schema that the record names, even if no registry is known."""
+    is_masked: bool = False
+
+    @property
+    def is_decoded(self) -> bool:
+        return bool(self.schema) and not self.problem
+
+    @property
+    def lacks_decoding(self) -> bool:
+        """True if it has a schema, but was not decoded."""
+        return bool(self.schema or self.schema_id) and not self.is_decoded
 
     @property
     def data(self) -> Any:
         """JSON if it is an object or a list, else the text."""
         if self.text.lstrip()[:1] in ("{", "["):
-            try:
-                return json.loads(self.text, parse_constant=str, parse_float=_number)
-            except (ValueError, RecursionError):
-                pass
+            with suppress(ValueError):
+                return parse_json(self.text)
         return self.text
 
 
@@ -62,6 +73,8 @@ class ShownRecord:
     key: Content | None
     value: Content | None
     headers: tuple[tuple[str, str], ...]
+    visible: ConsumerRecord
+    """The exact bytes. A key, a value or a header that has a mask is replaced by its masked text."""
 
     @property
     def warnings(self) -> list[str]:
@@ -70,10 +83,14 @@ class ShownRecord:
 
     @property
     def searched(self) -> str:
-        """The text that a search looks through, in lower case."""
-        parts = [content.text for content in (self.key, self.value) if content is not None]
-        parts += [f"{name}={text}" for name, text in self.headers]
-        return "\n".join(parts).lower()
+        """The text that a search looks through: what is shown, and all bytes that were not decoded."""
+        parts: list[str | bytes] = []
+        for content, data in ((self.key, self.visible.key), (self.value, self.visible.value)):
+            if content is not None:
+                parts += [content.text] if content.is_decoded else _spellings(content.text, data)
+        for (name, text), (_, data) in zip(self.headers, self.visible.headers, strict=True):
+            parts += _spellings(f"{name}={text}", b"%b=%b" % (_bytes_of(name), data or b""))
+        return "\n".join(map(searched_text, parts))
 
 
 class Contents:
@@ -128,17 +145,7 @@ class Contents:
         masks = (mask_of_record(topic, record.headers, self._settings.masks) for record in records)
         keys = await self._decode(topic, records, "key", schemas.key)
         values = await self._decode(topic, records, "value", schemas.value)
-        return [
-            ShownRecord(
-                record.partition,
-                record.offset,
-                record.timestamp,
-                _masked(key, mask.key),
-                _masked(value, mask.value),
-                tuple((name, mask.header(name, shown(data))) for name, data in record.headers),
-            )
-            for record, mask, key, value in zip(records, masks, keys, values, strict=True)
-        ]
+        return list(map(_shown_record, records, masks, keys, values))
 
     async def encode(self, topic: str, part: Part, text: str, message: str = "") -> tuple[bytes, str]:
         """Returns the bytes for a typed key or value, and the name of the schema that has made them, if there is one.
@@ -195,37 +202,62 @@ class Contents:
         if data is None:
             return None, None
         text = shown(data)
+        framed = None if file else unframe(data, record.headers, part)
+        content = Content(text, file.name if file else "", schema_id=framed.schema_id if framed else None)
         if len(data) > USUAL_BATCH_BYTES_MAX:
-            return Content(text, problem=f"it has {len(data)} bytes; `klamm consume` prints all"), None
+            return replace(content, problem=f"it has {len(data)} bytes; `klamm consume` prints all"), None
         if file is not None:
-            return Content(text, file.name), Job(file.schema, file.indexes + data)
-        if self._for_decoding is None or (framed := unframe(data, record.headers, part)) is None:
-            return Content(text), None
+            return content, Job(file.schema, file.indexes + data)
+        if self._for_decoding is None or framed is None:
+            return content, None
         subject = subject_of(topic, part)
         try:
             schema = await self._for_decoding.schema(framed.schema_id, subject)
         except RegistryError as error:
-            return Content(text, problem=str(error)), None
+            return replace(content, problem=str(error)), None
         if schema.type is SchemaType.JSON:  # it is readable even if it does not fit
             text = shown(framed.data)
         link = f"/schemas/ids/{framed.schema_id}?{urlencode({'subject': subject})}" if self.registry else ""
         warning = reader_warning(subject, schema.rules)
-        return Content(text, f"schema {framed.schema_id}", link=link, warning=warning), Job(schema, framed.data)
+        content = replace(content, text=text, schema=f"schema {framed.schema_id}", link=link, warning=warning)
+        return content, Job(schema, framed.data)
 
 
-def _number(text: str) -> float | str:
-    """Reads a number. JSON has no infinity, so a number that is too large stays text."""
-    return number if math.isfinite(number := float(text)) else text
+def _shown_record(record: ConsumerRecord, mask: TopicMask, key: Content | None, value: Content | None) -> ShownRecord:
+    key = _masked(key, mask.key)
+    value = _masked(value, mask.value)
+    if mask != TopicMask():
+        record = record._replace(
+            key=_bytes_of(key.text) if key is not None and key.is_masked else record.key,
+            value=_bytes_of(value.text) if value is not None and value.is_masked else record.value,
+            headers=[(name, HIDDEN.encode() if mask.hides_header(name) else data) for name, data in record.headers],
+            serialized_key_size=-1,
+            serialized_value_size=-1,
+            serialized_header_size=-1,
+        )
+    headers = tuple((name, shown(data)) for name, data in record.headers)
+    return ShownRecord(record.partition, record.offset, record.timestamp, key, value, headers, record)
+
+
+def _spellings(text: str, data: bytes | None) -> list[str | bytes]:
+    """Returns what is shown, and also the bytes if that is hexadecimal or shortened."""
+    return [text] if data is None or data == _bytes_of(text) else [text, data]
+
+
+def _bytes_of(text: str) -> bytes:
+    return text.encode(errors="backslashreplace")
 
 
 def _masked(content: Content | None, fields: frozenset[str]) -> Content | None:
     if content is None or not fields:
         return content
     hidden = hide(HIDDEN if content.problem else content.data, fields, content.branch_names)
-    text = hidden if isinstance(hidden, str) else json.dumps(hidden, ensure_ascii=False)
+    text = hidden if isinstance(hidden, str) else dump_json(hidden)
     # The path of a field that does not fit can have the keys of a map in it.
     problem = "the reason is hidden, too" if content.problem and content.schema else content.problem
-    return replace(content, text=text, problem=problem)
+    if not content.schema and content.schema_id is not None:  # the id may be four bytes of something else
+        return Content(text, problem=problem and "the reason is hidden, too", is_masked=True)
+    return replace(content, text=text, problem=problem, is_masked=True)
 
 
 def shown(data: bytes | None) -> str:

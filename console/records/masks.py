@@ -7,14 +7,15 @@ same. A step that only the decoder adds to a path, such as the branch of an Avro
 
 from __future__ import annotations
 
-import json
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
 from typing import Any, Final
 
+from ...client.operations.searched_text import folded, searched_text
 from ...proto import dead_letter_headers
 from ...proto.delays import names_for_rules
+from ...proto.exact_json import dump_json, parse_json
 
 HIDDEN: Final = "***"
 ALL: Final = "*"
@@ -53,10 +54,8 @@ class TopicMask:
     key: frozenset[str] = frozenset()
     headers: frozenset[str] = frozenset()
 
-    def header(self, name: str, text: str) -> str:
-        """Returns the header as it may be shown."""
-        is_hidden = name.lower() in self.headers or (ALL in self.headers and name not in _ORIGIN_HEADERS)
-        return HIDDEN if is_hidden else text
+    def hides_header(self, name: str) -> bool:
+        return name.lower() in self.headers or (ALL in self.headers and name not in _ORIGIN_HEADERS)
 
 
 def mask_of(topic: str, masks: tuple[Mask, ...]) -> TopicMask:
@@ -145,8 +144,8 @@ class _Hiding:
         if not text.lstrip().startswith(("{", "[", '"')):
             return text
         try:
-            inner = json.loads(text)
-        except (ValueError, RecursionError):
-            lower = text.lower()
-            return HIDDEN if any(path[-1] in lower for path in self.paths) else text
-        return json.dumps(self.hide(inner, begun, depth + 1), ensure_ascii=False)
+            inner = parse_json(text)
+        except ValueError:
+            searched = searched_text(text)
+            return HIDDEN if any(folded(path[-1]) in searched for path in self.paths) else text
+        return dump_json(self.hide(inner, begun, depth + 1))

@@ -25,6 +25,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from ...proto.delays import names_for_rules
+from ...proto.text_files import read_password, read_text
 from ...schemas.registry_client import RegistrySettings, parse_urls
 from .file_schemas import FileSchema, load_schema
 from .masks import ALL, Mask
@@ -67,7 +68,7 @@ class ConsoleSettings:
         :raises ConsoleSettingsError: it cannot be read, or something in it is not valid
         """
         try:
-            content = tomllib.loads(path.read_text(encoding="utf-8"))
+            content = tomllib.loads(read_text(path))
             tables = _Table("", content, {"registry", "schemas", "masks"})
             return cls(
                 _registry(tables.table("registry"), path.parent) if "registry" in content else None,
@@ -113,7 +114,7 @@ def _registry(content: Any, folder: Path) -> RegistrySettings:
     password = table.text("password", "")
     parse_urls(url)
     if file := table.text("password_file", ""):
-        password = (folder / file).read_text(encoding="utf-8").strip()
+        password = read_password(folder / file)
     ca_file = str(folder / file) if (file := table.text("ca_file", "")) else None
     user = table.text("user", "")
     is_trusted = content.get("cluster_users", False)

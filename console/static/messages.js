@@ -11,7 +11,7 @@ let areOpen = false;
 let arrived = 0;
 let stream = null;
 
-for (const id of ["json", "csv"]) {
+for (const id of ["jsonl", "csv"]) {
   const link = document.getElementById(id);
   if (!link) continue; // the search has failed
   link.href = `${location.pathname}.${id}?${query}`;

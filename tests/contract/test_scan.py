@@ -158,7 +158,7 @@ def test_the_command_writes_a_complete_file_or_none(local: LocalCluster, tmp_pat
 
     assert consume("avro --output t.parquet") == 0
     assert (consume("bad --output t.parquet"), consume("bad --output t.csv")) == (1, 1)
-    assert [consume(f"avro {each}") for each in ("--output t.txt", "--output t.csv -g g", "--latest")] == [2, 2, 2]
+    assert [consume(f"avro {each}") for each in ("--output t.txt", "--output t.csv -g g", "--keep-bad")] == [2, 2, 2]
     assert [each.name for each in tmp_path.iterdir()] == ["t.parquet"]
     assert rows(pyarrow.parquet.read_table(tmp_path / "t.parquet")) == ROWS
     assert consume("bad --offset 1 --keep-bad --output t.csv") == 0

@@ -100,7 +100,7 @@ def test_every_page_answers(cluster: LocalCluster) -> None:
             assert "default-src 'none'" in response.headers["Content-Security-Policy"]
         assert (await client.get("/nix")).status_code == 404
         assert "There is no broker 99" in (await client.get("/brokers/99")).text
-        for page in ("/topics/nix", "/topics/nix/messages", "/topics/nix/messages.json"):
+        for page in ("/topics/nix", "/topics/nix/messages", "/topics/nix/messages.jsonl"):
             missing = await client.get(page)
             assert missing.status_code == 404 and "nix" in missing.text
 
@@ -141,8 +141,9 @@ def test_records_are_filtered_by_their_fields(cluster: LocalCluster) -> None:
     async def test(client: httpx.AsyncClient) -> None:
         messages, fields = "/topics/orders/messages", {"filter": "number >= 2 and number < 4", "limit": "5"}
         assert "2 found in 22 records" in (await client.get(messages, params=fields)).text
-        lines = (await client.get(f"{messages}.json", params=fields)).text.splitlines()
-        assert [json.loads(line)["value"] for line in lines] == [{"number": 2}, {"number": 3}]
+        lines = (await client.get(f"{messages}.jsonl", params=fields)).text.splitlines()
+        assert [json.loads(line)["value"] for line in lines[:-1]] == ['{"number": 2}', '{"number": 3}']
+        assert json.loads(lines[-1])["incomplete"].startswith("2 of the records could not be searched")
         assert "The filter cannot be read" in (await client.get(messages, params={"filter": "number ="})).text
 
     visit(cluster, test)
@@ -184,13 +185,13 @@ def test_records_are_text_and_nothing_else(cluster: LocalCluster) -> None:
         page = (await client.get("/topics/orders/messages", params={"text": "ALERT", "start": "oldest"})).text
         assert "1 found in 22 records" in page
         assert "<script>alert" not in page and "&lt;script&gt;alert" in page
-        found = (await client.get("/topics/orders/messages.json", params={"start": "oldest"})).text.splitlines()
+        found = (await client.get("/topics/orders/messages.jsonl", params={"start": "oldest"})).text.splitlines()
         records = [json.loads(line) for line in found]
-        assert [record["value"] for record in records[:2]] == [{"number": 0}, {"number": 1}]
-        assert records[0]["headers"] == {"by": "test"}
+        assert [record["value"] for record in records[:2]] == ['{"number": 0}', '{"number": 1}']
+        assert records[0]["headers"] == [["by", "test"]]
         rows = list(csv.reader((await client.get("/topics/orders/messages.csv?start=oldest")).text.splitlines()))
         assert len(rows) == 23
-        assert rows[-1][3:] == ["ff 00", "'=1+1"]  # no spreadsheet takes it for a formula
+        assert rows[-1][3:5] == [r"\xff\x00", "'=1+1"]  # no spreadsheet takes it for a formula
 
     visit(cluster, test)
 
@@ -211,9 +212,9 @@ def test_what_is_hidden_reaches_no_browser(cluster: LocalCluster) -> None:
         for fields in ("number = 1", "number > 0", "number ~ 1"):
             assert "0 found in 22 records" in (await client.get(messages, params={"filter": fields})).text
         assert "20 found in 22 records" in (await client.get(messages, params={"filter": "number != 1"})).text
-        lines = (await client.get(f"{messages}.json?start=oldest")).text.splitlines()
+        lines = (await client.get(f"{messages}.jsonl?start=oldest")).text.splitlines()
         assert {line["key"] for line in map(json.loads, lines)} == {"***", None}
-        assert {str(line["value"]) for line in map(json.loads, lines)} == {"{'number': '***'}", "***"}
+        assert {line["value"] for line in map(json.loads, lines)} == {hidden, "***"}
         assert "k1" not in (await client.get(f"{messages}.csv?start=oldest")).text
         assert await newest(cluster, settings) == hidden
 
@@ -285,7 +286,7 @@ def test_other_sites_can_do_nothing(cluster: LocalCluster) -> None:
             assert refused.status_code == 403
         assert (await client.get("/", headers={"Host": "console.example"})).status_code == 400
         strange = httpx.AsyncClient(transport=client._transport, base_url="http://console")  # without the cookie
-        for address in ("/topics", "/live/stream", "/topics/orders/messages.json", "/?token=guessed"):
+        for address in ("/topics", "/live/stream", "/topics/orders/messages.jsonl", "/?token=guessed"):
             assert (await strange.get(address)).headers["Location"] == "/login"
         (token, *_) = re.findall(r'name="token" value="([^"]+)"', (await client.get("/topics")).text)
         response = await client.post(
@@ -345,11 +346,14 @@ def test_a_search_or_an_export_that_leaves_records_out_says_so(
     async def test(client: httpx.AsyncClient) -> None:
         async def said() -> list[bool]:
             page = await client.get("/topics/orders/messages", params={"text": "not there"})
-            files = [await client.get(f"/topics/orders/messages.{kind}?start=oldest") for kind in ("csv", "json")]
-            return ["Older records" in page.text, *("incomplete" in file.text.splitlines()[-1] for file in files)]
+            files = [await client.get(f"/topics/orders/messages.{kind}?start=oldest") for kind in ("csv", "jsonl")]
+            return [
+                "older records were not read" in page.text,
+                *("incomplete" in file.text.splitlines()[-1] for file in files),
+            ]
 
         assert await said() == [False, False, False]
-        monkeypatch.setattr(search, "NEWEST_MAX", 1)
+        monkeypatch.setattr(search, "BYTES_MAX", 1)
         monkeypatch.setattr(messages, "_EXPORTED_MAX", 3)
         assert await said() == [True, True, True]
 
@@ -358,7 +362,7 @@ def test_a_search_or_an_export_that_leaves_records_out_says_so(
 
 def test_mistakes_in_the_address_of_a_stream_are_reported(cluster: LocalCluster) -> None:
     async def test(client: httpx.AsyncClient) -> None:
-        for stream in (".csv", ".json", "/live"):
+        for stream in (".csv", ".jsonl", "/live"):
             for query, words in (
                 ("start=time&at=x", "time"),
                 ("partition=9", "has no partition 9"),
@@ -377,7 +381,7 @@ def test_no_record_breaks_a_page(cluster: LocalCluster) -> None:
         producer.send("odd", rb'{"email": "a@b", "half": "\ud83d", "huge": 1e999}', timestamp_ms=2**51).get()
 
     async def test(client: httpx.AsyncClient) -> None:
-        for kind in ("", ".csv", ".json"):
+        for kind in ("", ".csv", ".jsonl"):
             shown = await client.get(f"/topics/odd/messages{kind}")
             assert all(part in shown.text for part in (r"\ud83d", "1e999", str(2**51))) and "a@b" not in shown.text
 

@@ -276,7 +276,7 @@ def test_a_typed_consumer_warns_and_reads(
 def test_a_command_prints_the_warning(api: RegistryApi, capsys: pytest.CaptureFixture[str]) -> None:
     import_versions(api, ENCRYPTS)
     with client_errors(), client_errors(), BlockingSandbox() as sandbox:
-        Decoding(RegistryClient(SETTINGS), sandbox, ["value"]).prepare([FIRST_RECORD, FIRST_RECORD])
+        Decoding(RegistryClient(SETTINGS), sandbox).contents([FIRST_RECORD, FIRST_RECORD], "value")
     assert capsys.readouterr().err.count("hide (ENCRYPT)") == 1
 
 

@@ -45,7 +45,7 @@ def test_all_masks_of_a_topic_count() -> None:
     )
     mask = mask_of("customers-eu", masks)
     assert mask == TopicMask(value=frozenset(["email"]), headers=frozenset(["token"]))
-    assert (mask.header("Token", "x"), mask.header("by", "x")) == (HIDDEN, "x")
+    assert mask.hides_header("Token") and not mask.hides_header("by")
     assert mask_of("customers", ()) == TopicMask()
 
 
@@ -81,6 +81,6 @@ def test_a_dead_letter_keeps_its_origin_and_loses_its_reason(topics, part):
     )
     headers.append(("__dlq.errors.other", b"secret"))
     mask = mask_of_record("dlq.pay", headers, (Mask(topics, **part),))
-    shown = [(name, mask.header(name, data.decode())) for name, data in headers]
+    shown = [(name, HIDDEN if mask.hides_header(name) else data.decode()) for name, data in headers]
     assert origin_of(shown) == ("g", "pay", 1, 2, 3, HIDDEN)
     assert ("secret" in str(shown)) == ("headers" not in part)

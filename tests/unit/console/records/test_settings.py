@@ -81,9 +81,9 @@ def test_mistakes(tmp_path: Path, text: str, reason: str) -> None:
 
 
 def test_the_example_in_the_documentation(tmp_path: Path) -> None:
-    for name in ("registry.password", "order.avsc"):
-        (tmp_path / name).touch()
+    (tmp_path / "registry.password").write_bytes(b"\xef\xbb\xbfsecret\r\n")
+    (tmp_path / "order.avsc").touch()
     (tmp_path / "payment.desc").write_bytes(descriptors("Payment"))
     settings = load(tmp_path, sample("console-settings"))
-    assert settings.registry is not None and len(settings.schemas) == 2
+    assert settings.registry.password == "secret" and len(settings.schemas) == 2
     assert settings.masks[0].key == frozenset([ALL])

@@ -3,11 +3,18 @@
 from __future__ import annotations
 
 import pytest
-from klamm.console.records.field_filter import parse_filter
+from klamm.client.operations.field_filter import parse_filter
+from klamm.proto.exact_json import JsonNumber
 
 ORDER = {
     "id": 2**63 - 1,
-    "total": 120.5,
+    "total": JsonNumber("120.5"),
+    "amount": JsonNumber("90071992547409.93"),
+    "ratio": JsonNumber("NaN"),
+    "price": "12.30",
+    "Größe": "東京 Straße Mu\u0308ller",
+    "city": "東京",
+    "owner": "O'Brien",
     "zip": "01234",
     "paid": True,
     "note": None,
@@ -38,6 +45,15 @@ def selects(text: str, data: object = ORDER) -> bool:
         ("items.tags != pine", "missing != pine"),
         ("gifts", "gifts.name"),
         ("trace.id = a=b", "trace"),
+        ("amount = 90071992547409.93", "amount = 90071992547409.94"),
+        ("total < 1e3 AND total = 120.50", "total > 1e3"),
+        ("ratio = nan", "ratio > 0"),
+        ("price > 9", "price > 100"),
+        ("city = '東京'", "city = '京'"),
+        ("customer.city ~ 'york and'", "customer.city = 'york'"),
+        ("owner = o'brien", "owner = 'o'"),
+        ("GRÖSSE ~ STRASSE", "größe ~ muller"),
+        (r'größe ~ "M\u00dcLLER"', r'größe ~ "\n"'),
     ],
 )
 def test_conditions(fits: str, does_not: str) -> None:
@@ -49,7 +65,22 @@ def test_what_is_no_object_has_no_fields() -> None:
 
 
 @pytest.mark.parametrize(
-    "text", ["a =", "= 1", "a = 1 or b = 2", "a = 1 and", 'a = "x', "a <> 1", "a" * 301, "a and " * 5 + "a"]
+    "text",
+    [
+        "a =",
+        "= 1",
+        "a = 1 or b = 2",
+        "a = 1 and",
+        'a = "x',
+        "a <> 1",
+        "a = 'x",
+        "a = “x”",
+        "'a' = 1",
+        ".a = 1",
+        "a[0].b = 1",
+        "a" * 301,
+        "a and " * 5 + "a",
+    ],
 )
 def test_a_mistake_is_refused(text: str) -> None:
     with pytest.raises(ValueError, match="filter"):

@@ -1,0 +1,92 @@
+"""The options --key, --where and --latest of `klamm consume`."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Sequence
+from itertools import compress
+from typing import Final
+
+from ..client.operations.field_filter import Condition
+from ..client.operations.record_search import LatestRecords, fit_conditions, is_key
+from ..client.structs import ConsumerRecord
+from ..schemas.record_decoder import Content
+from ..schemas.wire_format import Part, unframe
+from .record_decoding import Decoding
+from .terminal.output import say
+
+_NO_REGISTRY: Final = "seems to name a schema, but no registry is used; see --registry-url"
+
+
+class Selection:
+    """Picks the records that have a key and meet conditions, and tells the user about those that it cannot search."""
+
+    def __init__(self, decoding: Decoding, key: str | None, conditions: Sequence[Condition]) -> None:
+        self._decoding = decoding
+        self._key = key
+        self._conditions = conditions
+        self._unsearched_count = 0
+
+    @property
+    def takes_all(self) -> bool:
+        return self._key is None and not self._conditions
+
+    def select(self, records: list[ConsumerRecord]) -> list[ConsumerRecord]:
+        """Returns the records that have the key and meet the conditions."""
+        return self.meeting_conditions(self._with_key(records))
+
+    def add_to(self, latest: LatestRecords, records: list[ConsumerRecord]) -> None:
+        """Adds the records that have the key. The conditions must wait, or an outdated record could be the last."""
+        records = self._with_key(records)
+        keys = [record.key for record in records]
+        for place, content in self._decoding.contents(records, "key").items():
+            keys[place] = content.text or keys[place]  # the bytes differ between versions of the schema
+        latest.add(records, keys)
+
+    def meeting_conditions(self, records: list[ConsumerRecord]) -> list[ConsumerRecord]:
+        """Returns the records whose values meet the conditions."""
+        if not self._conditions:
+            return records
+        values = [record.value for record in records]
+        contents = self._decoding.contents(records, "value")
+        for place, content in contents.items():
+            if not content.problem:
+                values[place] = content.text.encode(errors="backslashreplace")
+        verdicts = fit_conditions(self._conditions, values)
+        if None in verdicts:
+            for place, verdict in enumerate(verdicts):
+                if verdict is None:
+                    reason = _why_not_decoded(records[place], "value", contents.get(place))
+                    self._note_unsearched(records[place], f"its value {reason or 'is not JSON'}")
+        return list(compress(records, verdicts))
+
+    def report_unsearched(self) -> None:
+        """Says how many records could not be searched. The first one was reported at once."""
+        if self._unsearched_count > 1:
+            say(f"klamm: {self._unsearched_count:,} records in all could not be searched.", sys.stderr)
+
+    def _with_key(self, records: list[ConsumerRecord]) -> list[ConsumerRecord]:
+        if self._key is None:
+            return records
+        contents = self._decoding.contents(records, "key")
+        matches = []
+        for place, record in enumerate(records):
+            content = contents.get(place)
+            if is_key(self._key, record.key, None if content is None or content.problem else content.text):
+                matches.append(record)
+            elif reason := _why_not_decoded(record, "key", content):
+                self._note_unsearched(record, f"its key {reason}")
+        return matches
+
+    def _note_unsearched(self, record: ConsumerRecord, reason: str) -> None:
+        if not self._unsearched_count:
+            place = f"{record.topic}-{record.partition}, offset {record.offset}"
+            say(f"klamm: {place}: the record could not be searched, because {reason}", sys.stderr)
+        self._unsearched_count += 1
+
+
+def _why_not_decoded(record: ConsumerRecord, part: Part, content: Content | None) -> str:
+    """Returns "" if the key or value was decoded, or names no schema."""
+    if content is None:
+        return "" if unframe(getattr(record, part), record.headers, part) is None else _NO_REGISTRY
+    return content.problem and f"cannot be decoded with schema {content.schema_id}: {content.problem}"

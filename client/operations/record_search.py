@@ -1,0 +1,81 @@
+"""The rules by which `klamm consume` and the console find records. Their callers read and decode the records. Pure."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Hashable, Iterable, Sequence
+from contextlib import suppress
+from typing import Any, Final
+
+from ...proto.exact_json import parse_json
+from ..structs import ConsumerRecord
+from .field_filter import Condition
+
+_NOT_JSON: Final = object()
+_SEPARATOR: Final = int.from_bytes(os.urandom(7), "big")
+"""Stands between values that are parsed together. It is random, so that no record can pass for two."""
+
+
+def is_key(wanted: str, data: bytes | None, decoded: str | None) -> bool:
+    """Returns True if a key is exactly what a user has typed.
+
+    :param decoded: the key's JSON, if it has a schema. Then 12345 is both the number and the string.
+    """
+    if data == wanted.encode(errors="surrogateescape"):
+        return True
+    if decoded is None:
+        return False
+    key = _parsed(decoded)
+    return key is not _NOT_JSON and key in (wanted, _parsed(wanted))
+
+
+def fit_conditions(conditions: Sequence[Condition], values: Sequence[bytes | None]) -> list[bool | None]:
+    """Returns for each value whether it meets all conditions, or None if it is not JSON. No tombstone meets them."""
+    documents = _parsed_together([b"null" if value is None else value for value in values])
+    first, *others = conditions
+    verdicts = [None if document is _NOT_JSON else first.holds(document) for document in documents]
+    for condition in others:
+        verdicts = [fits and condition.holds(document) for fits, document in zip(verdicts, documents, strict=True)]
+    return verdicts
+
+
+def _parsed_together(values: list[bytes]) -> list[Any]:
+    """Parses the values as one list, which is several times faster, or else one by one."""
+    if len(values) > 1:
+        items = _parsed(b"[%b]" % (b",%d," % _SEPARATOR).join(values))
+        if items is not _NOT_JSON and len(items) % 2 and items[1::2] == [_SEPARATOR] * (len(values) - 1):
+            return list(items[::2])
+    return list(map(_parsed, values))
+
+
+def _parsed(data: str | bytes) -> Any:
+    with suppress(ValueError):
+        return parse_json(data)
+    return _NOT_JSON
+
+
+class LatestRecords:
+    """Keeps the last record of each key, by the rules of `scan(latest=True)`.
+
+    Within a partition, the offset says which record is later. Between partitions, the timestamps do. A record without
+    a key replaces no other.
+    """
+
+    def __init__(self) -> None:
+        self._last_in_partition: dict[tuple[str, int, Hashable], ConsumerRecord] = {}
+
+    def add(self, records: Iterable[ConsumerRecord], keys: Iterable[str | bytes | None]) -> None:
+        """Takes the records of each partition in order, with their keys, which are decoded if they have a schema."""
+        for record, key in zip(records, keys, strict=True):
+            identity = (record.partition, record.offset) if key is None else key
+            self._last_in_partition[record.topic, record.partition, identity] = record
+
+    def surviving(self) -> list[ConsumerRecord]:
+        """Returns the last records that are no tombstones, in the order of partitions and offsets."""
+        last: dict[tuple[str, Hashable], ConsumerRecord] = {}
+        for (topic, partition, identity), record in self._last_in_partition.items():
+            rival = last.get((topic, identity))
+            if rival is None or (rival.timestamp, rival.partition) < (record.timestamp, partition):
+                last[topic, identity] = record
+        kept = [record for record in last.values() if record.value is not None]
+        return sorted(kept, key=lambda record: (record.topic, record.partition, record.offset))
