@@ -96,7 +96,7 @@ _DEFAULTS: Final = {
         "a paused or unreachable broker is replaced after 2 s, or later in a large cluster",
     ),
     "broker.heartbeat.interval.ms": ("2000", "", "heartbeats must be more frequent than the session timeout"),
-    "group.initial.rebalance.delay.ms": ("3000", "", "the first consumer of a group starts immediately"),
+    "group.initial.rebalance.delay.ms": ("3000", "", "a new group starts without a fixed delay"),
     "group.consumer.assignment.interval.ms": (
         "1000",
         "0 up to 50 members, then 1000",
