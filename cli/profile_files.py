@@ -106,7 +106,12 @@ def current_profile() -> str | None:
 def _stored_profile() -> str | None:
     path = profile_folder() / _CURRENT
     # Unlike `Path.is_file`, this is false for a home folder that may not be read, as a service's may be.
-    return read_text(path).strip() or None if os.path.isfile(path) else None
+    if not os.path.isfile(path):
+        return None
+    try:
+        return read_text(path).strip() or None
+    except ValueError as error:
+        raise DeployError(str(error)) from None
 
 
 def set_current_profile(name: str | None) -> None:

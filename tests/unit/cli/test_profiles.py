@@ -140,6 +140,15 @@ def test_a_damaged_profile_does_not_hide_the_others() -> None:
     assert code == 0 and PRODUCTION in said and "(damaged)" in said and "broken.properties is not text in UTF-8" in said
 
 
+def test_a_damaged_choice_of_profile_is_reported_and_can_be_cleared() -> None:
+    create_production()
+    Path("profiles/current").write_bytes("production".encode("utf-16"))
+    for command in ("profile list", "topics list"):
+        code, said = klamm(command)
+        assert code != 0 and "current is not text in UTF-8" in said
+    assert klamm("profile unset")[0] == klamm("profile list")[0] == 0
+
+
 @pytest.mark.parametrize("error", [KafkaError, DeployError])
 @pytest.mark.parametrize(
     ("suggested", "shown"),
