@@ -144,6 +144,24 @@ def test_a_consumer_that_began_at_the_lost_end_gets_all_new_records(run: Run, gr
     run(scenario)
 
 
+def test_a_plain_loop_without_arguments_goes_on_and_commits(run: Run) -> None:
+    async def scenario(disaster: Disaster) -> None:
+        await disaster.back_up()
+        async with AsyncConsumer("t", group_id="g", **disaster.servers) as consumer:
+            assert [int((await anext(consumer)).value) for _ in range(LOST.stop)] == [*KEPT, *LOST]
+            await disaster.strike()
+            numbers = []
+            async for record in consumer:
+                numbers.append(int(record.value))
+                if numbers[-1] == NEW[-1]:
+                    break
+            assert numbers in ([*NEW], [*KEPT, *NEW])  # the backup has no offsets of this group
+            assert not await consumer.getmany(timeout_ms=1000)
+        assert await disaster.committed() == len(KEPT) + len(NEW)
+
+    run(scenario)
+
+
 def test_a_restarted_group_that_the_backup_lacks_is_warned(run: Run, caplog: pytest.LogCaptureFixture) -> None:
     async def scenario(disaster: Disaster) -> None:
         await disaster.back_up()
