@@ -198,6 +198,7 @@ $(MERMAID): | $(BIN)/python
 docs: $(VENV)/.docs $(MERMAID)  ## update the generated pages, and build the site in build/site; SERVE=1 shows it at http://127.0.0.1:8000 while you write
 	$(BIN)/python docs/write_compatibility.py
 	$(BIN)/python docs/write_configuration.py
+	$(BIN)/python docs/write_problems.py
 	$(MKDOCS) $(if $(SERVE),serve --no-strict --livereload,build)
 
 site: $(VENV)/.docs $(MERMAID)  ## only build the site; SITE=FOLDER says where
