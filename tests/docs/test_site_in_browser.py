@@ -48,6 +48,7 @@ EVERYDAY_WORDS = {
     "mirrormaker": "operations/migration/",
     "ordering": "use/producers/",
     "power failure": "operations/disks/",
+    "power failure": "operations/disks/",
     "prometheus": "operations/monitoring/",
     "rebalance": "use/consumers/",
     "replay": "use/recipes/",
