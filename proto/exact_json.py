@@ -22,6 +22,10 @@ class JsonNumber(Decimal):
         return JsonNumber, (self.text,)
 
 
+NUMBER_CLASSES: Final = frozenset({int, Decimal, JsonNumber})
+"""For a test of `type(value)`, which unlike `isinstance` does not take a boolean for a number."""
+
+
 class RepeatedNameError(ValueError):
     """An object has the same name twice."""
 

@@ -14,12 +14,13 @@ from typing import Any, Final, NamedTuple
 import pyarrow as pa
 
 from ...client.serialization.models.semantic_types import DECIMAL
+from ...proto.exact_json import NUMBER_CLASSES
 from ...schemas.schema import InvalidRecordError, InvalidSchemaError
 from .casts import has_repeated_keys, map_items, require
 from .connect_types import logical_type, unscaled_bytes
 from .json_reader import JsonReader
 from .json_types import DEPTH_MAX, Part, are_column_names
-from .json_values import NUMBER_CLASSES, array_of, converted
+from .json_values import array_of, converted
 
 START: Final = r'\A\s*\{\s*"schema"\s*:\s*'
 """The pattern for what comes before the schema."""

@@ -18,11 +18,12 @@ from typing import Any, Final
 
 import pyarrow as pa
 
+from ...proto.exact_json import NUMBER_CLASSES
 from ...schemas.schema import InvalidRecordError
 from ..sources import source_of, with_source
 from .casts import LISTS, family, type_name
 from .json_types import BAD_NAME, DEPTH_MAX, EXTRA, Part
-from .json_values import NUMBER_CLASSES, NUMBERS, converted, number_for
+from .json_values import NUMBERS, converted, number_for
 
 FIELDS_MAX: Final = 1000
 """For all levels together. One record can take half of those that are free, so that it cannot shut out the others."""

@@ -13,13 +13,13 @@ from typing import Any, Final, NamedTuple
 
 import pyarrow as pa
 
+from ...proto.exact_json import NUMBER_CLASSES
 from ...schemas.json_schema.alternatives import Unions
 from ...schemas.json_schema.cases import Case, Cases
 from ...schemas.json_schema.findings import Budget, TooComplexError
 from ...schemas.json_schema.graph import COMBINATIONS, NO_FRACTION, NOTHING, Node
 from ...schemas.schema import InvalidSchemaError
 from .casts import LISTS, family
-from .json_values import NUMBER_CLASSES
 
 TEXT: Final = {b"klamm.json": b"text"}
 """The metadata of a string field that holds any value as JSON text."""

@@ -12,7 +12,7 @@ from typing import Any, Final
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from ...proto.exact_json import JsonNumber, RepeatedNameError, parse_json
+from ...proto.exact_json import NUMBER_CLASSES, RepeatedNameError, parse_json
 from ...schemas.schema import InvalidRecordError
 from .casts import family, require
 from .json_types import Part
@@ -22,7 +22,6 @@ _TEXT_DEPTH_MAX: Final = 400
 """Python's own limit on recursion would refuse different records in each version."""
 _DECIMAL_TEXT: Final = re.compile(r"-?[0-9]{1,99}(\.[0-9]{1,99})?([eE][-+]?[0-9]{1,3})?")
 """Such as "2.50", which is how many programs keep JSON from rounding a decimal."""
-NUMBER_CLASSES: Final = frozenset({int, Decimal, JsonNumber})
 quote: Final = json.JSONEncoder(ensure_ascii=False).encode
 
 Place = tuple[str | int, ...]

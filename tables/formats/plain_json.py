@@ -9,12 +9,13 @@ from typing import Any, Final
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from ...proto.exact_json import NUMBER_CLASSES
 from ...schemas.schema import InvalidRecordError
 from .casts import map_items, type_name
 from .json_reader import JsonReader, are_usual
 from .json_shape import FIELDS_MAX, Column, Fields, Shape, commonest_kinds, is_blank, leaves_of
 from .json_types import BAD_NAME, EXTRA, Part
-from .json_values import NUMBER_CLASSES, Place, add_extra, array_of, converted, dump, parse
+from .json_values import Place, add_extra, array_of, converted, dump, parse
 
 ENVELOPE_FIELDS: Final = frozenset({"before", "after", "source", "op"})
 """A value with these fields is an event of Debezium, which calls it an envelope."""
