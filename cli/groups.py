@@ -150,7 +150,7 @@ def reset_command(operation: Callable[..., list[OffsetChange]]) -> Any:
             ),
         ] = None,
         all_topics: Annotated[
-            bool, typer.Option("--all-topics", help="All partitions for which the group has an offset.")
+            bool, typer.Option("--all-topics", help="All topics in which the group has an offset.")
         ] = False,
         to_earliest: Annotated[bool, typer.Option("--to-earliest", help="Reset to the oldest record.")] = False,
         to_latest: Annotated[
@@ -354,9 +354,10 @@ def _member_row(member: MemberDescription, protocol: str | None) -> tuple[object
 
 
 def _print_offsets(lags: list[PartitionLag]) -> None:
-    columns = ("topic", "partition", "current offset", "log end offset", "lag", *_READER)
+    columns = ("topic", "partition", "current offset", "log end offset", "lag", "deleted unread", *_READER)
     if lags:
-        print_table(*without_empty_columns(columns, lags, _READER))
+        rows = [lag._replace(deleted=lag.deleted or None) for lag in lags]
+        print_table(*without_empty_columns(columns, rows, ("deleted unread", *_READER)))
     else:
         print("It has no committed offsets and no active consumers.")
 

@@ -12,16 +12,17 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from ..client import AsyncAdmin
+from ..client.operations.lag import GroupProgress
 from ..client.operations.offsets import OffsetsByTime, offsets_by_time_within
 from ..client.operations.partitions import name_of
 from ..client.operations.topic_sizes import topic_sizes
-from ..client.structs import EARLIEST, LATEST, OffsetAndMetadata, PartitionTiers, TopicInfo
+from ..client.structs import EARLIEST, LATEST, PartitionTiers, TopicInfo
 from ..proto.errors import KafkaError
 from ..proto.identifiers import TopicPartition
 from .site import OFFSETS_MS_MAX, if_allowed
+from .watch.group_lags import progress_of
 
 _GROUPS_AT_ONCE: Final = 16
-Committed = Mapping[TopicPartition, OffsetAndMetadata]
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,14 +51,14 @@ class Offsets:
 
 @dataclass(slots=True)
 class Readers:
-    """The groups that have committed offsets in each topic, among those that the visitor may see."""
+    """The groups that read each topic, among those that the visitor may see."""
 
-    by_topic: dict[str, dict[str, dict[TopicPartition, OffsetAndMetadata]]] = field(default_factory=dict)
+    by_topic: dict[str, dict[str, GroupProgress]] = field(default_factory=dict)
     is_complete: bool = False
 
-    def add(self, group_id: str, committed: Committed) -> None:
-        for partition, offset in committed.items():
-            self.by_topic.setdefault(partition.topic, {}).setdefault(group_id, {})[partition] = offset
+    def add(self, group_id: str, progress: GroupProgress) -> None:
+        for topic in progress.topics:
+            self.by_topic.setdefault(topic, {})[group_id] = progress
 
     def of(self, topic: str) -> list[str]:
         return sorted(self.by_topic.get(topic, ()))
@@ -99,8 +100,8 @@ async def readers_of(admin: AsyncAdmin) -> Readers:
 
             async def ask_some() -> None:
                 for group in waiting:
-                    committed = await if_allowed(admin.list_consumer_group_offsets(group.group_id))
-                    readers.add(group.group_id, committed or {})
+                    if progress := await if_allowed(progress_of(admin, group)):
+                        readers.add(group.group_id, progress)
 
             failures = await asyncio.gather(*(ask_some() for _ in range(_GROUPS_AT_ONCE)), return_exceptions=True)
         for failure in filter(None, failures):

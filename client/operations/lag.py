@@ -1,16 +1,20 @@
-"""The lag of a consumer group: how many records of each partition are written, but not yet committed as read."""
+"""The lag of a consumer group: how many records each partition holds that the group has not committed as read."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING, NamedTuple
+from collections.abc import Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from ...proto.identifiers import TopicPartition
-from ..structs import LATEST, GroupDescription, MemberDescription, OffsetAndMetadata
+from ..structs import EARLIEST, LATEST, GroupDescription, MemberDescription, OffsetAndMetadata, TopicInfo
 from .offsets import OffsetsByTime, offsets_by_time
+from .partitions import partitions_of
 
 if TYPE_CHECKING:
     from ..admin import Admin
+
+LOG_RANGE: Final = (EARLIEST, LATEST)
+"""The timestamps whose offsets `partition_lags` needs."""
 
 
 class PartitionLag(NamedTuple):
@@ -21,6 +25,7 @@ class PartitionLag(NamedTuple):
     current_offset: int | None
     log_end_offset: int | None
     lag: int | None
+    deleted: int | None  # records after the committed offset that the log no longer has; they are not in `lag`
     member_id: str | None
     host: str | None
     client_id: str | None
@@ -30,26 +35,57 @@ class PartitionLag(NamedTuple):
         return TopicPartition(self.topic, self.partition)
 
 
+class GroupProgress(NamedTuple):
+    """What a group's coordinator knows about its reading."""
+
+    committed: Mapping[TopicPartition, OffsetAndMetadata]
+    members: Sequence[MemberDescription] = ()
+
+    @property
+    def topics(self) -> set[str]:
+        """The topics in which the group has an offset, and those that its members read."""
+        subscribed = {topic for member in self.members for topic in member.topics}
+        return subscribed | {partition.topic for partition in (*self.committed, *self.readers)}
+
+    @property
+    def readers(self) -> dict[TopicPartition, MemberDescription]:
+        return {partition: member for member in self.members for partition in member.assignment}
+
+    def partitions(self, topics: Mapping[str, TopicInfo]) -> list[TopicPartition]:
+        """Returns all partitions of the group's topics, sorted.
+
+        A group that fails at the first record of a partition has no offset there, and may have no member either.
+        """
+        return sorted({*self.committed, *self.readers, *partitions_of(self.topics, topics)})
+
+
 def group_lag(admin: Admin, group: GroupDescription) -> list[PartitionLag]:
-    """Returns the lag in each partition that the group has committed an offset for, or has assigned to a member."""
-    committed = admin.list_consumer_group_offsets(group.group_id)
-    assigned = (partition for member in group.members for partition in member.assignment)
-    return partition_lags(committed, offsets_by_time(admin, {*committed, *assigned}, [LATEST]), group.members)
+    """Returns the lag in each partition of the topics that the group reads."""
+    progress = GroupProgress(admin.list_consumer_group_offsets(group.group_id), group.members)
+    topics = {topic.name: topic for topic in admin.describe_topics()} if progress.topics else {}
+    partitions = progress.partitions(topics)
+    described = (partition for topic in topics.values() for partition in topic.partitions)
+    return partition_lags(progress, partitions, offsets_by_time(admin, partitions, LOG_RANGE, described))
 
 
 def partition_lags(
-    committed: Mapping[TopicPartition, OffsetAndMetadata],
-    offsets: Mapping[TopicPartition, OffsetsByTime],
-    members: Iterable[MemberDescription] = (),
+    progress: GroupProgress, partitions: Iterable[TopicPartition], offsets: Mapping[TopicPartition, OffsetsByTime]
 ) -> list[PartitionLag]:
-    """Computes the lag from committed offsets and the LATEST offsets of logs, sorted by partition. Pure."""
-    readers = {partition: member for member in members for partition in member.assignment}
+    """Computes the lag in these partitions. Without a committed offset, all records of a partition count. Pure."""
+    readers = progress.readers
     lags = []
-    for partition in sorted({*committed, *readers}):
-        offset = committed[partition].offset if partition in committed else None
-        end = offsets.get(partition, {}).get(LATEST)
-        lag = None if offset is None or end is None else max(0, end - offset)
+    for partition in partitions:
+        offset = progress.committed[partition].offset if partition in progress.committed else None
+        start, end = map(offsets.get(partition, {}).get, LOG_RANGE)
+        lag = None if start is None or end is None else max(0, end - max(start, offset or 0))
+        deleted = None if start is None or offset is None else max(0, start - offset)
         member = readers.get(partition)
         reader = (None, None, None) if member is None else (member.member_id, member.host, member.client_id)
-        lags.append(PartitionLag(*partition, offset, end, lag, *reader))
+        lags.append(PartitionLag(*partition, offset, end, lag, deleted, *reader))
     return lags
+
+
+def total_lag(lags: Sequence[PartitionLag]) -> int | None:
+    """Returns the sum, or None if a part is unknown or if there are no partitions."""
+    known = [partition.lag for partition in lags if partition.lag is not None]
+    return sum(known) if lags and len(known) == len(lags) else None

@@ -12,7 +12,7 @@ from ...proto.errors import GroupIdNotFoundError, KafkaError, NonEmptyGroupError
 from ...proto.identifiers import TopicPartition
 from ..structs import EARLIEST, LATEST, GroupDescription, OffsetAndMetadata
 from .offsets import OffsetsByTime, offsets_by_time
-from .partitions import Scope, name_of, select_partitions
+from .partitions import Scope, name_of, partitions_of, select_partitions
 
 if TYPE_CHECKING:
     from ..admin import Admin
@@ -37,6 +37,11 @@ class OffsetReset:
     def timestamps(self) -> set[int]:
         """The timestamps whose offsets `new_offset` needs."""
         return {EARLIEST, LATEST} if self.timestamp is None else {EARLIEST, LATEST, self.timestamp}
+
+    @property
+    def is_relative(self) -> bool:
+        """True if the new offset depends on the committed one."""
+        return self.timestamp is None and self.offset is None
 
     def new_offset(self, partition: TopicPartition, committed: int | None, offsets: OffsetsByTime) -> int | None:
         """Returns the new offset, within the range of the log. None if an offset that it needs is unknown. Pure.
@@ -71,14 +76,14 @@ def reset_offsets(
 ) -> list[OffsetChange]:
     """Returns the new offsets, sorted by partition, and with `execute` commits them.
 
-    :param scope: None means all partitions for which the group has committed an offset
+    :param scope: None means all topics in which the group has committed an offset
     :raises NonEmptyGroupError: the group has members
     :raises UnknownTopicOrPartitionError: a partition does not exist, or has no leader
     :raises KafkaError: there is no committed offset to start from
     """
     _check_has_no_members(admin, group_id, is_share_group=False)
     committed = {name: entry.offset for name, entry in admin.list_consumer_group_offsets(group_id).items()}
-    partitions = sorted(committed) if scope is None else _partitions_in(admin, scope)
+    partitions = _all_partitions(admin, committed, reset) if scope is None else _partitions_in(admin, scope)
     if not partitions:
         raise KafkaError(f"group {group_id!r} has no committed offsets; choose topics with --topic")
     new = new_offsets(admin, partitions, committed, reset)
@@ -97,7 +102,7 @@ def reset_start_offsets(
     exists = _check_has_no_members(admin, group_id, is_share_group=True)
     known = admin.list_share_group_offsets(group_id) if exists else {}
     starts = {name: progress.start_offset for name, progress in known.items() if progress.start_offset is not None}
-    partitions = sorted(known) if scope is None else _partitions_in(admin, scope)
+    partitions = _all_partitions(admin, known, reset) if scope is None else _partitions_in(admin, scope)
     if not partitions:
         raise KafkaError(f"queue {group_id!r} reads no topic; choose topics with --topic")
     new = new_offsets(admin, partitions, starts, reset)
@@ -144,6 +149,17 @@ def _check_has_no_members(admin: Admin, group_id: str, *, is_share_group: bool) 
             "would overwrite the new offsets"
         )
     return group.state != DEAD
+
+
+def _all_partitions(admin: Admin, known: Collection[TopicPartition], reset: OffsetReset) -> list[TopicPartition]:
+    """Returns all partitions of the topics in which a group has offsets.
+
+    A relative reset leaves out those without an offset, because it would skip all their records.
+    """
+    if reset.is_relative:
+        return sorted(known)
+    topics = {topic.name: topic for topic in admin.describe_topics()}
+    return sorted({*known, *partitions_of({partition.topic for partition in known}, topics)})
 
 
 def _partitions_in(admin: Admin, scope: Scope) -> list[TopicPartition]:

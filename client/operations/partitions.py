@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence, Set
+from collections.abc import Iterable, Mapping, Sequence, Set
 from typing import TYPE_CHECKING
 
 from ...proto.errors import UnknownTopicOrPartitionError
 from ...proto.identifiers import TopicPartition
 from ...proto.spelling import did_you_mean
-from ..structs import PartitionInfo
+from ..structs import PartitionInfo, TopicInfo
 
 if TYPE_CHECKING:
     from ..admin import Admin
@@ -25,6 +25,11 @@ def all_partitions(admin: Admin) -> list[PartitionInfo]:
 def name_of(partition: PartitionInfo) -> TopicPartition:
     """Returns the topic and number of a partition."""
     return TopicPartition(partition.topic, partition.partition)
+
+
+def partitions_of(names: Iterable[str], topics: Mapping[str, TopicInfo]) -> list[TopicPartition]:
+    """Returns all partitions of those named topics that are among `topics`."""
+    return [name_of(partition) for name in names if name in topics for partition in topics[name].partitions]
 
 
 def is_in_scope(partition: TopicPartition, scope: Scope | None) -> bool:

@@ -13,23 +13,24 @@ from starlette.routing import Route
 
 from ...client import TopicPartition
 from ...client.operations.dead_letters import origin_of
-from ...client.operations.lag import PartitionLag, partition_lags
+from ...client.operations.lag import LOG_RANGE, GroupProgress, PartitionLag, partition_lags
 from ...client.operations.offset_reset import DEAD, SHARE, OffsetReset
 from ...client.operations.offsets import OffsetsByTime, offsets_by_time_within
 from ...client.structs import EARLIEST, LATEST
 from ...proto.errors import GroupIdNotFoundError
 from ..site import OFFSETS_MS_MAX, change, failing_fast, render, root_of, rows_of, text_of, time_ms_of, visit_of
+from ..watch.group_lags import lags_of
 from .dead_letters import newest_dead_letters
 
 
 async def listing(request: Request) -> Response:
     wanted = request.query_params.get("name", "")
-    groups = await visit_of(request).admin().list_consumer_groups()
+    admin = visit_of(request).admin()
+    groups = await admin.list_consumer_groups()
+    shown = rows_of(request, [group for group in groups if wanted.lower() in group.group_id.lower()])
+    lags, _ = await lags_of(admin, shown.items, {topic.name: topic for topic in await admin.describe_topics()})
     return render(
-        request,
-        "groups.html",
-        groups=rows_of(request, [group for group in groups if wanted.lower() in group.group_id.lower()]),
-        wanted=wanted,
+        request, "groups.html", groups=shown, lags={name: lag.records for name, lag in lags.items()}, wanted=wanted
     )
 
 
@@ -87,16 +88,20 @@ async def group_page(request: Request) -> Response:
     committed = await admin.list_consumer_group_offsets(group_id)
     if not committed and (group is None or group.state == DEAD):
         raise HTTPException(404, f"There is no group {group_id}.")
-    led = [partition for partition in committed if partition not in without_leader]
-    offsets = await offsets_by_time_within(admin, led, [LATEST] if reset is None else reset.timestamps, OFFSETS_MS_MAX)
-    topics = await admin.describe_topics()
-    lags = partition_lags(committed, offsets)
+    topics = {topic.name: topic for topic in await admin.describe_topics()}
+    progress = GroupProgress(committed, () if group is None else group.members)
+    partitions = progress.partitions(topics)
+    led = [partition for partition in partitions if partition.topic in topics and partition not in without_leader]
+    offsets = await offsets_by_time_within(admin, led, LOG_RANGE if reset is None else reset.timestamps, OFFSETS_MS_MAX)
+    lags = partition_lags(progress, partitions, offsets)
     new = {} if reset is None else new_offsets(reset, only, lags, offsets)
     if reset is not None and not new:
-        error = f"There is no {only or 'partition'} with an offset of this group and a leader."
-    changed = {partition: offset for partition, offset in new.items() if offset != committed[partition].offset}
+        error = f"There is no {only or 'partition'} with a leader in the topics of this group."
+    left_out = [] if not new or only else [str(partition) for partition in partitions if partition not in new]
+    old = {lag.topic_partition: lag.current_offset for lag in lags}
+    changed = {partition: offset for partition, offset in new.items() if offset != old[partition]}
     # The cluster does not know a service's dead-letter topic, so the default is the name that the guide advises.
-    usual_topics = {f"{partition.topic}.dead" for partition in committed} & {topic.name for topic in topics}
+    usual_topics = {f"{topic}.dead" for topic in progress.topics} & topics.keys()
     dead_letter_topic = request.query_params.get("dead_letters", "").strip() or min(usual_topics, default="")
     return render(
         request,
@@ -106,6 +111,8 @@ async def group_page(request: Request) -> Response:
         rows=rows_of(request, lags),
         lag=sum(partition.lag or 0 for partition in lags),
         unknown_lags=sum(partition.lag is None for partition in lags),
+        deleted=sum(partition.deleted or 0 for partition in lags),
+        left_out=left_out,
         to=request.query_params.get("to", ""),
         given=request.query_params,
         error=error,

@@ -14,7 +14,8 @@ from starlette.routing import Route
 
 from ...client import Admin, ConfigResource, ConfigResourceType, NewPartitions, NewTopic
 from ...client.operations.key_placement import reason_not_to_add_partitions
-from ...client.operations.lag import partition_lags
+from ...client.operations.lag import GroupProgress, partition_lags, total_lag
+from ...client.operations.partitions import name_of
 from ...client.operations.status.problems import fault_lines, note_lines, of_topic
 from ...client.operations.status.topic_state import may_be_tiered, topic_state
 from ...client.operations.wording import time_span
@@ -22,7 +23,7 @@ from ...client.structs import EARLIEST, LATEST, ProblemList, TopicInfo
 from ...proto.copy_notes import NOTES, Note, lag_ms
 from ..shown_settings import entered_value, topic_settings
 from ..site import Rows, change, if_allowed, number_of, render, rows_of, text_of, visit_of
-from ..topic_usage import Committed, Offsets, offsets_of, readers_of, sizes_of, tiers_of
+from ..topic_usage import Offsets, offsets_of, readers_of, sizes_of, tiers_of
 from . import schemas
 from .repairs import repair_of
 
@@ -65,15 +66,16 @@ def _state(request: Request, topic: TopicInfo) -> str:
     return topic_state(topic, () if view is None else view.full_brokers, _reported(request))
 
 
-def _lags(groups: Mapping[str, Committed], offsets: Offsets) -> list[tuple[str, int | None]]:
+def _lags(topic: TopicInfo, groups: Mapping[str, GroupProgress], offsets: Offsets) -> list[tuple[str, int | None]]:
     """Returns each group with its lag in one topic, or None if the end of a partition is unknown."""
-    lags = {name: [partition.lag for partition in partition_lags(groups[name], offsets.of)] for name in sorted(groups)}
-    return [(name, None if None in group_lags else sum(filter(None, group_lags))) for name, group_lags in lags.items()]
+    partitions = [name_of(partition) for partition in topic.partitions]
+    return [(name, total_lag(partition_lags(groups[name], partitions, offsets.of))) for name in sorted(groups)]
 
 
-def _copy_lag(groups: Mapping[str, Committed]) -> str | None:
+def _copy_lag(topic: str, groups: Mapping[str, GroupProgress]) -> str | None:
     """Says how far a copy is behind its source, or returns None if that is unknown."""
-    notes = [Note.decode(commit.metadata) for commit in groups.get(NOTES, {}).values()]
+    committed = groups[NOTES].committed if NOTES in groups else {}
+    notes = [Note.decode(commit.metadata) for partition, commit in committed.items() if partition.topic == topic]
     lag = lag_ms(notes, int(time.time() * 1000)) if notes else None
     return None if lag is None else time_span(lag)
 
@@ -105,10 +107,10 @@ async def topic_page(request: Request) -> Response:
         records=offsets.records(topic),
         size=sizes.get(name),
         tiers=tiers,
-        copy_lag=_copy_lag(readers.by_topic.get(name, {})),
+        copy_lag=_copy_lag(name, readers.by_topic.get(name, {})),
         start_of=partial(offsets.at, name, time=EARLIEST),
         end_of=partial(offsets.at, name, time=LATEST),
-        groups=rows_of(request, _lags(readers.by_topic.get(name, {}), offsets), "groups"),
+        groups=rows_of(request, _lags(topic, readers.by_topic.get(name, {}), offsets), "groups"),
         subjects=subjects,
         has_all_groups=readers.is_complete,
         settings=None if settings is None else topic_settings(settings[resource]),

@@ -247,7 +247,7 @@ def test_pages_do_not_wait_for_a_partition_without_a_leader(cluster: LocalCluste
         page = await client.get("/groups/lonely")
         assert page.status_code == 200 and '<td class="number">?</td>' in page.text
         assert "total lag is not known" in page.text
-        assert "There is no partition with an offset" in (await client.get("/groups/lonely?to=end")).text
+        assert "There is no partition with a leader" in (await client.get("/groups/lonely?to=end")).text
         assert "their records are missing here: 0" in (await client.get("/topics/alone/messages")).text
         assert "1 offline" in (await client.get("/topics/alone")).text
         assert f"Broker {leader} does not answer" in (await client.get(f"/brokers/{leader}")).text

@@ -10,9 +10,9 @@ from uuid import UUID
 
 import pytest
 from harness.console_browser import browser
-from harness.fake_admin import partition_info
+from harness.fake_admin import partition_info, topic_info
 from klamm.client import BrokerTraffic, TopicPartition, TopicTraffic
-from klamm.client.structs import GroupListing, OffsetAndMetadata, OffsetAndTimestamp, TopicInfo
+from klamm.client.structs import LATEST, GroupListing, OffsetAndMetadata, OffsetAndTimestamp, TopicInfo
 from klamm.console.visitors import Visitors, Workspace
 from klamm.console.watch.history import GROUPS_MAX, INTERVAL_MS, POINTS_MAX, SPAN_MS, TOPICS_MAX, History, Lag, Sample
 from klamm.console.watch.sampler import Sampler
@@ -159,7 +159,7 @@ def test_the_history_fills_before_a_visit_only_with_permissions_of_its_own(
 
 
 def test_a_lag_needs_all_partitions_and_the_permission_to_see_the_group() -> None:
-    first, second, asked = TopicPartition("orders", 0), TopicPartition("orders", 1), []
+    first, second, asked = TopicPartition("orders", 0), TopicPartition("refunds", 0), []
 
     def committed(name: str) -> dict[TopicPartition, OffsetAndMetadata]:
         asked.append(name)
@@ -171,10 +171,13 @@ def test_a_lag_needs_all_partitions_and_the_permission_to_see_the_group() -> Non
     groups = [GroupListing(name, "consumer", "Empty", "classic") for name in ("billing", "both", "new", "secret")]
     admin.list_consumer_groups.side_effect = [groups, groups, KafkaTimeoutError("a coordinator is missing")]
     admin.list_consumer_group_offsets.side_effect = committed
-    admin.list_offsets.return_value = {first: OffsetAndTimestamp(10, 0, 0)}
+    admin.list_offsets.side_effect = lambda wanted, within_ms: {
+        first: OffsetAndTimestamp(10 if wanted[first] == LATEST else 0, 0, 0)
+    }
+    topics = {name: topic_info(partition_info()._replace(topic=name)) for name in ("orders", "refunds")}
     sampler = Sampler(lambda: admin)
     for _ in range(3):
-        assert asyncio.run(sampler._lags(admin)) == {"billing": Lag(7), "both": Lag(), "new": Lag()}
+        assert asyncio.run(sampler._lags(admin, topics)) == {"billing": Lag(7), "both": Lag(), "new": Lag()}
     assert asked.count("secret") == 1
 
 
@@ -189,7 +192,7 @@ def test_groups_with_members_take_the_places_of_empty_ones() -> None:
 
     def charted(groups: list[GroupListing]) -> set[str]:
         admin.list_consumer_groups.return_value = groups
-        lags = asyncio.run(sampler._lags(admin))
+        lags = asyncio.run(sampler._lags(admin, {}))
         assert len(lags) == GROUPS_MAX
         return set(lags)
 

@@ -206,7 +206,7 @@ def test_klamm_groups_list_and_describe(cluster: FakeCluster, admin: Admin) -> N
         row = next(line.split() for line in shown.splitlines() if line.split()[:2] == ["orders", "0"])
         assert row[2:5] == ["12", "20", "8"] and row[-1] == "app" and row[5] == consumer.group_metadata().member_id
         row = next(line.split() for line in shown.splitlines() if line.split()[:2] == ["orders", "1"])
-        assert row[2:5] == ["-", "30", "-"]
+        assert row[2:5] == ["-", "30", "30"]
         document = json.loads(klamm("groups", "describe", "--json", cluster=cluster).stdout)
         idle = {entry["topic"]: entry for entry in document[1]["offsets"]}
         assert (idle["orders"]["lag"], idle["gone"]["log_end_offset"]) == (15, None)

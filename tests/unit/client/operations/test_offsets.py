@@ -46,14 +46,38 @@ def admin_with(committed: dict[TopicPartition, int]) -> Mock:
 
 def test_lag_covers_committed_and_assigned_partitions() -> None:
     assert group_lag(admin_with({OFFLINE: 5, FIRST: 20}), EMPTY._replace(members=(MEMBER,))) == [
-        PartitionLag("orders", 0, 20, 50, 30, None, None, None),
-        PartitionLag("orders", 1, None, 50, None, "m-1", "10.0.0.1", "shop"),
-        PartitionLag("orders", 2, 5, None, None, None, None, None),
+        PartitionLag("orders", 0, 20, 50, 30, 0, None, None, None),
+        PartitionLag("orders", 1, None, 50, 40, None, "m-1", "10.0.0.1", "shop"),
+        PartitionLag("orders", 2, 5, None, None, None, None, None, None),
     ]
 
 
 def test_lag_is_never_negative() -> None:
-    assert [each.lag for each in group_lag(admin_with({FIRST: 70}), EMPTY)] == [0]
+    assert group_lag(admin_with({FIRST: 70}), EMPTY)[0].lag == 0
+
+
+def test_a_partition_without_a_commit_or_a_member_lags_by_all_its_records():
+    assert [partition.lag for partition in group_lag(admin_with({FIRST: 50}), EMPTY)] == [0, 40, None]
+
+
+def test_deleted_records_are_not_part_of_the_lag():
+    first = group_lag(admin_with({FIRST: 3}), EMPTY)[0]
+    assert (first.lag, first.deleted) == (40, 7)
+
+
+@pytest.mark.parametrize(
+    ("reset", "new"),
+    [
+        (OffsetReset(timestamp=EARLIEST), [10, 10]),
+        (OffsetReset(offset=15), [15, 15]),
+        (OffsetReset(shift=1), [21]),
+        (OffsetReset(), [20]),
+    ],
+)
+def test_a_reset_of_all_topics_includes_partitions_without_a_commit_unless_it_is_relative(reset, new):
+    admin = admin_with({FIRST: 20})
+    admin.describe_topics.return_value = [topic_info(partition_info(0), partition_info(1))]
+    assert [change.new_offset for change in reset_offsets(admin, "billing", None, reset, execute=False)] == new
 
 
 def test_a_lookup_with_a_time_limit_keeps_unknown_offsets_apart_from_missing_records() -> None:

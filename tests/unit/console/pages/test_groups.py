@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 from klamm.client import OffsetAndMetadata, TopicPartition
-from klamm.client.operations.lag import partition_lags
+from klamm.client.operations.lag import GroupProgress, partition_lags
 from klamm.client.structs import EARLIEST, LATEST
 from klamm.console.pages.groups import new_offsets, parse_reset
 
@@ -40,7 +40,7 @@ def test_without_the_form_nothing_is_reset() -> None:
 def test_new_offsets_are_within_the_log(given: dict[str, str], found: dict[int, int | None], new: int | None) -> None:
     reset, offsets = parse_reset(given), {PARTITION: found}
     assert reset is not None
-    lags = partition_lags({PARTITION: OffsetAndMetadata(3)}, offsets)
+    lags = partition_lags(GroupProgress({PARTITION: OffsetAndMetadata(3)}), [PARTITION], offsets)
     assert new_offsets(reset, given.get("partition", ""), lags, offsets).get(PARTITION) == new
 
 

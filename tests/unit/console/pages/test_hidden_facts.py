@@ -65,7 +65,7 @@ def test_pages_say_what_is_not_known(admin, path, said, not_said):
 
 
 def test_the_chart_has_no_lag_for_a_queue_with_hidden_topics(admin):
-    assert asyncio.run(Sampler(lambda: admin)._lags(admin)) == {"jobs": Lag()}
+    assert asyncio.run(Sampler(lambda: admin)._lags(admin, {})) == {"jobs": Lag()}
 
 
 @pytest.mark.parametrize(("user", "is_warned"), [("ann", True), ("bob", False)])
