@@ -7,13 +7,16 @@ from typing import Annotated, Final, NamedTuple
 
 import typer
 
+from ..client.operations.retention import held_back
 from ..client.operations.units import shown_value
 from ..client.structs import ConfigEntry, ConfigResource, ConfigResourceType
 from .arguments import plain_settings
 from .commands import command_group
+from .retention import confirm_retention
 from .terminal.output import (
     BootstrapServers,
     Json,
+    Yes,
     client_errors,
     connected_admin,
     parse_pairs,
@@ -69,7 +72,7 @@ def describe_configs(
     resource = ConfigResource(target.resource_type, target.name)
     with connected_admin(bootstrap_servers) as admin:
         described = admin.describe_configs([resource])[resource]
-    entries = [entry for entry in described if everything or entry.source == target.source]
+    entries = [entry for entry in described if everything or (held_back(entry) or entry).source == target.source]
     if as_json:
         print_json({entry.name: None if entry.is_sensitive else entry.value for entry in entries})
     elif not entries and target is _CLUSTER:
@@ -81,11 +84,13 @@ def describe_configs(
     elif loggers is not None:
         print_table(("logger", "level"), [(entry.name, entry.value) for entry in entries])
     else:
-        rows = [(entry.name, _shown(entry), entry.source.lower()) for entry in entries]
+        rows = [(entry.name, _shown(entry), (held_back(entry) or entry).source.lower()) for entry in entries]
         print_table(("setting", "value", "from"), rows)
 
 
 def _shown(entry: ConfigEntry) -> str | None:
+    if own := held_back(entry):
+        return f"{_shown(own)}, held back by other brokers at {shown_value(entry.name, entry.value)}"
     return "(hidden)" if entry.is_sensitive else shown_value(entry.name, entry.value)
 
 
@@ -110,6 +115,7 @@ def alter_configs(
     broker: Broker = None,
     group: Group = None,
     loggers: Loggers = None,
+    yes: Yes = False,
     bootstrap_servers: BootstrapServers = None,
 ) -> None:
     """Change settings of the cluster, a broker or a group. They apply at once.
@@ -123,7 +129,9 @@ def alter_configs(
     if not changes:
         raise typer.BadParameter("nothing to change; name a SETTING=VALUE, or use --delete-config")
     with connected_admin(bootstrap_servers) as admin:
-        admin.alter_configs([ConfigResource(target.resource_type, target.name, changes)])
+        change = ConfigResource(target.resource_type, target.name, changes)
+        confirm_retention(admin, change, bootstrap_servers, yes=yes)
+        admin.alter_configs([change])
     say(f"Changed {target.words}.")
 
 

@@ -38,6 +38,7 @@ from ..proto.restores import RESTORES
 from .arguments import Topic, plain_settings
 from .commands import command_group
 from .completion import complete_topic
+from .retention import confirm_retention
 from .terminal.output import (
     BootstrapServers,
     Json,
@@ -291,9 +292,13 @@ def alter_topic(
     force: Annotated[
         bool, typer.Option("--force", help="Add partitions even to a compacted topic that has records.")
     ] = False,
+    yes: Yes = False,
     bootstrap_servers: BootstrapServers = None,
 ) -> None:
-    """Add partitions to a topic, or change its settings."""
+    """Add partitions to a topic, or change its settings.
+
+    On a terminal, it first says how much a shorter retention will delete, and asks.
+    """
     if partitions is None and not config and not delete_config:
         raise typer.BadParameter("nothing to change; use --partitions, --config or --delete-config")
     # Settings come first, because added partitions cannot be removed again.
@@ -305,7 +310,9 @@ def alter_topic(
         if partitions and not force and (reason := reason_not_to_add_partitions(admin, name, partitions, changes)):
             raise KafkaError(f"{reason}, or add --force. Nothing was changed")
         if changes:
-            admin.alter_configs([ConfigResource(ConfigResourceType.TOPIC, name, changes)])
+            change = ConfigResource(ConfigResourceType.TOPIC, name, changes)
+            confirm_retention(admin, change, bootstrap_servers, yes=yes)
+            admin.alter_configs([change])
         if partitions is not None:
             admin.create_partitions({name: NewPartitions(partitions)})
     say(f"Changed topic {name}.")

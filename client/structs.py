@@ -190,6 +190,7 @@ class ConfigEntry(NamedTuple):
     type: str
     is_sensitive: bool = False  # then `value` is empty
     is_ignored: bool = False  # a setting of Kafka that Klamm accepts, but that has no effect
+    overridden: tuple[tuple[str, str], ...] = ()  # source and value of those not in force, in order of precedence
 
 
 @dataclass(frozen=True, slots=True)

@@ -33,6 +33,7 @@ from .pages import (
     groups,
     learn,
     live,
+    live_records,
     messages,
     queues,
     repairs,
@@ -103,6 +104,7 @@ def make_app(visitors: Visitors, hosts: Sequence[str]) -> Starlette:
             Mount("/static", StaticFiles(directory=STATIC)),
             Route("/login", log_in, methods=["GET", "POST"]),
             Route("/logout", log_out, methods=["POST"]),
+            *live_records.ROUTES,
             *(
                 route
                 for part in (live, topics, messages, groups, transactions, clients, brokers, settings, access, learn)
@@ -172,15 +174,23 @@ class LoginMiddleware:
         if request.url.path.startswith(_OPEN_TO_ALL):
             return None
         root = match[0] if (match := _ROOT.match(request.url.path)) else ""
-        page = request.url.path.removeprefix(root)
         if (token := request.query_params.get("token")) and (visit := await self._visitors.enter_by_token(token)):
-            return _welcome(request, visit, page)
+            return _welcome(request, visit, _page_of(request))
         visit = await self._visitors.find(request.cookies.get(COOKIE, ""))
         if visit is not None and visit.root == root:
             return visit
         # A link from another visit, or a bookmark, leads to the same page after the login.
+        page = _page_of(request)
         goes_on = self._visitors.with_login and request.method == "GET" and page.strip("/")
         return RedirectResponse(f"/login?{urlencode({'next': page})}" if goes_on else "/login", 303)
+
+
+def _page_of(request: Request) -> str:
+    """Returns the address of the requested page with its query, but without the visit and the token."""
+    path = request.scope["path"]
+    page = quote(path[match.end() :] if (match := _ROOT.match(path)) else path)
+    query = urlencode([(name, value) for name, value in request.query_params.multi_items() if name != "token"])
+    return f"{page}?{query}" if query else page
 
 
 async def _connection_error(request: Request) -> Response | None:
@@ -204,6 +214,7 @@ def _welcome(request: Request, visit: Visit, page: str) -> Response:
 
 async def _log_in(request: Request, visitors: Visitors) -> Response:
     error = ""
+    user = ""
     status = 200
     if request.method == "POST" and visitors.with_login:
         if _is_cross_origin(request):  # the other site would log the browser in as a user of its choice
@@ -212,13 +223,13 @@ async def _log_in(request: Request, visitors: Visitors) -> Response:
             user, password = str(form.get("user", "")), str(form.get("password", ""))
         try:
             visit = await visitors.log_in(user, password, request.client.host if request.client else "")
-            return _welcome(request, visit, quote(request.query_params.get("next", "/")))
+            return _welcome(request, visit, quote(request.query_params.get("next", "/"), safe="/?&=%+"))
         except TooManyLoginsError as refused:
             error = str(refused)
             status = 429
         except (KafkaError, ValueError) as refused:
             error = str(refused)
-    return render(request, "login.html", status, with_login=visitors.with_login, error=error)
+    return render(request, "login.html", status, with_login=visitors.with_login, user=user, error=error)
 
 
 def _is_cross_origin(request: Request) -> bool:

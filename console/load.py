@@ -5,26 +5,29 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 from typing import Any, Final
+from uuid import UUID
 
 from ..client import (
     AsyncAdmin,
     AsyncConsumer,
     AsyncProducer,
     ConsumerRebalanceListener,
+    NewPartitions,
     NewTopic,
     RecordMetadata,
     TopicPartition,
 )
-from ..proto.errors import KafkaError, TopicAlreadyExistsError
+from ..proto.errors import KafkaError, TopicAlreadyExistsError, UnknownTopicOrPartitionError
 from ..transport.background import keep_running
 from ..transport.cancellation import end_tasks
 
 PER_SECOND: Final = 20
 PARTITIONS: Final = 3
 COMMIT_INTERVAL_MS: Final = 1000
+_PAUSE_S: Final = 1.0
 _RETENTION: Final = {"retention.ms": "86400000", "segment.ms": "86400000"}
 """The load may run for weeks, and nobody needs its records."""
 
@@ -77,30 +80,64 @@ class Load:
         if self._tasks:
             return
         self._reset()
+        await self._ensure_topic()
+        self._tasks = [keep_running(partial(self._keep, self._use_topic), name="load")]
+
+    async def _ensure_topic(self) -> UUID:
+        """Returns the id of the topic. Another client may have created it, with too few partitions."""
+        admin = self._admin()
         with contextlib.suppress(TopicAlreadyExistsError):
-            await self._admin().create_topics([NewTopic(self.topic, PARTITIONS, topic_configs=_RETENTION)])
-        self._tasks = [keep_running(partial(self._keep, work), name="load") for work in (self._produce, self._consume)]
+            await admin.create_topics([NewTopic(self.topic, PARTITIONS, topic_configs=_RETENTION)])
+        (topic,) = await admin.describe_topics([self.topic])
+        if len(topic.partitions) < PARTITIONS:
+            await admin.create_partitions({self.topic: NewPartitions(PARTITIONS)})
+        return topic.topic_id
 
     async def stop(self) -> None:
         tasks, self._tasks = self._tasks, []
         await end_tasks(*tasks)
 
-    async def _keep(self, work: Any) -> None:
+    async def _keep(self, work: Callable[[], Awaitable[None]]) -> None:
         """Runs the work, and restarts it after an error, as a long-running service would."""
         while True:
             try:
                 await work()
             except KafkaError as error:
                 self.problem = str(error)
-                await asyncio.sleep(1)
+                await asyncio.sleep(_PAUSE_S)
+
+    async def _use_topic(self) -> None:
+        """Writes and reads until the topic is deleted. The clients' offsets mean nothing in the next one."""
+        topic_id = await self._ensure_topic()
+        self._reads.clear()
+        clients = [
+            keep_running(partial(self._keep, work), name="load-client") for work in (self._produce, self._consume)
+        ]
+        try:
+            while await self._may_exist(topic_id):  # noqa: ASYNC110 - the cluster announces no deletion
+                await asyncio.sleep(_PAUSE_S)
+        finally:
+            await end_tasks(*clients)
+
+    async def _may_exist(self, topic_id: UUID) -> bool:
+        try:
+            (topic,) = await self._admin().describe_topics([self.topic])
+        except KafkaError as error:
+            return not isinstance(error, UnknownTopicOrPartitionError)
+        return topic.topic_id == topic_id
 
     async def _produce(self) -> None:
-        async with AsyncProducer(**self._settings) as producer:
+        async with AsyncProducer(**self._settings, allow_auto_create_topics=False) as producer:
             await self._reads.wait()  # or the consumer would miss the first records
             while True:
                 number, self.sent = self.sent, self.sent + 1
                 self._waiting[number] = time.monotonic()
-                sent = await producer.send(self.topic, b"%d" % number, partition=number % PARTITIONS)
+                try:
+                    sent = await producer.send(self.topic, b"%d" % number, partition=number % PARTITIONS)
+                except BaseException:
+                    del self._waiting[number]
+                    self.failed += 1
+                    raise
                 sent.add_both(self._answered, number)
                 await asyncio.sleep(1 / PER_SECOND)
 
@@ -126,6 +163,7 @@ class Load:
             async for record in consumer:
                 next_offsets[TopicPartition(record.topic, record.partition)] = record.offset + 1
                 self.consumed += 1
+                self.problem = ""
 
 
 class _ResumeAt(ConsumerRebalanceListener):

@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
 from ..client.operations.status.topic_state import may_be_tiered
-from ..client.operations.units import plain_value, readable_value, size_text
+from ..client.operations.units import is_duration, plain_value, readable_value, size_text
 from ..client.structs import ConfigEntry
 from ..proto.restores import RESTORES
 
@@ -70,7 +70,7 @@ def size_hint(entry: ConfigEntry) -> str:
 def entered_value(name: str, form: Mapping[str, object]) -> str | None:
     """Returns the value of the form "Set" as nodes take it; None for "Reset".
 
-    :raises ValueError: its unit does not fit
+    :raises ValueError: its unit does not fit, or it is a duration without a unit
     """
     if "reset" in form:
         return None
@@ -81,4 +81,7 @@ def entered_value(name: str, form: Mapping[str, object]) -> str | None:
         for number in ("-1", str(_LONG_MAX)):
             if readable_value(name, number) == _NO_LIMIT:
                 return number
+    # The field shows "7 days", so whoever types 30 over it does not mean milliseconds. -1, -2 and 0 have no unit.
+    if is_duration(name) and re.fullmatch(r"\+?[0-9.]*[1-9][0-9.]*([eE][+-]?[0-9]+)?", number := text.strip()):
+        raise ValueError(f"{name} needs a unit, as in {number} days, {number} minutes or {number} ms")
     return plain_value(name, text)

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import wraps
 from pathlib import Path
@@ -17,16 +18,24 @@ from starlette.exceptions import HTTPException
 from starlette.requests import Request
 from starlette.responses import HTMLResponse, JSONResponse, RedirectResponse, Response
 
+from ..client.operations.retention import held_back
 from ..client.operations.times import parse_time_ms
 from ..client.operations.units import duration_text, size_text, timestamp_text
 from ..client.operations.wording import count_of, partition_list, time_span
 from ..deploy.machine.errors import DeployError
 from ..proto.errors import (
     ClusterAuthorizationFailedError,
+    EligibleLeadersNotAvailableError,
     GroupAuthorizationFailedError,
     KafkaError,
+    NotEnoughReplicasError,
+    PreferredLeaderNotAvailableError,
+    RetriableError,
     TopicAuthorizationFailedError,
     TransactionalIdAuthorizationFailedError,
+    UnknownServerError,
+    UnknownTopicIdError,
+    UnknownTopicOrPartitionError,
 )
 from ..schemas.registry_client import RegistryError, RegistryUnavailableError
 from ..transport.http_limits import EXCHANGE
@@ -58,6 +67,7 @@ _pages: Final = Environment(
 _pages.filters["count"] = count_of
 _pages.filters["description_parts"] = description_parts
 _pages.filters["duration"] = duration_text
+_pages.filters["held_back"] = held_back
 _pages.filters["input_text"] = input_text
 _pages.filters["number"] = lambda number: "?" if number is None else f"{number:,}"
 _pages.filters["partition_list"] = partition_list
@@ -104,6 +114,14 @@ def encoded(text: str) -> bytes:
 
 
 REFUSALS: Final = (ClusterAuthorizationFailedError, GroupAuthorizationFailedError, TopicAuthorizationFailedError)
+_RETRIABLE_REFUSALS: Final = (
+    EligibleLeadersNotAvailableError,
+    NotEnoughReplicasError,
+    PreferredLeaderNotAvailableError,
+    UnknownTopicIdError,
+    UnknownTopicOrPartitionError,
+)
+"""After other retriable errors, such as a timeout, a change may have been made."""
 
 
 async def if_allowed(response: Awaitable[Item]) -> Item | None:
@@ -183,33 +201,75 @@ def admit_reader(request: Request) -> None:
         raise HTTPException(429, "Too many searches and live views are open. Close some, and try again.")
 
 
+class UnconfirmedError(Exception):
+    """The change deletes data, so the visitor must confirm it. The form then comes again with the field `confirmed`."""
+
+    def __init__(self, verb: str, consequences: Sequence[str]) -> None:
+        super().__init__(verb)
+        self.verb: Final = verb
+        self.consequences: Final = consequences
+
+
+class _InterruptedChangeError(Exception):
+    """A change has failed, perhaps after some of its steps. `__cause__` says why."""
+
+
+@contextmanager
+def in_steps(is_more_than_one: bool = True, *, unless: tuple[type[KafkaError], ...] = ()) -> Iterator[None]:
+    """Marks a change that is not atomic. A refusal within it does not mean that nothing was changed.
+
+    :param unless: the errors that come only before the first step
+    """
+    try:
+        yield
+    except KafkaError as error:
+        if is_more_than_one and not isinstance(error, unless):
+            raise _InterruptedChangeError from error
+        raise
+
+
 def change(do: Change) -> Callable[[Request], Awaitable[Response]]:
     """Makes a handler for a form. `do` returns what to tell the user; then the page with the form comes again.
 
+    A script gets JSON instead, so that it can leave the form as it is after an error (static/forms.js).
     Forms of other sites are refused: they do not know the form's token.
     """
 
     @wraps(do)
     async def handle(request: Request) -> Response:
         visit = visit_of(request)
+        is_script = "application/json" in request.headers.get("accept", "")
         async with request.form(max_files=0, max_fields=200) as form:
             check_form(visit, form)
+            next_page = within(visit, str(form.get("next", "")) or request.headers.get("referer", ""))
             try:
                 notice = Notice(await do(request, form))
-            except (KafkaError, RegistryUnavailableError) as error:
-                # A change can have many parts, and after a timeout its outcome is unknown.
-                is_denied = isinstance(error, (*REFUSALS, TransactionalIdAuthorizationFailedError))
-                why = ", because you lack a permission" if is_denied else ""
-                notice = Notice(f"That has failed, at least in part{why}: {error}", is_error=True)
-            except (DeployError, RegistryError, ValueError, KeyError) as error:
-                reason = str(error.args[0] if isinstance(error, KeyError) else error)
-                notice = Notice(f"Nothing was changed: {reason}", is_error=True)
-            if "application/json" in request.headers.get("accept", ""):  # a script has sent it, and shows the notice
+            except UnconfirmedError as question:
+                fields = {**form, "next": next_page, "confirmed": "yes"}
+                values = {"question": question, "action": f"{quote(request.url.path)}?{request.url.query}"}
+                if is_script:
+                    return JSONResponse({"question": fragment(request, "question.html", fields=fields, **values)})
+                return render(request, "question_page.html", fields=fields, **values)
+            except (_InterruptedChangeError, KafkaError, DeployError, RegistryError, ValueError, KeyError) as error:
+                notice = Notice(_failure_text(error), is_error=True)
+            if is_script and (notice.is_error or "next" not in form):
                 return JSONResponse(notice._asdict())
             visit.notice = notice
-            return RedirectResponse(within(visit, str(form.get("next", "")) or request.headers.get("referer", "")), 303)
+            return JSONResponse({"next": next_page}) if is_script else RedirectResponse(next_page, 303)
 
     return handle
+
+
+def _failure_text(error: Exception) -> str:
+    cause = error.__cause__ if isinstance(error, _InterruptedChangeError) else error
+    is_denied = isinstance(cause, (*REFUSALS, TransactionalIdAuthorizationFailedError))
+    why = ", because you lack a permission" if is_denied else ""
+    if isinstance(error, _InterruptedChangeError):
+        return f"That has failed, at least in part{why}: {cause}"
+    is_unanswered = isinstance(error, (RetriableError, UnknownServerError, RegistryUnavailableError))
+    if is_unanswered and not isinstance(error, _RETRIABLE_REFUSALS):
+        return f"It is not known whether that has worked: {error}"
+    return f"Nothing was changed{why}: {error.args[0] if isinstance(error, KeyError) else error}"
 
 
 def check_form(visit: Visit, form: FormData) -> None:

@@ -2191,6 +2191,7 @@ class ConfigEntry(_message.Message):
     TYPE_FIELD_NUMBER: _builtins.int
     IS_SENSITIVE_FIELD_NUMBER: _builtins.int
     IS_IGNORED_FIELD_NUMBER: _builtins.int
+    OVERRIDDEN_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     value: _builtins.str
     source: _builtins.str
@@ -2202,6 +2203,10 @@ class ConfigEntry(_message.Message):
     """then the value is empty"""
     is_ignored: _builtins.bool
     """a setting of Kafka that Klamm accepts, but that has no effect"""
+    @_builtins.property
+    def overridden(self) -> _containers.RepeatedCompositeFieldContainer[Global___ConfigValue]:
+        """the values that are not in force, in order of precedence"""
+
     def __init__(
         self,
         *,
@@ -2213,14 +2218,37 @@ class ConfigEntry(_message.Message):
         type: _builtins.str = ...,
         is_sensitive: _builtins.bool = ...,
         is_ignored: _builtins.bool = ...,
+        overridden: _abc.Iterable[Global___ConfigValue] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["documentation", b"documentation", "is_ignored", b"is_ignored", "is_sensitive", b"is_sensitive", "name", b"name", "read_only", b"read_only", "source", b"source", "type", b"type", "value", b"value"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["documentation", b"documentation", "is_ignored", b"is_ignored", "is_sensitive", b"is_sensitive", "name", b"name", "overridden", b"overridden", "read_only", b"read_only", "source", b"source", "type", b"type", "value", b"value"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ConfigEntry: _TypeAlias = ConfigEntry  # noqa: Y015
+
+@_typing.final
+class ConfigValue(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    VALUE_FIELD_NUMBER: _builtins.int
+    SOURCE_FIELD_NUMBER: _builtins.int
+    value: _builtins.str
+    source: _builtins.str
+    def __init__(
+        self,
+        *,
+        value: _builtins.str = ...,
+        source: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["source", b"source", "value", b"value"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ConfigValue: _TypeAlias = ConfigValue  # noqa: Y015
 
 @_typing.final
 class ConfigsDescription(_message.Message):

@@ -160,5 +160,10 @@ def timestamp_text(timestamp_ms: int) -> str:
         return str(timestamp_ms)
 
 
+def is_duration(name: str) -> bool:
+    """Returns True if the setting with this name is a duration."""
+    return _unit_ms(name) is not None
+
+
 def _unit_ms(name: str) -> int | None:
     return _SETTING_UNITS_MS.get(name.rpartition(".")[2])

@@ -26,7 +26,7 @@ from ...proto.access_control import (
     ResourceType,
 )
 from ...proto.errors import ErrorCode, KafkaError
-from ..site import change, if_allowed, render, rows_of, text_of, visit_of
+from ..site import change, if_allowed, in_steps, render, rows_of, text_of, visit_of
 
 
 async def page(request: Request) -> Response:
@@ -110,7 +110,8 @@ async def _delete_user(request: Request, form: FormData) -> str:
             if user == visit.login:
                 allows.check_not_needed(user)
             remove_allows(admin, allows)
-            admin.delete_password(user, mechanism)
+            with in_steps(bool(allows.removable)):
+                admin.delete_password(user, mechanism)
             return allows
 
     allows = await asyncio.to_thread(delete)

@@ -16,6 +16,7 @@ from ...client import AsyncAdmin, BucketInfo, ClusterInfo, ConfigResource, Confi
 from ...client.operations.status.cluster_status import bucket_line
 from ...client.operations.status.problems import fault_lines
 from ...proto.errors import KafkaError, NodeNotReadyError
+from ..setting_changes import alter_setting
 from ..shown_settings import entered_value
 from ..site import OFFSETS_MS_MAX, change, if_allowed, render, rows_of, text_of, visit_of
 
@@ -81,7 +82,7 @@ async def _configure(request: Request, form: FormData) -> str:
     resource = ConfigResource(
         ConfigResourceType.BROKER, "" if everywhere else str(request.path_params["broker"]), {key: value}
     )
-    await visit_of(request).admin().alter_configs([resource])
+    await alter_setting(request, form, resource)
     return f"{key} was changed{' for all brokers' if everywhere else ''}."
 
 

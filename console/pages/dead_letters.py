@@ -23,6 +23,7 @@ from starlette.routing import Route
 from ...client import Admin
 from ...client.operations.dead_letters import (
     DeadLetters,
+    OtherReadersError,
     Selection,
     SentBack,
     origin_of,
@@ -31,10 +32,10 @@ from ...client.operations.dead_letters import (
 )
 from ...client.operations.wording import count_of
 from ...proto.dead_letter_headers import GROUP, PROGRESS_PREFIX
-from ...proto.errors import KafkaError, KafkaTimeoutError
+from ...proto.errors import KafkaError, KafkaTimeoutError, TransactionalIdAuthorizationFailedError, UnknownTopicIdError
 from ..records.contents import ShownRecord
 from ..search import Query, Scanned, search
-from ..site import REFUSALS, admit_reader, change, if_allowed, render, text_of, visit_of
+from ..site import REFUSALS, admit_reader, change, if_allowed, in_steps, render, text_of, visit_of
 from .messages import unreadable_partitions
 
 Result = TypeVar("Result")
@@ -152,7 +153,8 @@ async def _retry(request: Request, form: FormData) -> str:
                 execute=True, only=only, skip_lost=skip_lost, trust_copies=trust_copies, force=force
             )
 
-    done = await _with_dead_letters(request, send_back)
+    with in_steps(unless=(OtherReadersError, TransactionalIdAuthorizationFailedError, UnknownTopicIdError)):
+        done = await _with_dead_letters(request, send_back)
     if not done.jobs and not done.lost:
         return "These dead letters have been retried or discarded already."
     skipped = f" Skipped {count_of(len(done.lost), 'dead letter')}." if done.lost else ""

@@ -17,8 +17,19 @@ from ...client.operations.lag import LOG_RANGE, GroupProgress, PartitionLag, par
 from ...client.operations.offset_reset import DEAD, SHARE, OffsetReset
 from ...client.operations.offsets import OffsetsByTime, offsets_by_time_within
 from ...client.structs import EARLIEST, LATEST
-from ...proto.errors import GroupIdNotFoundError
-from ..site import OFFSETS_MS_MAX, change, failing_fast, render, root_of, rows_of, text_of, time_ms_of, visit_of
+from ...proto.errors import GroupIdNotFoundError, NonEmptyGroupError
+from ..site import (
+    OFFSETS_MS_MAX,
+    change,
+    failing_fast,
+    in_steps,
+    render,
+    root_of,
+    rows_of,
+    text_of,
+    time_ms_of,
+    visit_of,
+)
 from ..watch.group_lags import lags_of
 from .dead_letters import newest_dead_letters
 
@@ -130,7 +141,8 @@ async def _reset(request: Request, form: FormData) -> str:
         topic, partition, offset = line.rsplit(":", 2)
         offsets[TopicPartition(topic, int(partition))] = int(offset)
     group_id = request.path_params["group"]
-    await visit_of(request).admin().alter_consumer_group_offsets(group_id, offsets)
+    with in_steps(len({partition.topic for partition in offsets}) > 1, unless=(NonEmptyGroupError,)):
+        await visit_of(request).admin().alter_consumer_group_offsets(group_id, offsets)
     return f"The group {group_id} continues from the new offsets in {len(offsets)} partitions."
 
 

@@ -28,6 +28,7 @@ RULES: Final = {  # those that watch/events.py names, as docs/internals/rules.md
     26: "A controlled shutdown first moves the leaders, and no write fails.",
 }
 _DOCUMENTS: Final = ("security/access", "internals/rules")
+"""pyproject.toml puts these into the package."""
 
 
 async def page(request: Request) -> Response:
@@ -37,17 +38,15 @@ async def page(request: Request) -> Response:
 
 
 def document(request: Request) -> Response:
-    """Returns a page of the documentation: on the project's site if the package names one, or else from the source
-    tree.
+    """Returns a page of the documentation: on the project's site if the package names one, or else the copy in the
+    package.
     """
     if (name := request.path_params["name"]) not in _DOCUMENTS:
         raise HTTPException(404)
     urls = dict(line.split(", ", 1) for line in metadata.metadata("klamm").get_all("Project-URL") or ())
     if site := urls.get("Documentation"):
         return RedirectResponse(f"{site.rstrip('/')}/{name}/", 303)
-    if (file := Path(__file__).parents[2] / "docs" / f"{name}.md").is_file():
-        return PlainTextResponse(file.read_bytes())
-    raise HTTPException(404, f"This installation has no documentation. The page is docs/{name}.md in Klamm's source.")
+    return PlainTextResponse((Path(__file__).parents[2] / "docs" / f"{name}.md").read_bytes())
 
 
 ROUTES = [Route("/learn", page), Route("/docs/{name:path}", document)]

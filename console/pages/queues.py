@@ -18,7 +18,7 @@ from ...client.operations.units import shown_value
 from ...client.queue_settings import DEAD_LETTER_TOPIC, DEFAULTS, dead_letter_topic_of
 from ...proto.errors import GroupIdNotFoundError, KafkaError
 from ...proto.problems import retention_warnings
-from ..site import OFFSETS_MS_MAX, change, failing_fast, if_allowed, render, rows_of, text_of, visit_of
+from ..site import OFFSETS_MS_MAX, change, failing_fast, if_allowed, in_steps, render, rows_of, text_of, visit_of
 from .dead_letters import newest_dead_letters
 
 
@@ -84,7 +84,8 @@ async def _create(request: Request, form: FormData) -> str:
     if any(group.group_id == name for group in await admin.list_share_groups()):
         raise ValueError(f"the queue {name} exists already")
     await _settings(request, name)
-    await admin.ensure_queue(name, topics=[topic or name])
+    with in_steps():
+        await admin.ensure_queue(name, topics=[topic or name])
     return f"The queue {name} is ready for workers."
 
 
@@ -94,7 +95,8 @@ async def _add_dead_letter_topic(request: Request, form: FormData) -> str:
     await admin.describe_share_groups([name])  # a queue that was deleted in the meantime must not come back
     if (await _settings(request, name)).get(DEAD_LETTER_TOPIC):
         raise ValueError(f"the queue {name} has got a dead-letter topic in the meantime")
-    await admin.ensure_queue(name, dead_letter_topic=dead_letter_topic_of(name), delays=False)
+    with in_steps():
+        await admin.ensure_queue(name, dead_letter_topic=dead_letter_topic_of(name), delays=False)
     return f"The dead letters of {name} now go to {dead_letter_topic_of(name)}."
 
 

@@ -21,8 +21,9 @@ from ...client.operations.status.topic_state import may_be_tiered, topic_state
 from ...client.operations.wording import time_span
 from ...client.structs import EARLIEST, LATEST, ProblemList, TopicInfo
 from ...proto.copy_notes import NOTES, Note, lag_ms
+from ..setting_changes import alter_setting
 from ..shown_settings import entered_value, topic_settings
-from ..site import Rows, change, if_allowed, number_of, render, rows_of, text_of, visit_of
+from ..site import Rows, change, if_allowed, in_steps, number_of, render, rows_of, text_of, visit_of
 from ..topic_usage import Offsets, offsets_of, readers_of, sizes_of, tiers_of
 from . import schemas
 from .repairs import repair_of
@@ -141,9 +142,9 @@ async def _delete(request: Request, form: FormData) -> str:
     if text_of(form, "confirmation") != name:
         raise ValueError("to delete the topic with all its records, type its name")
     admin = visit_of(request).admin()
-    await admin.delete_topics(
-        {name, *(topic.name for topic in await admin.describe_topics() if topic.main_topic == name)}
-    )
+    names = {name, *(topic.name for topic in await admin.describe_topics() if topic.main_topic == name)}
+    with in_steps(len(names) > 1):
+        await admin.delete_topics(names)
     return f"The topic {name} was deleted."
 
 
@@ -166,7 +167,7 @@ async def _configure(request: Request, form: FormData) -> str:
     name = request.path_params["topic"]
     key = text_of(form, "setting")
     value = entered_value(key, form)
-    await visit_of(request).admin().alter_configs([ConfigResource(ConfigResourceType.TOPIC, name, {key: value})])
+    await alter_setting(request, form, ConfigResource(ConfigResourceType.TOPIC, name, {key: value}))
     return f"{key} has its default again." if value is None else f"{key} is now {form.get('value') or 'empty'}."
 
 

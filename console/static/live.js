@@ -85,6 +85,7 @@ function drawNode(name, title, roles, state) {
   box.tabIndex = -1;
   box.append(element("h3", title));
   const lines = state === "cut off" ? [state, ...roles] : kind ? [state] : roles;
+  while (lines.length < roles.length) lines.push("\u00a0"); // a box that shrinks would move the buttons
   lines.forEach((line, place) => update(box, `${name} ${place}`, element("p", line)));
   if (canBreak && past === null) {
     const buttons = element("div", "", "row");
@@ -292,7 +293,7 @@ function drawLoad(load, view, processes) {
   }
   place.textContent =
     `${load.acked} records acknowledged, ${load.consumed} consumed, ${load.failed} failed. ` +
-    `The slowest write took ${load.longest_wait_ms} ms.${waits}`;
+    `The slowest write took ${load.longest_wait_ms} ms.${waits}${load.problem && ` The last error: ${load.problem}`}`;
 }
 
 const stream = new EventSource(`${root}/live/stream`);

@@ -5,6 +5,7 @@ const button = document.getElementById("live");
 const list = document.getElementById("records");
 const query = new URLSearchParams(location.search);
 const SHOWN_MAX = 500;
+const RETRY_MS = 1000;
 const found = document.getElementById("found");
 const openAll = document.getElementById("open");
 let areOpen = false;
@@ -31,17 +32,47 @@ openAll.addEventListener("click", () => {
   for (const record of list.children) record.open = areOpen;
 });
 
+// With the id of the last event, the server continues just after it.
+function follow(search, position = "") {
+  const own = new EventSource(`${location.pathname}/live?${search}&${new URLSearchParams({ after: position })}`);
+  stream = own;
+  const note = ({ lastEventId }) => {
+    position = lastEventId;
+    button.textContent = "Live: on";
+  };
+  own.addEventListener("position", note);
+  own.addEventListener("message", (event) => {
+    note(event);
+    add(JSON.parse(event.data));
+  });
+  own.addEventListener("error", async () => {
+    button.textContent = "Live: reconnecting";
+    if (own.readyState !== EventSource.CLOSED) return; // the browser tries again
+    const goesOn = position && (await isOutage(own.url));
+    if (stream !== own) return;
+    if (goesOn) setTimeout(() => stream === own && follow(search, position), RETRY_MS);
+    else form.requestSubmit(); // it was refused, and the page says why
+  });
+}
+
+// An EventSource gives up after any HTTP error, and does not say which one it was.
+async function isOutage(address) {
+  try {
+    const response = await fetch(address);
+    response.body.cancel();
+    return !response.redirected && (response.ok || response.status === 429 || response.status >= 500);
+  } catch {
+    return true;
+  }
+}
+
 button.addEventListener("click", () => {
   if (stream) {
     stream.close();
     stream = null;
   } else {
-    stream = new EventSource(`${location.pathname}/live?${new URLSearchParams(new FormData(form))}`);
-    stream.addEventListener("message", ({ data }) => add(JSON.parse(data)));
-    stream.addEventListener("error", ({ target }) => {
-      if (target.readyState === EventSource.CLOSED) form.requestSubmit(); // it was refused, and the page says why
-    });
+    follow(new URLSearchParams(new FormData(form)));
   }
   button.setAttribute("aria-pressed", String(stream !== null));
-  button.textContent = stream ? "Live: on" : "Live";
+  button.textContent = stream ? "Live: connecting" : "Live";
 });

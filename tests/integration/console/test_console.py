@@ -14,13 +14,14 @@ import httpx
 import pytest
 from harness.console_browser import browser
 from harness.waiting import WAIT_MS, WAIT_S
-from klamm.client import Admin, AsyncProducer, Consumer, NewTopic, Producer, TopicPartition
+from klamm.client import Admin, AsyncAdmin, AsyncProducer, Consumer, NewTopic, Producer, TopicPartition
 from klamm.console import search
 from klamm.console.pages import messages
 from klamm.console.records.contents import Contents
 from klamm.console.records.masks import Mask
 from klamm.console.records.settings import ConsoleSettings
-from klamm.console.search import Query, tail
+from klamm.console.search import Query
+from klamm.console.tail import Position, tail
 from klamm.console.visitors import Visitors
 from klamm.deploy.local import LocalCluster
 from klamm.proto.errors import ProducerFencedError
@@ -68,17 +69,15 @@ def visit(cluster: LocalCluster, test: Test, settings: ConsoleSettings | None = 
 
 
 async def newest(cluster: LocalCluster, settings: ConsoleSettings) -> str:
-    """Writes to `orders-live` until the live view shows a record, and returns its value."""
+    """Writes to `orders-live`, and returns the value that the live view shows."""
     servers = {"bootstrap_servers": cluster.bootstrap_servers}
-    async with AsyncProducer(**servers) as producer:
+    async with AsyncProducer(**servers) as producer, AsyncAdmin(**servers) as admin:
         await producer.send_and_wait("orders-live", b'{"number": 0}')
-        records = tail(servers, Query("orders-live"), Contents(settings))
-        shown = asyncio.ensure_future(anext(records))
-        while not shown.done():  # it shows only what is written after it has begun
-            await producer.send_and_wait("orders-live", b'{"number": 1}')
-            await asyncio.sleep(0.02)
-        await records.aclose()  # type: ignore[attr-defined]
-    value = shown.result().value
+        records = tail(servers, lambda: admin, Query("orders-live"), Contents(settings), Position())
+        await anext(records)  # it shows only what is written after it has begun
+        await producer.send_and_wait("orders-live", b'{"number": 1}')
+        value = (await anext(record async for record in records if record)).value
+        await records.aclose()
     return "" if value is None else value.text
 
 
@@ -262,13 +261,14 @@ def test_topics_are_created_changed_and_deleted(cluster: LocalCluster) -> None:
         assert await post(client, "/topics", "/topics", **create) == "The topic letters was created."
         assert "already exists" in await post(client, "/topics", "/topics", **create)
         page = "/topics/letters"
-        assert "is now 5000" in await post(client, page, f"{page}/settings", setting="retention.ms", value="5000")
+        assert "needs a unit" in await post(client, page, f"{page}/settings", setting="retention.ms", value="5000")
         assert "is now 1h" in await post(client, page, f"{page}/settings", setting="retention.ms", value="1h")
         text = (await client.get(page)).text
         assert text.index("Changed from the default") < text.index('value="1 hour"') < text.index("Often changed")
         assert "`" not in text and str(2**63 - 1) not in text and 'aria-label="preallocate"' not in text
         assert "must be a duration" in await post(client, page, f"{page}/settings", setting="retention.ms", value="x")
-        assert "has failed" in await post(client, page, f"{page}/settings", setting="retention.ms", value="-5")
+        refused = await post(client, page, f"{page}/settings", setting="retention.ms", value="-5")
+        assert refused.startswith("Nothing was changed: ")
         assert "default again" in await post(client, page, f"{page}/settings", setting="retention.ms", reset="yes")
         assert "has 3 partitions" in await post(client, page, f"{page}/partitions", partitions="3")
         assert "moves to brokers 2, 3" in await post(client, page, f"{page}/moves", partition="0", brokers="2, 3")
@@ -316,7 +316,7 @@ def test_visitors_of_a_secure_cluster_log_in_with_their_own_permissions() -> Non
                 page = (await client.get("/topics")).text
                 assert user in page
                 denied = await post(client, "/topics", "/topics", name="x", partitions="1", replication_factor="1")
-                assert denied.startswith("That has failed, at least in part")
+                assert denied.startswith("Nothing was changed, because you lack a permission")
                 for page, shown in (
                     ("/topics/letters", "Partitions"),
                     ("/brokers", "127.0.0.1:"),

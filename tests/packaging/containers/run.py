@@ -103,7 +103,9 @@ def copy_source(context: Path) -> None:
         if path.is_dir():
             shutil.copytree(path, context / path.name, ignore=shutil.ignore_patterns("__pycache__"))
         elif path.exists():
-            shutil.copy(path, context)
+            target = context / path.relative_to(ROOT)
+            target.parent.mkdir(parents=True, exist_ok=True)
+            shutil.copy(path, target)
 
 
 def download_wheels(folder: Path) -> None:

@@ -23,6 +23,13 @@ def test_to_set_what_a_field_shows_changes_nothing(name: str) -> None:
     assert not (text.isdecimal() and int(text) > 1000) or size_hint(DEFAULTS[name]) == "about 1.05 MB"
 
 
+@pytest.mark.parametrize("name", ["retention.ms", "segment.ms", "log.retention.hours", "share.record.lock.duration.ms"])
+@pytest.mark.parametrize("text", ["30", " 30 ", "+30", "0.5", "3e1"])
+def test_a_duration_needs_a_unit(name, text):
+    with pytest.raises(ValueError, match="needs a unit"):
+        entered_value(name, {"value": text})
+
+
 def test_no_limit_is_the_largest_number_where_minus_one_is_not_allowed() -> None:
     for name, number in (("retention.ms", -1), ("log.retention.bytes", -1), ("delete.retention.ms", 2**63 - 1)):
         assert entered_value(name, {"value": "no limit"}) == str(number)

@@ -194,3 +194,14 @@ def test_a_shared_console_starts_without_a_password_of_its_own(monkeypatch: pyte
     done = run_klamm(*command, folder=tmp_path, environment={"KLAMM_CLIENT_CONFIG": str(settings)}, is_known=True)
     assert done.returncode == 0, done.stderr
     assert "http://127.0.0.1:" in done.stdout
+
+
+def test_a_link_keeps_its_query_at_the_login(team):
+    async def main():
+        async with browser(team, follow_redirects=False) as client:
+            login = await client.get("/visit/old/groups/a%3Fb?text=M%C3%BCller+%26+Co&start=oldest")
+            welcome = await client.post(login.headers["location"], data=ANN)
+        await team.close()
+        return welcome.headers["location"]
+
+    assert asyncio.run(main()).endswith("/groups/a%3Fb?text=M%C3%BCller+%26+Co&start=oldest")

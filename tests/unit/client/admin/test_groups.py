@@ -208,8 +208,8 @@ def test_klamm_groups_list_and_describe(cluster: FakeCluster, admin: Admin) -> N
         row = next(line.split() for line in shown.splitlines() if line.split()[:2] == ["orders", "1"])
         assert row[2:5] == ["-", "30", "30"]
         document = json.loads(klamm("groups", "describe", "--json", cluster=cluster).stdout)
-        idle = {entry["topic"]: entry for entry in document[1]["offsets"]}
-        assert (idle["orders"]["lag"], idle["gone"]["log_end_offset"]) == (15, None)
+        idle = [(entry["topic"], entry["lag"]) for entry in document[1]["offsets"]]
+        assert idle == [("gone", None), ("orders", 15), ("orders", 30)]
         members = klamm("groups", "describe", "g", "--members", cluster=cluster).stdout
         assert "orders:0,1" in members
         assert "range" in klamm("groups", "describe", "g", "--state", cluster=cluster).stdout

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import threading
+import tomllib
 from collections.abc import Awaitable, Callable
+from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import AsyncMock, MagicMock
 from uuid import uuid4
@@ -14,12 +16,12 @@ import pytest
 from harness.console_browser import browser
 from klamm.client.admin.security import ClientQuota
 from klamm.client.structs import Problem, ProblemList
-from klamm.console.pages import dead_letters
+from klamm.console.pages import dead_letters, learn
 from klamm.console.pages.repairs import repair_of
 from klamm.console.visitors import Visit, Visitors
 from klamm.controller.elections.leaderless import Reason, Wait
 from klamm.controller.elections.wording import why_it_waits
-from klamm.proto.errors import GroupAuthorizationFailedError
+from klamm.proto.errors import GroupAuthorizationFailedError, KafkaTimeoutError, TopicAlreadyExistsError
 
 DAMAGED = Problem("unrepairable", "Accept the loss with `klamm partitions give-up-damaged orders 0`.", "orders", 0)
 LEADERLESS = Problem("election_waits", why_it_waits("orders", 0, Wait(Reason.NO_RECORDS, ()), {}), "orders", 0)
@@ -134,3 +136,26 @@ def test_creating_a_queue_leaves_an_existing_one_alone_and_reports_a_refusal(adm
 @pytest.mark.parametrize(("name", "is_found"), [("security/access", True), ("internals/rules", True), ("index", False)])
 def test_only_the_linked_pages_of_the_documentation_are_served(name: str, is_found: bool) -> None:
     assert (ask(lambda client, _: client.get(f"/docs/{name}")).status_code < 400) == is_found
+
+
+def test_the_linked_pages_of_the_documentation_are_in_the_wheel_and_in_the_image():
+    root = Path(__file__).parents[4]
+    pages = {f"docs/{name}.md" for name in learn._DOCUMENTS}
+    settings = tomllib.loads((root / "pyproject.toml").read_text())
+    assert pages <= set(settings["tool"]["setuptools"]["package-data"]["klamm"])
+    assert pages <= {line.removeprefix("!") for line in (root / ".dockerignore").read_text().splitlines()}
+
+
+@pytest.mark.parametrize(
+    ("error", "said"), [(TopicAlreadyExistsError(), "Nothing was changed: "), (KafkaTimeoutError(), "It is not known")]
+)
+def test_a_refusal_is_told_apart_from_a_missing_answer(admin, error, said):
+    admin.create_topics.side_effect = error
+    assert post("/topics", name="orders", partitions="1", replication_factor="1").json()["text"].startswith(said)
+
+
+def test_a_refusal_in_a_change_of_several_steps_does_not_claim_that_nothing_was_changed(admin):
+    admin.list_share_groups.return_value = []
+    admin.describe_configs.return_value = {"mails": []}
+    admin.ensure_queue.side_effect = GroupAuthorizationFailedError()
+    assert "at least in part" in post("/queues", name="mails").json()["text"]

@@ -1,0 +1,101 @@
+"""Follows the new records of a topic, in a way that a browser can resume."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, Callable, Mapping
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+from ..client import AsyncAdmin, AsyncConsumer, TopicPartition
+from ..client.arguments import WITH_RETRIES
+from ..client.structs import TopicInfo
+from .records.contents import Contents, ShownRecord
+from .search import Query
+
+_READING: Final = {"isolation_level": "read_committed", "auto_offset_reset": "earliest", **WITH_RETRIES}
+_POLL_MS: Final = 500
+_DECODED_AT_ONCE: Final = 8
+"""A few bytes of a record can become megabytes of text."""
+_DESCRIBE_S: Final = 1.0
+
+
+@dataclass(slots=True)
+class Position:
+    """How far a live view has come. It is empty before the view has begun."""
+
+    topic_id: str = ""
+    offsets: dict[int, int | None] = field(default_factory=dict)
+    """The next offset by partition, or None until its end is known. A missing partition is newer than the view."""
+
+    @classmethod
+    def parse(cls, text: str) -> Position:
+        """Reads the result of `str`.
+
+        :raises ValueError: the text has another form
+        """
+        topic_id, *offsets = text.split(",")
+        return cls(topic_id, {number: int(offset) if offset else None for number, offset in enumerate(offsets)})
+
+    def __str__(self) -> str:
+        offsets = (self.offsets[number] for number in range(len(self.offsets)))
+        return ",".join([self.topic_id, *("" if offset is None else str(offset) for offset in offsets)])
+
+    def follow(self, topic: TopicInfo) -> None:
+        """Adds the partitions that are new. All their records are new too, unless the view only begins."""
+        start = 0 if self.topic_id else None
+        if self.topic_id != topic.topic_id.hex:
+            self.topic_id = topic.topic_id.hex
+            self.offsets.clear()
+        for partition in topic.partitions:
+            self.offsets.setdefault(partition.partition, start)
+
+
+async def tail(
+    settings: Mapping[str, Any],
+    admin: Callable[[], AsyncAdmin],
+    query: Query,
+    contents: Contents,
+    position: Position,
+) -> AsyncGenerator[ShownRecord | None]:
+    """Yields the new records that the query selects, until the topic is replaced.
+
+    Whenever it yields, `position` is just after that record. In between, it yields None to report the position.
+
+    :raises KafkaError: the topic cannot be read
+    """
+    clock = asyncio.get_running_loop().time
+    async with AsyncConsumer(**{**settings, **_READING}) as consumer:
+        while True:
+            (topic,) = await admin().describe_topics([query.topic])
+            if consumer.assignment() and position.topic_id != topic.topic_id.hex:
+                return
+            position.follow(topic)
+            await _assign(consumer, topic, query.partition, position)
+            yield None
+            until_s = clock() + _DESCRIBE_S
+            while clock() < until_s:
+                polled = await consumer.poll(timeout_ms=_POLL_MS, max_records=_DECODED_AT_ONCE)
+                for partition, records in polled.items():
+                    for record in await contents.show(query.topic, records):
+                        position.offsets[partition.partition] = record.offset + 1
+                        if query.selects(record):
+                            yield record
+
+
+async def _assign(consumer: AsyncConsumer, topic: TopicInfo, only: int | None, position: Position) -> None:
+    """Adds the partitions that the consumer does not read yet. One without a leader waits until it has an end."""
+    wanted = {
+        TopicPartition(topic.name, partition.partition)
+        for partition in topic.partitions
+        if only in (None, partition.partition)
+        and (partition.leader is not None or position.offsets[partition.partition] is not None)
+    }
+    added = wanted - consumer.assignment()
+    if without_offset := [partition for partition in added if position.offsets[partition.partition] is None]:
+        for partition, end in (await consumer.end_offsets(without_offset)).items():
+            position.offsets[partition.partition] = end
+    if added:
+        consumer.assign(consumer.assignment() | added)
+    for partition in added:
+        consumer.seek(partition, position.offsets[partition.partition] or 0)
