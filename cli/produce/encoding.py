@@ -141,7 +141,7 @@ class Encoding:
         if self._resolver is None:
             raise _copy_error(part, "no registry is known that could decode them")
         records = [
-            ConsumerRecord(self._topic, 0, 0, None, -1, 0, key, value, list(headers), None, -1, -1, -1)
+            ConsumerRecord(self._topic, 0, -1, 0, -1, 0, key, value, list(headers), None, -1, -1, -1)
             for key, value, headers, _, _ in (line.record for line in lines if line and part in line.decoded)
         ]
         yield from decode_all(self._resolver, self._sandbox, records, part)
