@@ -290,11 +290,10 @@ def test_messages_arrive_while_somebody_watches(page: Page, cluster: StandingClu
     page.get_by_role("link", name="Messages of orders").click()
     expect(page.get_by_text("40 found in 40 records")).to_be_visible()
     page.get_by_role("button", name="Live").click()
+    expect(page.get_by_role("button", name="Live: on")).to_be_visible()
     with Producer(bootstrap_servers=cluster.layout.bootstrap_servers) as producer:
-        cell = page.locator(".record .value", has_text="<b>new</b>")
-        while not cell.count():  # the browser may need a moment until it listens
-            producer.send("orders", b"<b>new</b>").get()
-            page.wait_for_timeout(50)
+        producer.send("orders", b"<b>new</b>").get()
+    expect(page.locator(".record .value", has_text="<b>new</b>")).to_be_visible()
     page.get_by_role("button", name="Live: on").click()
     page.set_viewport_size(NARROW)  # type: ignore[arg-type]
     check_one_line(page.locator(".record").first)
@@ -714,7 +713,11 @@ def test_buttons_have_the_permissions_of_the_visitor(browser: Browser, tmp_path:
 def press_every_button(page: Page, *, is_allowed: bool) -> None:
     def confirm(within: Locator | Page, button: str, success: str) -> None:
         within.get_by_role("button", name=button).click()
-        expect(page.locator("#notice")).to_contain_text(success if is_allowed else "you lack a permission")
+        if is_allowed:
+            expect(page.locator("#notice")).to_contain_text(success)
+        else:  # the form stays open
+            expect(within.locator("#notice")).to_contain_text("you lack a permission")
+            page.keyboard.press("Escape")
 
     def open_queue(name: str) -> None:
         page.get_by_label("Sections").get_by_role("link", name="Queues").click()
@@ -726,6 +729,7 @@ def press_every_button(page: Page, *, is_allowed: bool) -> None:
     page.get_by_role("link", name="Retry").click()
     confirm(page, "Retry 1 dead letter", "Sent back 1 job")
     if not is_allowed:
+        page.get_by_role("link", name="Cancel").click()
         page.get_by_role("link", name="Discard").click()
         confirm(page, "Discard 1 dead letter", "")
         check_width(page, "denied")
