@@ -6,7 +6,7 @@ record continues that trace.
 Names and attributes follow OpenTelemetry's conventions for messaging and Kafka, which are still in development and may
 change. They are all in this module.
 
-It needs the package opentelemetry-api (`pip install 'klamm[otel]'`), which does nothing unless your program sets up an
+It needs the package opentelemetry-api (the extra `otel`), which does nothing unless your program sets up an
 SDK and an exporter.
 
 Example:

@@ -109,8 +109,8 @@ class LocalCluster:
         :param secure: whether clients need TLS and a login, and may do only what they are allowed to. See
             `client_settings`.
         :param testing: whether the brokers record the requests of clients and accept faults. See `control`.
-        :param registry: True for a schema registry at `registry_url`, or a number of instances. This needs `pip install
-            'klamm[registry]'`.
+        :param registry: True for a schema registry at `registry_url`, or a number of instances. This needs the extra
+            `registry`.
         :param bucket: the URL of a bucket, or True for a folder beside those of the nodes. The cluster then copies its
             topics there, and can have tiered topics. See `bucket_url`.
         :param spare: whether to start a spare cluster in the background, so that the next test need not wait for one.

@@ -15,6 +15,7 @@ from ..cluster.process.log_format import print_error
 from ..cluster.process.node_main import FAILED, NEEDS_A_HUMAN, run_process, serve
 from ..cluster.process.open_files import raise_open_files_limit
 from ..proto.errors import KafkaConfigurationError, KafkaError
+from ..proto.install_advice import install_advice
 from .settings import RegistrySettings
 
 
@@ -37,7 +38,7 @@ async def run(settings: RegistrySettings, testing: Path | None = None) -> int:
     try:
         from .server import RegistryServer
     except ModuleNotFoundError as error:
-        print_error(f"registry: needs the package {error.name}: pip install 'klamm[registry]'")
+        print_error(f"registry: needs the package {error.name}: {install_advice('klamm[registry]')}")
         return NEEDS_A_HUMAN
     raise_open_files_limit()
     try:

@@ -20,6 +20,7 @@ from functools import lru_cache, partial
 from typing import IO, Any, Final
 
 from ..proto.exact_json import dump_json, parse_json
+from ..proto.install_advice import install_advice
 from .formats import Codec, format_of
 from .schema import BranchName, Direction, Import, InvalidRecordError, InvalidSchemaError, Schema, SchemaType
 from .worker_limits import confine, folder_for_request
@@ -80,7 +81,8 @@ class _Worker:
         except (InvalidSchemaError, InvalidRecordError) as error:
             return "", str(error)[:_PROBLEM_CHARACTERS_MAX] or f"{subject} is not valid"
         except ModuleNotFoundError as error:
-            return "", f"this needs the package {error.name}: pip install 'klamm[{self._extra}]'"
+            advice = install_advice(f"klamm[{self._extra}]")
+            return "", f"this needs the package {error.name}: {advice}"
         except (MemoryError, RecursionError):
             self._codec.cache_clear()  # it may be what fills the memory
             return "", f"{subject} is too large or nested too deeply"

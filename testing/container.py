@@ -1,4 +1,4 @@
-"""A node of Klamm in a container, for tests that use `testcontainers`: `pip install "klamm[testcontainers]"`.
+"""A node of Klamm in a container, for tests that use `testcontainers`. It needs the extra of that name.
 
     from klamm.testing.container import KlammContainer
 

@@ -6,6 +6,7 @@ from functools import cache
 from importlib.util import find_spec
 from typing import Final
 
+from ...proto.install_advice import install_advice
 from .errors import DeployError
 
 _PACKAGES: Final = ("starlette", "uvicorn", "fastavro", "grpc_tools", "jsonschema", "cachetools")
@@ -23,4 +24,4 @@ def check_registry_extra() -> None:
     :raises DeployError: the packages for the schema registry are not installed
     """
     if not has_registry_extra():
-        raise DeployError("the schema registry needs more packages; install them with: pip install 'klamm[registry]'")
+        raise DeployError(f"the schema registry needs more packages: {install_advice('klamm[registry]')}")

@@ -17,6 +17,7 @@ from typing import Final, NamedTuple
 
 from google.protobuf.descriptor_pb2 import FileDescriptorProto, FileDescriptorSet
 
+from ...proto.install_advice import install_advice
 from ..schema import InvalidSchemaError
 from . import built_in, maps, repairs, source
 from .descriptors import import_lists
@@ -96,7 +97,8 @@ def _run_protoc(folder: Path) -> bool:
         # Importing the public grpc_tools.protoc would add import hooks and a folder of modules to this process.
         protoc = importlib.import_module("grpc_tools._protoc_compiler")
     except ModuleNotFoundError as error:
-        raise InvalidSchemaError("Protobuf source text needs grpcio-tools: pip install 'klamm[registry]'") from error
+        advice = install_advice("klamm[registry]")
+        raise InvalidSchemaError(f"Protobuf source text needs grpcio-tools: {advice}") from error
     arguments = [
         "protoc",
         f"--proto_path={folder}",

@@ -15,6 +15,7 @@ from google.protobuf import descriptor_pool
 from google.protobuf.descriptor_pb2 import FileDescriptorProto
 from google.protobuf.message import DecodeError
 
+from ...proto.install_advice import install_advice
 from ..schema import InvalidSchemaError, Schema
 from . import built_in, maps, repairs, source
 from .compiler import Compiled, compile_source
@@ -158,7 +159,7 @@ class _Loader:
         return compile_source(text, self.files | self._unrestored | empty, added), added
 
     def _missing(self, name: str) -> str:
-        advice = "pip install 'klamm[registry]'" if name in built_in.NAMES else "add a reference to it"
+        advice = install_advice("klamm[registry]") if name in built_in.NAMES else "add a reference to it"
         return f"the import {name[:200]} is missing; {advice}"
 
 

@@ -38,10 +38,19 @@ def release(terminal: Terminal) -> dict[str, str]:
     return {"https://YOUR-SERVER/klamm.git": repository, f"{page.CLONE}-VERSION": f"{terminal.home}/klamm-0.1.0"}
 
 
+def follow_the_advice_for_an_extra(terminal: Terminal, python: str) -> None:
+    """Runs the command that an error would advise, and imports what the extra adds."""
+    program = "from klamm.proto.install_advice import install_advice; print(install_advice('klamm[otel]'))"
+    advice = terminal.run(f"{python} -", typed=program)
+    terminal.run(advice.strip())
+    terminal.run(f"{python} -c 'import opentelemetry.trace'")
+
+
 def test_pip_installs_from_a_clone_a_git_address_and_a_wheel(terminal: Terminal) -> None:
     addresses = release(terminal)
     assert [terminal.run(line) for line in sample("install-pip").splitlines()][-1] == RELEASED
     terminal.run(IMPORT_THE_EXTRA)
+    follow_the_advice_for_an_extra(terminal, "python")
     for line in sample("install-pip-others", addresses).splitlines():
         terminal.run("pip uninstall --yes klamm")
         terminal.run(line)
@@ -57,4 +66,6 @@ def test_uv_installs_from_a_clone_a_git_address_and_a_wheel_and_as_a_tool(termin
         terminal.run(f"uv run {IMPORT_THE_EXTRA}")
         terminal.run("uv remove klamm")
     terminal.run(sample("install-uv-tool").strip())
+    assert terminal.run("~/.local/bin/klamm --version") == RELEASED
+    follow_the_advice_for_an_extra(terminal, "~/.local/share/uv/tools/klamm/bin/python")
     assert terminal.run("~/.local/bin/klamm --version") == RELEASED

@@ -13,6 +13,7 @@ from pathlib import Path
 import psutil
 import pytest
 from harness.waiting import PROMPT_S, wait_for
+from klamm.proto.install_advice import install_advice
 from klamm.schemas import worker_process
 from klamm.schemas.sandbox import ENDS_MAX, BlockingSandbox, Decoded, Encoded, Sandbox
 from klamm.schemas.schema import Direction, Forms, InvalidSchemaError, Schema, SchemaType
@@ -105,7 +106,7 @@ def test_a_bad_record_costs_only_itself(sandbox: BlockingSandbox) -> None:
     jobs = [(faulty("fine"), order) for order in (b"eat", b"crash", b"import", b"leak", b"swell", b"fine")]
     assert sandbox.decode([*jobs, *[(faulty("crash"), b"")] * 5, (STRING, b"\0")]) == [
         *[Decoded(problem="it is too large or nested too deeply")] * 2,
-        Decoded(problem="this needs the package absent_library: pip install 'klamm[console]'"),
+        Decoded(problem=f"this needs the package absent_library: {install_advice('klamm[console]')}"),
         Decoded(problem="it cannot be read (KeyError)"),
         Decoded(problem="it is too large as JSON"),
         Decoded('"fine"'),

@@ -16,6 +16,7 @@ from google.protobuf import descriptor_pb2, text_format
 from google.protobuf.descriptor_pb2 import FileDescriptorProto, FileDescriptorSet
 from google.protobuf.message_factory import GetMessageClass
 from grpc_tools import protoc
+from klamm.proto.install_advice import install_advice
 from klamm.schemas.protobuf import built_in, check, render
 from klamm.schemas.protobuf.descriptors import messages_of
 from klamm.schemas.protobuf.files import load
@@ -319,4 +320,4 @@ protobuf.codec(schema.Schema("PROTOBUF", "message A {{}}"))
 """
     done = subprocess.run([sys.executable, "-P", "-c", script], capture_output=True, text=True, check=False)
     assert done.stdout == "{'id': '7'}\n"
-    assert done.stderr.endswith("needs grpcio-tools: pip install 'klamm[registry]'\n")
+    assert done.stderr.endswith(f"needs grpcio-tools: {install_advice('klamm[registry]')}\n")
