@@ -16,6 +16,8 @@ from klamm.client.network.login import _oauth_token
 from klamm.client.security import settings_in_file
 from klamm.cluster.process.monitoring.metrics_access import MetricsAccess
 from klamm.cluster.settings import config_file, jaas_keys, providers
+from klamm.console.records.file_schemas import load_schema
+from klamm.console.records.settings import ConsoleSettings, ConsoleSettingsError
 from klamm.controller import first_users
 from klamm.deploy.image.tools.configs import _changes
 from klamm.deploy.machine.errors import DeployError
@@ -36,7 +38,7 @@ AVRO = '{"type": "string",\n"doc": "Müller"}\n'
 PROTO = 'syntax = "proto3";\n// Müller\n'
 PLAN = '{"partitions": [\n{"topic": "orders", "partition": 0, "replicas": [1]}]}\n'
 REGISTRY = "https://registry.test"
-ERRORS = (ValueError, KafkaError, DeployError)
+ERRORS = (ValueError, KafkaError, DeployError, ConsoleSettingsError)
 
 READERS = {}
 
@@ -164,6 +166,22 @@ def piped_password_of_a_first_user(file, patch):
 def password_of_the_sdk(file, patch):
     patch.setenv("KLAMM_CLIENT_CONFIG", str(beside(file, "client.properties", "sasl.password.file=password")))
     return settings_in_file()["sasl_plain_password"]
+
+
+@reader("password", PASSWORD)
+def password_of_the_console(file, patch):
+    text = f'[registry]\nurl = "{REGISTRY}"\nuser = "ann"\npassword_file = "password"'
+    return ConsoleSettings.load(beside(file, "console.toml", text)).registry.password
+
+
+@reader("console.toml", f'[registry]\nurl = "{REGISTRY}"\nuser = "Müller"\n')
+def settings_of_the_console(file, patch):
+    return ConsoleSettings.load(file).registry
+
+
+@reader("order.avsc", AVRO)
+def schema_of_the_console(file, patch):
+    return load_schema(file, "")
 
 
 @reader("token", TOKEN)
