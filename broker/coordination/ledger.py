@@ -15,7 +15,7 @@ from hashlib import blake2b
 from itertools import chain
 from typing import Final
 
-from ...cluster.process.garbage import FreezableDict
+from ...cluster.freezable_dict import FreezableDict
 from ...proto.identifiers import ProducerId
 from ...proto.records.transaction_marker import TransactionMarker
 from ...transport.budget import Budget

@@ -7,6 +7,7 @@ large and has quadrupled since it last did so.
 
 Reference counts still free a frozen object, unless it is part of a cycle. **An object that is part of a cycle must
 therefore break it when it is closed.** tests/integration/operations/test_frozen_garbage.py finds those that do not.
+A large table of plain tuples must be a `FreezableDict`.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ import sys
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Final, TypeVar
+from typing import Final
 
 from ..memory_scale import MEMORY_SCALE
 from .pauses import Pauses
@@ -34,19 +35,6 @@ LARGE_HEAP_BLOCKS: Final = 8_000_000
 _CHECK_S: Final = 0.25
 _NEW_OBJECTS_AT_START: Final = 1_000_000
 """Collections do not cease, because a start may wait for the controllers. Ten thousand replicas make fewer objects."""
-
-_Key = TypeVar("_Key")
-_Value = TypeVar("_Value")
-
-
-class FreezableDict(dict[_Key, _Value]):
-    """A dict for a large table whose keys or values are plain tuples.
-
-    Before Python 3.14, a full collection stops tracking an ordinary dict of such tuples, so it is not frozen. The next
-    tuple makes it a young object again, and each collection scans all of it. A subclass is always tracked.
-    """
-
-    __slots__ = ()
 
 
 class GarbageCollector:
