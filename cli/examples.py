@@ -37,6 +37,7 @@ EXAMPLES: Final = {
     "consume": """
         klamm consume orders --from-beginning --exit-at-end
         klamm consume orders --offset -1:end    # the last of each partition
+        klamm consume orders --key ann --latest
         klamm consume orders --output orders.parquet""",
     "controller": """
         klamm controller list

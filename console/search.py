@@ -165,18 +165,6 @@ async def _scan(
         scanned.limit = Limit.BYTES if scanned.size_bytes >= BYTES_MAX else Limit.TIME
 
 
-async def tail(settings: Mapping[str, Any], query: Query, contents: Contents) -> AsyncIterator[ShownRecord]:
-    """Yields new records as they are written, without an end."""
-    async with AsyncConsumer(**{**settings, **_READING}) as consumer:
-        for partition, end in (await consumer.end_offsets(await _partitions(consumer, query))).items():
-            consumer.seek(partition, end)
-        while True:
-            for records in (await consumer.poll(timeout_ms=500, max_records=_DECODED_AT_ONCE)).values():
-                for record in await contents.show(query.topic, records):
-                    if query.selects(record):
-                        yield record
-
-
 async def _partitions(consumer: AsyncConsumer, query: Query) -> list[TopicPartition]:
     numbers = await consumer.partitions_for(query.topic) or set()
     if query.partition is not None:

@@ -1,15 +1,18 @@
 """Selects records by the fields of their JSON values, as in `customer.country = DE and total > 100`. Pure.
 
-A filter has no patterns or loops, so the time for a record grows only with its size.
+A filter has no patterns or loops, so the time for a record grows only with its size. It works on many records at
+once, one step of a path after the other, so that most of its loops run in C.
 """
 
 from __future__ import annotations
 
 import operator
 import re
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from decimal import Decimal
+from itertools import compress, repeat
 from typing import Any, Final
 
 from ...proto.exact_json import dump_json
@@ -29,10 +32,9 @@ _PATH_OF_JQ: Final = re.compile(r"^\$?\.|\[[0-9*]*\]")
 _ESCAPES: Final = re.compile(r"(?P<of_json>(?:\\u[0-9a-fA-F]{4}|\\[nrt])+)|\\(?P<character>.)")
 _NUMBER: Final = re.compile(r"-?[0-9]+(\.[0-9]+)?([eE][+-]?[0-9]{1,6})?")
 _ORDERS: Final = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge}
-_LAYOUTS_MAX: Final = 1000
 
-_Step = tuple[str, str]
-"""The name of a member, and the rest of the path."""
+_Column = tuple[Sequence[int], Sequence[Any]]
+"""The places of some documents in their list, and a value from each. A place can occur several times."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,39 +45,28 @@ class Condition:
     sign: str = ""
     text: str = ""
     number: int | Decimal | None = None  # the text as a number, unless it was in quotes
-    _steps: dict[tuple[str, ...], list[_Step]] = field(default_factory=dict, compare=False, repr=False)
-    """By the rest of the path and the names of an object. Most records of a topic have the same names."""
 
-    def holds(self, data: Any) -> bool:
-        """Returns True if the data meet the condition.
+    def matches(self, documents: Sequence[Any]) -> set[int]:
+        """Returns the places of the documents that meet the condition.
 
         For a list, one of its items must fit; with `!=`, all must differ.
         """
-        is_unequal = self.sign == "!="
-        has_value = False
-        waiting: list[tuple[Any, str]] = [(data, self.path)]
-        while waiting:
-            value, rest = waiting.pop()
-            if type(value) is list and value:
-                waiting += [(element, rest) for element in value]
-            elif not rest:
-                if self._fits(value):
-                    return not is_unequal
-                has_value = True
-            elif type(value) is dict:
-                layout = (rest, *value)
-                steps = self._steps.get(layout)
-                for name, after in self._find_steps(layout) if steps is None else steps:
-                    waiting.append((value[name], after))
-        return is_unequal and has_value
+        fitting = set[int]()
+        present = set[int]()
+        for places, values in _columns(documents, self.path):
+            fitting.update(compress(places, self._fit_all(values)))
+            if self.sign == "!=":
+                present.update(places)
+        return present - fitting if self.sign == "!=" else fitting
 
-    def _find_steps(self, layout: tuple[str, ...]) -> list[_Step]:
-        """Returns the members with which the path goes on. A name may itself contain dots."""
-        rest, *names = layout
-        steps = [(name, rest[len(step) :]) for name in names if rest.startswith(step := f"{folded(name)}.")]
-        if len(self._steps) < _LAYOUTS_MAX:
-            self._steps[layout] = steps
-        return steps
+    def _fit_all(self, values: Sequence[Any]) -> Iterable[bool]:
+        """Does what `_fits` does for each value, with shortcuts for whole numbers and for text."""
+        types = set(map(type, values))
+        if types == {int} and self.number is not None and self.sign != "~":
+            return map(_ORDERS.get(self.sign, operator.eq), values, repeat(self.number))
+        if types == {str} and self.sign not in _ORDERS and self.text not in folded("\n".join(values)):
+            return ()
+        return map(self._fits, values)
 
     def _fits(self, value: Any) -> bool:
         """Compares one value. For `!=`, it returns True if the value is equal."""
@@ -130,6 +121,45 @@ def _condition(path: str, sign: str, value: str) -> Condition:
         with suppress(ValueError):
             number = int(value)  # which is compared faster
     return Condition(path, sign, folded(value), number)
+
+
+def _columns(documents: Sequence[Any], path: str) -> Iterator[_Column]:
+    """Yields all values at a path, looking into lists. A field name may itself contain dots."""
+    waiting: list[tuple[_Column, str]] = [((range(len(documents)), documents), path)]
+    while waiting:
+        column, rest = waiting.pop()
+        types = set(map(type, column[1]))
+        if list in types:
+            has_items = [type(value) is list and bool(value) for value in column[1]]
+            waiting.append((_items(_only(column, has_items)), rest))
+            column = _only(column, list(map(operator.not_, has_items)))
+        if not rest:
+            yield column
+        elif dict in types:
+            if types != {dict}:
+                column = _only(column, [type(value) is dict for value in column[1]])
+            steps = {name: f"{folded(name)}." for name in set[str]().union(*column[1])}
+            waiting += [
+                (_members(column, name), rest[len(step) :]) for name, step in steps.items() if rest.startswith(step)
+            ]
+
+
+def _only(column: _Column, is_kept: Sequence[bool]) -> _Column:
+    places, values = column
+    return list(compress(places, is_kept)), list(compress(values, is_kept))
+
+
+def _items(lists: _Column) -> _Column:
+    places = [place for place, items in zip(*lists, strict=True) for _ in items]
+    return places, [item for items in lists[1] for item in items]
+
+
+def _members(objects: _Column, name: str) -> _Column:
+    member = operator.itemgetter(name)
+    with suppress(KeyError):
+        return objects[0], list(map(member, objects[1]))
+    places, values = _only(objects, [name in value for value in objects[1]])
+    return places, list(map(member, values))
 
 
 def _is_number(value: Any) -> bool:

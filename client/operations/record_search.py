@@ -5,9 +5,11 @@ from __future__ import annotations
 import os
 from collections.abc import Hashable, Iterable, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Any, Final
 
 from ...proto.exact_json import parse_json
+from ..consume.collector import without_collector
 from ..structs import ConsumerRecord
 from .field_filter import Condition
 
@@ -31,21 +33,26 @@ def is_key(wanted: str, data: bytes | None, decoded: str | None) -> bool:
 
 def fit_conditions(conditions: Sequence[Condition], values: Sequence[bytes | None]) -> list[bool | None]:
     """Returns for each value whether it meets all conditions, or None if it is not JSON. No tombstone meets them."""
-    documents = _parsed_together([b"null" if value is None else value for value in values])
-    first, *others = conditions
-    verdicts = [None if document is _NOT_JSON else first.holds(document) for document in documents]
-    for condition in others:
-        verdicts = [fits and condition.holds(document) for fits, document in zip(verdicts, documents, strict=True)]
+    return without_collector(partial(_verdicts, conditions, [b"null" if value is None else value for value in values]))
+
+
+def _verdicts(conditions: Sequence[Condition], values: list[bytes]) -> list[bool | None]:
+    verdicts: list[bool | None] = [False] * len(values)
+    documents = _parsed_together(values)
+    if documents is None:
+        documents = list(map(_parsed, values))
+        verdicts = [None if document is _NOT_JSON else False for document in documents]
+    for place in set.intersection(*(condition.matches(documents) for condition in conditions)):
+        verdicts[place] = True
     return verdicts
 
 
-def _parsed_together(values: list[bytes]) -> list[Any]:
-    """Parses the values as one list, which is several times faster, or else one by one."""
-    if len(values) > 1:
-        items = _parsed(b"[%b]" % (b",%d," % _SEPARATOR).join(values))
-        if items is not _NOT_JSON and len(items) % 2 and items[1::2] == [_SEPARATOR] * (len(values) - 1):
-            return list(items[::2])
-    return list(map(_parsed, values))
+def _parsed_together(values: list[bytes]) -> list[Any] | None:
+    """Parses the values as one list, which is several times faster. Returns None if one of them is not JSON."""
+    items = _parsed(b"[%b]" % (b",%d," % _SEPARATOR).join(values))
+    if items is _NOT_JSON or len(items) % 2 == 0 or items[1::2] != [_SEPARATOR] * (len(values) - 1):
+        return None
+    return list(items[::2])
 
 
 def _parsed(data: str | bytes) -> Any:

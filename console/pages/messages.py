@@ -1,10 +1,8 @@
-"""The records of a topic: search, live tail and export."""
+"""The records of a topic: search and export."""
 
 from __future__ import annotations
 
-import json
 from collections.abc import AsyncIterator, Mapping
-from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
@@ -19,8 +17,8 @@ from ...client.structs import LATEST
 from ...proto.errors import KafkaError
 from ..records.contents import ShownRecord
 from ..records.saved_files import FORMATS
-from ..search import SECONDS_MAX, Limit, Query, Scanned, search, tail
-from ..site import OFFSETS_MS_MAX, admit_reader, fragment, render, time_ms_of, visit_of
+from ..search import SECONDS_MAX, Limit, Query, Scanned, search
+from ..site import OFFSETS_MS_MAX, admit_reader, render, time_ms_of, visit_of
 
 _SHOWN_MAX: Final = 500
 _EXPORTED_MAX: Final = 100_000
@@ -115,20 +113,6 @@ async def _checked_query(request: Request, given: Mapping[str, str], limit_max: 
     return replace(query, without=await unreadable_partitions(request, topic.name))
 
 
-async def live(request: Request) -> Response:
-    """Streams server-sent events, each with the HTML of a new record."""
-    query = await _checked_query(request, request.query_params, _SHOWN_MAX)
-    workspace = visit_of(request).workspace
-
-    async def lines() -> AsyncIterator[str]:
-        yield ": connected\n\n"
-        with suppress(KafkaError):  # the browser reconnects, and gets the error then
-            async for record in tail(workspace.settings, query, workspace.contents):
-                yield f"data: {json.dumps(fragment(request, 'record.html', record=record))}\n\n"
-
-    return StreamingResponse(lines(), media_type="text/event-stream")
-
-
 async def export(request: Request) -> Response:
     """Returns the records that a search finds, as a file. If any may be missing, its last line says why."""
     kind = request.path_params["kind"]
@@ -181,6 +165,5 @@ def _gaps(query: Query, scanned: Scanned) -> list[str]:
 _MESSAGES = "/topics/{topic}/messages"
 ROUTES = [
     Route(_MESSAGES, page),
-    Route(f"{_MESSAGES}/live", live),
     Route(f"{_MESSAGES}.{{kind:str}}", export),
 ]

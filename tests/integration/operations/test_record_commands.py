@@ -48,7 +48,7 @@ def test_the_recipes_of_the_page(run: Run) -> None:
     for line in (sample("cli-write") + sample("cli-copy")).replace("\\\n", "").splitlines():
         run_line(line)
     assert "retention.bytes=1000000000 (1 GB), retention.ms=604800000 (7 days)" in run("topics describe orders")
-    for line in sample("cli-read").splitlines():
+    for line in (sample("cli-read") + sample("cli-find")).splitlines():
         assert run_line(line).split() == line.partition("#")[2].split(), line
     assert json.loads(run_line(sample("cli-spellings").strip()))
     dry, real = map(run_line, sample("cli-trim").splitlines())

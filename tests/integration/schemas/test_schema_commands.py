@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import csv
 import json
 import re
 from collections.abc import Iterator
@@ -217,6 +218,25 @@ def test_keys_have_their_own_schema(shell: Shell) -> None:
     Path("name.avsc").write_text('"string"')
     shell("produce keyed -p 0 -k : --key-schema name.avsc", "ann:text\n12345:digits")
     assert shell("consume keyed -o :end -f %k=%s/%K,") == '"ann"=text/9,"12345"=digits/11,'
+
+
+def test_a_search_and_a_queue_decode_records(shell: Shell) -> None:
+    Path("name.avsc").write_text('"string"')
+    shell("topics create found --partitions 2")
+    for partition, key, count in ((0, "12345", 1), (1, "12345", 2), (1, "bob", 3)):
+        line = f"{key}:{json.dumps(TEA | {'count': count})}"
+        shell(f"produce found -p {partition} -k : --key-schema name.avsc --value-schema order.avsc", line)
+
+    def counts(options: str) -> list[int]:
+        return sorted(order["count"] for order in shell.lines(f"consume found {options}"))
+
+    assert counts("--key 12345") == [1, 2]
+    assert counts("--latest --where count<3") == [2]
+    shell("consume found --where count>1 --output found.csv")
+    assert sorted(row["count"] for row in csv.DictReader(Path("found.csv").read_text().splitlines())) == ["2", "3"]
+    with Admin(bootstrap_servers=shell.cluster.bootstrap_servers) as admin:
+        admin.alter_share_group_offsets("finders", {TopicPartition("found", 0): 0})
+    assert counts("--share finders -n 1") == [1]
 
 
 def test_async_serializers_lose_no_record_around_a_bad_one(shell: Shell) -> None:

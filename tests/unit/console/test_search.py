@@ -139,7 +139,7 @@ def test_saved_files_keep_headers_and_tombstones(orders):
     values = [b'{"amount":  90071992547409.93}', None, b"", b"\xff\x00", b"-1.5", b"-1+cmd", b'a,"b"\r\n']
     for value in values:
         orders.write(value, key=b"=A1", headers=headers)
-    copies = list(map(parse_json_line, orders.saved("jsonl").splitlines()))
+    copies = [parse_json_line(line).record for line in orders.saved("jsonl").splitlines()]
     assert [(copy.key, copy.value, list(copy.headers)) for copy in copies] == [(b"=A1", v, headers) for v in values]
     rows = list(csv.DictReader(io.StringIO(orders.saved("csv").decode(), newline="")))
     assert [row["value"] for row in rows] == [values[0].decode(), "", "", r"\xff\x00", "-1.5", "'-1+cmd", 'a,"b"\r\n']

@@ -120,6 +120,13 @@ def test_csv_has_nested_values_as_json_and_loses_no_byte(tmp_path: Path) -> None
     assert (key, json.loads(nested)) == (r"ü\x5c\xff", [{"at": "1970-01-01 00:00:00.000000001Z", "map": {"1": "a"}}])
 
 
+def test_csv_keeps_formulas_as_text_and_numbers_as_numbers(tmp_path: Path) -> None:
+    table = pa.table({"=name": ["=1+1", "", None], "amount": [-1.5, -2e-30, None], "raw": [b"@x", b"-3", b"+49"]})
+    save(table.to_reader(), tmp_path / "t.csv")
+    lines = (tmp_path / "t.csv").read_text().splitlines()
+    assert lines == ['"\'=name","amount","raw"', '"\'=1+1",-1.5,"\'@x"', '"",-2e-30,-3', ',,"\'+49"']
+
+
 @pytest.mark.job("tables")
 def test_the_command_needs_no_pyarrow_and_the_package_names_its_extra() -> None:
     program = "import sys; sys.modules['pyarrow'] = None; import klamm.cli.consume; import klamm.tables"

@@ -27,7 +27,7 @@ ORDER = {
 
 
 def selects(text: str, data: object = ORDER) -> bool:
-    return all(each.holds(data) for each in parse_filter(text))
+    return all(condition.matches([data]) for condition in parse_filter(text))
 
 
 @pytest.mark.parametrize(
@@ -58,6 +58,18 @@ def selects(text: str, data: object = ORDER) -> bool:
 )
 def test_conditions(fits: str, does_not: str) -> None:
     assert selects(fits) and not selects(does_not)
+
+
+@pytest.mark.parametrize(
+    ("text", "places"),
+    [("a.b = 1", {0, 2, 3, 4}), ("a.b != 1", {1, 7}), ("a.b > 1", {1, 3}), ("a.b", {0, 1, 2, 3, 4, 7})],
+)
+def test_documents_of_different_shapes_are_filtered_together(text, places):
+    documents = [{"a": {"b": 1}}, {"A": {"b": 2}}, {"a.b": "1"}, {"a": [{"b": [2, [1]]}, {}]}, [{"a": {"b": 1}}]]
+    documents += [None, {"a": 1}, {"a": {"b": []}}]
+    (condition,) = parse_filter(text)
+    assert condition.matches(documents) == places
+    assert {place for place, document in enumerate(documents) if condition.matches([document])} == places
 
 
 def test_what_is_no_object_has_no_fields() -> None:
