@@ -245,11 +245,14 @@ def change(do: Change) -> Callable[[Request], Awaitable[Response]]:
             try:
                 notice = Notice(await do(request, form))
             except UnconfirmedError as question:
-                fields = {**form, "next": next_page, "confirmed": "yes"}
-                values = {"question": question, "action": f"{quote(request.url.path)}?{request.url.query}"}
+                values: dict[str, Any] = {
+                    "question": question,
+                    "action": f"{quote(request.url.path)}?{request.url.query}",
+                    "fields": {**form, "next": next_page, "confirmed": "yes"},
+                }
                 if is_script:
-                    return JSONResponse({"question": fragment(request, "question.html", fields=fields, **values)})
-                return render(request, "question_page.html", fields=fields, **values)
+                    return JSONResponse({"question": fragment(request, "question.html", **values)})
+                return render(request, "question_page.html", **values)
             except (_InterruptedChangeError, KafkaError, DeployError, RegistryError, ValueError, KeyError) as error:
                 notice = Notice(_failure_text(error), is_error=True)
             if is_script and (notice.is_error or "next" not in form):
