@@ -10,7 +10,8 @@ import pytest
 from harness.free_ports import free_range
 from harness.klamm_command import KLAMM
 from harness.waiting import WAIT_MS, wait_for
-from klamm.client import Admin, Consumer, NewPartitions, NewTopic, Producer, TopicPartition
+from klamm.client import Admin, ConfigResource, Consumer, NewPartitions, NewTopic, Producer, TopicPartition
+from klamm.client.operations.retention import held_back
 from klamm.deploy.machine.standing_cluster import ClusterPlan, StandingCluster
 from klamm.proto.dead_letter_headers import dead_letter_headers
 from playwright.sync_api import expect, sync_playwright
@@ -130,6 +131,18 @@ def test_a_shorter_retention_needs_a_unit_and_a_confirmation(open_page, admin, p
     field.press("Enter")  # it would not ask again if the retention had been set
     page.get_by_role("button", name="Shorten the retention").click()
     expect(page.locator("#notice")).to_have_text("retention.ms is now 30 days.")
+
+
+def test_a_retention_that_other_brokers_hold_back_is_shown_and_reset(open_page, admin):
+    broker = ConfigResource("broker", "1", {"log.retention.ms": "3600000"})
+    admin.alter_configs([broker])
+    wait_for(lambda: held_back(admin.describe_configs([broker])[broker][0]))
+    page = open_page("/brokers/1?name=log.retention.ms")
+    expect(page.get_by_label("log.retention.ms", exact=True)).to_have_value("1 hour")
+    expect(page.get_by_text("held back")).to_contain_text("In force: no limit")
+    page.get_by_role("button", name="Reset").click()
+    expect(page.locator("#notice")).to_have_text("log.retention.ms was changed.")
+    wait_for(lambda: not held_back(admin.describe_configs([broker])[broker][0]))
 
 
 def test_a_record_is_written_once_and_as_it_was_typed(open_page, admin, cluster):
