@@ -15,6 +15,7 @@ import typer
 
 from ..client.security import FILE_VARIABLE
 from ..deploy.machine.errors import DeployError
+from ..proto.install_advice import install_advice
 from ..schemas.registry_client import RegistrySettings
 from ..transport.keepalive import enable_keepalive
 from .chosen_cluster import has_running_broker, own_cluster_at
@@ -126,7 +127,7 @@ def _serve(
         from ..console.visitors import Visitors
         from ..transport.http_limits import HttpLimits
     except ModuleNotFoundError as error:
-        raise DeployError(f"the console needs the package {error.name}: pip install 'klamm[console]'") from None
+        raise DeployError(f"the console needs the package {error.name}: {install_advice('klamm[console]')}") from None
     settings: dict[str, Any] = {} if servers is None else {"bootstrap_servers": servers}
     if login:
         settings |= _without_user()
