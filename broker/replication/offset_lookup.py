@@ -31,6 +31,9 @@ _DOWNLOAD_WAIT_S_MAX: Final = 5.0
 """The later requests of the client's connection wait too. The download goes on, and serves its next attempt."""
 _STILL_DOWNLOADING: Final = "the bucket is slow, or downloads have used up this client's consumer_byte_rate; try again"
 _NO_SEARCH: Final = BatchSearch()
+KNOWN_OFFSETS_PER_STEP: Final = 64
+"""So many offsets that need no search fit into a time slice, and reading the clock for each would be wasteful."""
+_NO_ERROR: Final = ErrorCode.NONE  # looking up the member of an enum is slow before Python 3.12
 _NOTHING: Final = ListOffsetOutcome(ErrorCode.NONE)
 
 
@@ -117,23 +120,15 @@ def _list_offset(
 
     :raises UnsearchedBatch, Downloading: call this again when that is done.
     """
-    if timestamp == EARLIEST_TIMESTAMP:
-        return _outcome(partition, None, partition.start_offset)
-    if timestamp == EARLIEST_LOCAL_TIMESTAMP:
-        return _outcome(partition, None, max(partition.start_offset, partition.log.log_start_offset))
-    if timestamp == LATEST_TIERED_TIMESTAMP:
-        has_objects = partition.bucket.tiered_start is not None and partition.bucket.record.newest
-        return _outcome(partition, None, Offset(partition.bucket.record.end_offset - 1)) if has_objects else _NOTHING
-    if timestamp == EARLIEST_PENDING_UPLOAD_TIMESTAMP:
-        pending = max(partition.start_offset, partition.log.uploaded_below)
-        is_empty = partition.start_offset == partition.high_watermark
-        return _outcome(partition, None, pending) if partition.config.tiered and not is_empty else _NOTHING
+    if timestamp < LATEST_TIMESTAMP and (boundary := _boundary(partition, timestamp)) is not None:
+        return boundary
+    high_watermark = partition.high_watermark
     if committed_only:
-        end_offset = partition.last_stable_offset if read_committed else partition.high_watermark
+        end_offset = partition.last_stable_offset if read_committed else high_watermark
     else:
         end_offset = partition.log.log_end_offset
     leader = partition.leader
-    unsure = committed_only and leader is not None and partition.high_watermark < leader.state.leader_epoch_start_offset
+    unsure = committed_only and leader is not None and high_watermark < leader.state.leader_epoch_start_offset
     if timestamp == LATEST_TIMESTAMP:
         return _not_available(partition) if unsure else _outcome(partition, None, end_offset)
     if timestamp < MAX_TIMESTAMP:
@@ -184,11 +179,27 @@ def epoch_end_offset(partition: Partition, epoch: int) -> EpochEndOffsetOutcome:
     return EpochEndOffsetOutcome(ErrorCode.NONE, known_epoch, end_offset)
 
 
+def _boundary(partition: Partition, timestamp: int) -> ListOffsetOutcome | None:
+    """Returns the start of the partition or a boundary of its tiers, or None if the timestamp names neither."""
+    if timestamp == EARLIEST_TIMESTAMP:
+        return _outcome(partition, None, partition.start_offset)
+    if timestamp == EARLIEST_LOCAL_TIMESTAMP:
+        return _outcome(partition, None, max(partition.start_offset, partition.log.log_start_offset))
+    if timestamp == LATEST_TIERED_TIMESTAMP:
+        has_objects = partition.bucket.tiered_start is not None and partition.bucket.record.newest
+        return _outcome(partition, None, Offset(partition.bucket.record.end_offset - 1)) if has_objects else _NOTHING
+    if timestamp == EARLIEST_PENDING_UPLOAD_TIMESTAMP:
+        pending = max(partition.start_offset, partition.log.uploaded_below)
+        is_empty = partition.start_offset == partition.high_watermark
+        return _outcome(partition, None, pending) if partition.config.tiered and not is_empty else _NOTHING
+    return None
+
+
 def _outcome(partition: Partition, timestamp: int | None, offset: Offset) -> ListOffsetOutcome:
     epoch = partition.log.epoch_cache.epoch_for_offset(offset)
     if epoch is None and partition.bucket.history is not None:
         epoch = partition.bucket.history.epoch_for_offset(offset)
-    return ListOffsetOutcome(ErrorCode.NONE, "", timestamp, offset, partition.leader_epoch if epoch is None else epoch)
+    return ListOffsetOutcome(_NO_ERROR, "", timestamp, offset, partition.leader_epoch if epoch is None else epoch)
 
 
 def _not_available(partition: Partition) -> ListOffsetOutcome:
