@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import re
 from abc import ABC, abstractmethod
+from collections import defaultdict
 from collections.abc import Collection, Sequence
 from contextlib import suppress
 from typing import Any, Final
@@ -220,13 +221,24 @@ def _pattern(part: Part) -> str:
     if not is_read_fast(part) or pa.types.is_null(part.type):
         return "null"
     if pa.types.is_struct(part.type):
-        members = [f"{_name_pattern(name)}{_SPACE}:{_SPACE}{_or_null(child)}" for name, child in part.children.items()]
-        return rf"\{{{_repeated(members)}\}}"
+        return rf"\{{{_repeated(_member_patterns(part))}\}}"
     if pa.types.is_list(part.type):
         return rf"\[{_repeated([_or_null(item) for item in part.children.values()])}\]"
     if part.kind == "integer":
         return _INT64 if part.type.bit_width == 64 else _INT32
     return {"string": _STRING, "number": _DOUBLE, "boolean": "true|false"}[part.kind]
+
+
+def _member_patterns(part: Part) -> list[str]:
+    """Returns one pattern for all members with the same kind of values.
+
+    Arrow compiles the pattern in each call, which takes time with the square of the number of these alternatives.
+    """
+    names_by_value: dict[str, list[str]] = defaultdict(list)
+    for name, child in part.children.items():
+        names_by_value[_or_null(child)] += _name_patterns(name)
+    # RE2 merges the common prefixes of neighbors, so the names are sorted.
+    return [f"(?:{'|'.join(sorted(names))}){_SPACE}:{_SPACE}{value}" for value, names in names_by_value.items()]
 
 
 def _or_null(part: Part) -> str:
@@ -240,8 +252,7 @@ def _repeated(alternatives: list[str]) -> str:
     return f"{_SPACE}(?:(?:{'|'.join(alternatives)}){_SPACE}(?:,{_SPACE})?)*"
 
 
-def _name_pattern(name: str) -> str:
-    """Returns the pattern for a quoted name, with or without escapes for the characters that ASCII lacks."""
+def _name_patterns(name: str) -> list[str]:
+    """Returns the patterns for a quoted name, with and without escapes for the characters that ASCII lacks."""
     spellings = {json.dumps(name), json.dumps(name, ensure_ascii=False)}
-    patterns = ["".join(rf"\x{byte:02x}" for byte in spelling.encode()) for spelling in sorted(spellings)]
-    return f"(?:{'|'.join(patterns)})"
+    return [r"\x" + spelling.encode().hex(" ").replace(" ", r"\x") for spelling in spellings]

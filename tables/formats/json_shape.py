@@ -257,8 +257,10 @@ class Shape:
 
 def leaves_of(value: Any) -> tuple[int, list[Any]]:
     """Returns how many levels of lists a parsed value has, and what is within them, without nulls."""
+    if type(value) is not list:
+        return 0, [] if value is None else [value]
     depth = 0
-    leaves = [] if value is None else [value]
+    leaves = [value]
     while leaves and all(type(leaf) is list for leaf in leaves):
         depth += 1
         leaves = [item for items in leaves for item in items if item is not None]

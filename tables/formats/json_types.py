@@ -8,7 +8,7 @@ from collections import defaultdict
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
-from functools import partial
+from functools import cached_property, partial
 from typing import Any, Final, NamedTuple
 
 import pyarrow as pa
@@ -73,6 +73,11 @@ class Part:
     loose_names: set[str] = field(default_factory=set)
     """The properties that one member names, and that another allows with values of other types."""
 
+    @cached_property
+    def integers(self) -> range:
+        """The values of a type of integers. It is kept, because asking Arrow takes longer than converting a value."""
+        return integers_of(self.type)
+
     def as_field(self, name: str) -> pa.Field:
         return pa.field(name, self.type, metadata=TEXT if self.kind == "text" else None)
 
@@ -90,6 +95,14 @@ class Part:
     def walk(self) -> list[Part]:
         """Returns this part and all that it contains."""
         return [self, *(part for child in self.children.values() for part in child.walk())]
+
+
+def integers_of(arrow_type: pa.DataType) -> range:
+    """Returns the values of a type of integers, and none for any other type."""
+    if not pa.types.is_integer(arrow_type):
+        return range(0)
+    count = 2**arrow_type.bit_width
+    return range(-count // 2, count // 2) if pa.types.is_signed_integer(arrow_type) else range(count)
 
 
 def is_json_text(column: pa.Field) -> bool:

@@ -15,7 +15,7 @@ import pyarrow.compute as pc
 from ...proto.exact_json import NUMBER_CLASSES, RepeatedNameError, parse_json
 from ...schemas.schema import InvalidRecordError
 from .casts import family, require
-from .json_types import Part
+from .json_types import Part, integers_of
 
 NUMBERS: Final = ("integer", "number")
 _TEXT_DEPTH_MAX: Final = 400
@@ -66,7 +66,7 @@ def converted(value: Any, part: Part, place: Place = (), extra: dict[Any, Any] |
     :raises InvalidRecordError: the value does not fit
     """
     kind = type(value)
-    if value is None or (kind is bool and part.kind == "boolean"):
+    if value is None or (kind is int and value in part.integers) or (kind is bool and part.kind == "boolean"):
         return value
     if kind is str and part.kind == "string" and _is_unicode(value):
         return value
@@ -137,9 +137,8 @@ def number_for(value: int | Decimal, arrow_type: pa.DataType) -> int | float | D
         numerator, denominator = value.as_integer_ratio()
         scaled, rest = divmod(numerator * 10**arrow_type.scale, denominator)
         return None if rest or abs(scaled) >= 10**arrow_type.precision else Decimal(f"{scaled}e-{arrow_type.scale}")
-    count = 2**arrow_type.bit_width
-    lowest = -(count // 2) if pa.types.is_signed_integer(arrow_type) else 0
-    return int(value) if lowest <= value < lowest + count and value == int(value) else None
+    whole = int(value)
+    return whole if whole == value and whole in integers_of(arrow_type) else None
 
 
 def array_of(rows: list[Any], part: Part) -> pa.Array:

@@ -144,6 +144,27 @@ def test_one_wide_record_leaves_room_for_the_fields_of_others(is_nested: bool) -
     assert record_of(reader.decode(encoded(wide))[0].as_py(), list(reader.type)) == wide
 
 
+def test_wide_records_of_texts_are_usual_unless_a_member_has_the_type_of_another():
+    wide = {f"näme{number}": "tea" if number % 10 else number for number in range(3 * FIELDS_MAX)}
+    reader = reader_for(known={name: pa.scalar(value).type for name, value in wide.items()})
+    unescaped = pa.array([json.dumps(wide, ensure_ascii=False).encode()])
+    records = pa.concat_arrays([unescaped, encoded(wide, wide | {"näme0": "tea"}, wide | {"näme1": 1}, {"näme": 1})])
+    assert json_reader.are_usual(records, reader._root).to_pylist() == [True, True, False, False, False]
+
+
+@pytest.mark.parametrize(
+    ("arrow_type", "lowest", "highest"),
+    [(pa.int8(), -128, 127), (pa.int64(), -(2**63), 2**63 - 1), (pa.uint64(), 0, 2**64 - 1)],
+)
+def test_a_column_of_integers_holds_exactly_the_range_of_its_type(arrow_type, lowest, highest):
+    reader = reader_for(known={"n": arrow_type})
+    for number in (lowest, highest):
+        assert decode(reader, {"n": number}) == {"n": number}
+    for value in (lowest - 1, highest + 1, 0.5, True):
+        with pytest.raises(InvalidRecordError, match="another type"):
+            reader.decode(encoded({"n": value}))
+
+
 @pytest.mark.parametrize(
     "bad",
     [
