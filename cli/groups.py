@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 import typer
 
 from ..client.operations import offset_reset
-from ..client.operations.lag import PartitionLag, group_lag
+from ..client.operations.lag import PartitionLag, group_lags
 from ..client.operations.offset_reset import DEAD, SHARE, OffsetChange, OffsetReset
 from ..client.operations.partitions import is_in_scope
 from ..client.operations.units import parse_duration_ms, parse_iso_duration_ms
@@ -114,8 +114,8 @@ def describe_groups(
             missing = [group.group_id for group in described if group.state == DEAD]
             if missing and groups:
                 raise GroupIdNotFoundError(missing[0])
-        with_lag = () if members or state else (group for group in described if group.type != SHARE)
-        lags = {group.group_id: group_lag(admin, group) for group in with_lag}
+        with_lag = [] if members or state else [group for group in described if group.type != SHARE]
+        lags = group_lags(admin, with_lag)
     if as_json:
         print_json([group_document(group, lags.get(group.group_id)) for group in described])
         return

@@ -15,6 +15,9 @@ if TYPE_CHECKING:
 
 LOG_RANGE: Final = (EARLIEST, LATEST)
 """The timestamps whose offsets `partition_lags` needs."""
+_GROUPS_PER_LOOKUP: Final = 50
+"""These share one lookup of the logs' offsets. With more, records that arrive after the first group was asked for its
+offsets would inflate its lag."""
 
 
 class PartitionLag(NamedTuple):
@@ -59,13 +62,26 @@ class GroupProgress(NamedTuple):
         return sorted({*self.committed, *self.readers, *partitions_of(self.topics, topics)})
 
 
-def group_lag(admin: Admin, group: GroupDescription) -> list[PartitionLag]:
-    """Returns the lag in each partition of the topics that the group reads."""
-    progress = GroupProgress(admin.list_consumer_group_offsets(group.group_id), group.members)
-    topics = {topic.name: topic for topic in admin.describe_topics()} if progress.topics else {}
-    partitions = progress.partitions(topics)
+def group_lags(admin: Admin, groups: Sequence[GroupDescription]) -> dict[str, list[PartitionLag]]:
+    """Returns for each group, by its name, the lag in each partition of the topics that it reads."""
+    lags: dict[str, list[PartitionLag]] = {}
+    for start in range(0, len(groups), _GROUPS_PER_LOOKUP):
+        lags |= _lags_together(admin, groups[start : start + _GROUPS_PER_LOOKUP])
+    return lags
+
+
+def _lags_together(admin: Admin, groups: Iterable[GroupDescription]) -> dict[str, list[PartitionLag]]:
+    progress = {
+        group.group_id: GroupProgress(admin.list_consumer_group_offsets(group.group_id), group.members)
+        for group in groups
+    }
+    has_topics = any(group.topics for group in progress.values())
+    topics = {topic.name: topic for topic in admin.describe_topics()} if has_topics else {}
+    partitions = {name: group.partitions(topics) for name, group in progress.items()}
+    wanted = {partition for read in partitions.values() for partition in read}
     described = (partition for topic in topics.values() for partition in topic.partitions)
-    return partition_lags(progress, partitions, offsets_by_time(admin, partitions, LOG_RANGE, described))
+    offsets = offsets_by_time(admin, wanted, LOG_RANGE, described)
+    return {name: partition_lags(progress[name], read, offsets) for name, read in partitions.items()}
 
 
 def partition_lags(

@@ -21,7 +21,7 @@ from harness.klamm_command import run_klamm
 from harness.migration import migrate
 from harness.waiting import WAIT_S
 from klamm.client import Admin, NewTopic, Producer, TopicPartition
-from klamm.client.operations.lag import group_lag
+from klamm.client.operations.lag import group_lags
 from klamm.deploy.local import LocalCluster
 from klamm.testing.relay import Relay
 
@@ -181,8 +181,9 @@ def wait_for_commits(cluster: LocalCluster) -> None:
     with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
 
         def check() -> None:
-            for name, group in admin.describe_consumer_groups(GROUPS).items():
-                assert [lag.lag for lag in group_lag(admin, group) if lag.current_offset is not None] == [0], name
+            groups = list(admin.describe_consumer_groups(GROUPS).values())
+            for name, lags in group_lags(admin, groups).items():
+                assert [lag.lag for lag in lags if lag.current_offset is not None] == [0], name
 
         cluster.eventually(check, timeout_s=WAIT_S, what="all groups commit")
 
@@ -393,5 +394,6 @@ def test_a_forced_promotion_leaves_a_note_that_the_way_back_copies() -> None:
         (restore,) = admin.describe_topics([TOPIC])[0].restores
         assert restore.ends == (4,)
         groups = admin.describe_consumer_groups(["behind", "caught-up"])
-        lags = {name: (lag.current_offset, lag.lag) for name in groups for lag in group_lag(admin, groups[name])}
+        by_group = group_lags(admin, list(groups.values()))
+        lags = {name: (lag.current_offset, lag.lag) for name in groups for lag in by_group[name]}
         assert lags == {"behind": (1, 5), "caught-up": (4, 2)}

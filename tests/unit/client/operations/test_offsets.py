@@ -7,7 +7,7 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 from harness.fake_admin import partition_info, topic_info
-from klamm.client.operations.lag import PartitionLag, group_lag
+from klamm.client.operations.lag import PartitionLag, group_lags
 from klamm.client.operations.offset_reset import OffsetChange, OffsetReset, reset_offsets
 from klamm.client.operations.offsets import offsets_by_time_within
 from klamm.client.structs import (
@@ -42,6 +42,24 @@ def admin_with(committed: dict[TopicPartition, int]) -> Mock:
     admin.describe_consumer_groups.return_value = {"billing": EMPTY}
     admin.list_consumer_group_offsets.return_value = {name: OffsetAndMetadata(at) for name, at in committed.items()}
     return admin
+
+
+def group_lag(admin, group):
+    return group_lags(admin, [group])[group.group_id]
+
+
+def test_many_groups_share_their_lookups_and_each_gets_its_own_lag():
+    admin = admin_with({})
+    admin.list_offsets = Mock(side_effect=list_offsets)
+    commits = {f"g{number}": {(FIRST, SECOND)[number % 2]: OffsetAndMetadata(number)} for number in range(119)}
+    commits["new"] = {}
+    admin.list_consumer_group_offsets.side_effect = commits.get
+    groups = [EMPTY._replace(group_id=name) for name in commits]
+    lags = group_lags(admin, groups)
+    assert (admin.describe_topics.call_count, admin.list_offsets.call_count) == (3, 6)
+    assert lags == {group.group_id: group_lag(admin, group) for group in groups}
+    assert [partition.lag for partition in lags["g21"]] == [40, 29, None]
+    assert lags["new"] == []
 
 
 def test_lag_covers_committed_and_assigned_partitions() -> None:
