@@ -136,7 +136,7 @@ check-messages: dev
 simulate: dev  ## run all simulated worlds with faults, for SEEDS=1000 seeds from FIRST=0; SEED=17 or SEED=17 WORLD=share prints the events of one; DAMAGE=all damages files in every run
 	PYTHONPATH=tests $(BIN)/python -m simulator $(if $(SEED),--seed $(SEED),--seeds $(or $(SEEDS),1000) --first $(or $(FIRST),0)) $(if $(DAMAGE),--damage $(DAMAGE)) $(if $(WORLD),--world $(WORLD))
 
-bench: dev  ## measure Klamm alone, beside Apache Kafka or beside an earlier commit; ROWS="sdk jobs" selects rows, OPTIONS=--help says more
+bench: dev  ## measure Klamm alone, beside Apache Kafka or beside an earlier commit; ROWS="latency jobs" selects rows, OPTIONS=--help says more
 	PYTHONPATH=tests $(BIN)/python -m benchmarks $(ROWS) $(OPTIONS)
 
 chaos: dev  ## inject faults into a cluster of real processes and check the results; takes MINUTES=2 or ROUNDS, SEED, SECURE=yes or no, and CAMPAIGN=chaos, registry, queues, service, django, damage, bucket or soak

@@ -11,17 +11,19 @@ import os
 import sys
 import time
 from collections.abc import Sequence
+from pathlib import Path
 from typing import Final
 
-from benchmarks import pages, results, table
+from benchmarks import results, table
 from benchmarks.builds import BUILDS, COMPILED, PURE, BuildError, commit_name, python_of
 from benchmarks.driver import Driver
-from benchmarks.environment import environment
-from benchmarks.results import BEFORE, KAFKA, KLAMM
-from benchmarks.row import Row, Side
+from benchmarks.publication import PAGE, Publication
+from benchmarks.results import BEFORE, COMPILED_KLAMM, KAFKA, KLAMM, SYNCING_KAFKA
+from benchmarks.row import SYNCS, Row, Side, log
 from contract.kafka_tools import KafkaTools, NoKafkaToolsError
 from klamm.cli.terminal.output import print_table
 
+ROUNDS: Final = 3
 UNWANTED_VARIABLES: Final = ("PYTHONPATH", "PYTHONDONTWRITEBYTECODE", "KLAMM_SPARE_CLUSTER")
 """Nodes and clients must run as they do for a user, with the build of their side and with cached bytecode."""
 
@@ -37,26 +39,36 @@ def main() -> int:
         print(error, file=sys.stderr)
         return 1
     began = time.monotonic()
-    driver = Driver(rows, sides, arguments.scale, environment(arguments.build))
-    driver.run(arguments.rounds, arguments.minutes, pages.save_pending if arguments.publish else lambda _: None)
+    publication = Publication(arguments.page or PAGE, arguments.rounds, arguments.scale) if arguments.publish else None
+    if publication is None:
+        driver = Driver(rows, sides, arguments.scale, {}, lambda _: None)
+    else:
+        log(f"results are kept in {publication.progress_file}")
+        driver = Driver(rows, sides, arguments.scale, publication.results, publication.save)
+    driver.run(arguments.rounds, arguments.minutes)
 
     names = [side.name for side in sides]
     title = f"{KLAMM} is {commit_name()}, {arguments.build}"
     if arguments.before:
         title += f"; {BEFORE} is {commit_name(arguments.before)}, {arguments.before_build}"
-    rounds = max(result.rounds for result in driver.results.values())
+    rounds = max((count for result in driver.results.values() for count in result.rounds.values()), default=0)
     print(f"{title}. Rounds: {rounds}, in {time.monotonic() - began:.0f} s. Medians (lowest..highest):\n")
     print_table(results.columns(names), list(results.lines(driver.results, names)))
-    failures = [f"{key} failed: {error}" for key, result in driver.results.items() for error in result.errors]
-    for failure in failures:
+    for failure in driver.failures:
         print(failure)
-    if arguments.publish:
-        pages.publish(driver.results)
-    return 1 if failures else 0
+    if publication is not None:
+        if missing := publication.missing_rows(sides):
+            print(f"The page is not written yet. Run the command again for these rows: {' '.join(missing)}")
+        else:
+            publication.write()
+    return 1 if driver.failures else 0
 
 
 def _sides(arguments: argparse.Namespace) -> list[Side]:
-    sides = [Side(KLAMM, python_of(None, arguments.build), dict(arguments.settings))]
+    syncs = True if arguments.publish else None
+    sides = [Side(KLAMM, python_of(None, arguments.build), dict(arguments.settings), syncs=syncs)]
+    if arguments.publish:
+        sides.append(Side(COMPILED_KLAMM, python_of(None, COMPILED), rows=table.SETS["comparison"], syncs=True))
     if arguments.before:
         sides.append(Side(BEFORE, python_of(arguments.before, arguments.before_build)))
     for side in sides:
@@ -64,7 +76,7 @@ def _sides(arguments: argparse.Namespace) -> list[Side]:
         side.start_cluster(1).close()
     if arguments.kafka:
         KafkaTools()  # fails now if there is no Java
-        sides.append(Side(KAFKA))
+        sides += [Side(SYNCING_KAFKA, settings=SYNCS, syncs=True), Side(KAFKA, syncs=False)]
     return sides
 
 
@@ -77,32 +89,28 @@ def parse_arguments(words: Sequence[str]) -> tuple[argparse.Namespace, list[Row]
     keys = {key for name in given.rows or [default] for key in table.SETS.get(name, (name,))}
     if unknown := keys - table.BY_KEY.keys():
         parser.error(f"there is no row {', '.join(sorted(unknown))}; --help lists the rows")
+    if given.rounds < 1 or given.scale <= 0:
+        parser.error("--rounds and --scale must be above 0")
     rows = [row for row in table.ROWS if row.key in keys]
-    if given.kafka and not given.publish and (klamm_only := [row.key for row in rows if row.klamm_only]):
-        parser.error(f"Apache Kafka cannot run {', '.join(klamm_only)}")
     if given.publish:
-        if given.scale != 1 or given.settings:
-            parser.error("--publish cannot be combined with --scale or --settings")
         _check_publishable(parser, given, keys)
+        given.kafka = True
+    elif given.page:
+        parser.error("--page needs --publish")
+    elif given.kafka and (klamm_only := [row.key for row in rows if row.klamm_only]):
+        parser.error(f"Apache Kafka cannot run {', '.join(klamm_only)}")
     return given, rows
 
 
 def _check_publishable(parser: argparse.ArgumentParser, given: argparse.Namespace, keys: set[str]) -> None:
-    is_of_sdk = keys in (set(table.SETS["ordinary"]), set(table.SETS["services"]))
-    is_beside_kafka = keys in ({"network"}, set(table.SETS["tail"]))
-    if given.before and not (is_of_sdk or is_beside_kafka):
-        parser.error(
-            "--publish can be combined with --before only for the rows 'ordinary', 'services', 'network' and 'tail'"
-        )
-    if given.kafka:
-        has_page = is_beside_kafka or (keys <= set(table.SETS["page"]) and given.build == COMPILED)
-    else:
-        has_page = is_of_sdk or keys == set(table.SETS["scaling"])
-    if not has_page:
-        parser.error(
-            "--publish needs the rows 'ordinary', 'services' or 'scaling', 'network' or 'tail' with --kafka, "
-            "or rows of 'page' with --kafka --build compiled"
-        )
+    if given.before or given.settings or given.build != PURE or given.minutes is not None:
+        parser.error("--publish measures the defaults, and takes no --before, --setting, --build or --minutes")
+    if others := keys - set(table.SETS["page"]):
+        parser.error(f"the page has no figure of {', '.join(sorted(others))}")
+    if given.page is None and (given.scale != 1 or given.rounds != ROUNDS):
+        parser.error("with --scale or --rounds, --publish needs --page with a copy of the page")
+    if given.page is not None and not given.page.is_file():
+        parser.error(f"there is no file {given.page}; copy {PAGE} there first")
 
 
 def _parser() -> argparse.ArgumentParser:
@@ -116,7 +124,7 @@ def _parser() -> argparse.ArgumentParser:
     )
     add = parser.add_argument
     add("rows", nargs="*", help="rows or sets (default: quick; with --kafka, comparison; with --before, costs)")
-    add("--kafka", action="store_true", help="also measure Apache Kafka; needs Java")
+    add("--kafka", action="store_true", help="also measure Apache Kafka, with syncs and without; needs Java")
     add("--before", metavar="COMMIT", help="also measure this commit, tag or branch")
     add("--build", choices=BUILDS, default=PURE, help="the build of Klamm (default: %(default)s)")
     add("--before-build", choices=BUILDS, help="the build of the earlier commit (default: the same)")
@@ -130,9 +138,10 @@ def _parser() -> argparse.ArgumentParser:
         help="a setting for the brokers of the working tree only; can be repeated",
     )
     add("--scale", type=float, default=1.0, help="the share of each row's work, such as 0.1 (default: 1)")
-    add("--publish", action="store_true", help="write the results into docs/ (default rows: page)")
+    add("--publish", action="store_true", help="measure what the performance page lacks, and write it; implies --kafka")
+    add("--page", type=Path, metavar="FILE", help="with --publish, write this copy of the page instead")
     length = parser.add_mutually_exclusive_group()
-    length.add_argument("--rounds", type=int, default=5, help="how often each row runs (default: %(default)s)")
+    length.add_argument("--rounds", type=int, default=ROUNDS, help="how often each row runs (default: %(default)s)")
     length.add_argument("--minutes", type=float, help="run as many rounds as fit into this time, and at least one")
     return parser
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import base64
 import os
-import secrets
 import shutil
 import signal
 import socket
@@ -22,7 +21,6 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import IO, Final
 
-from benchmarks.certificate import Certificate
 from contract.kafka_tools import KafkaTools, compiled, kafka_version
 from klamm.deploy.machine import reaper
 from klamm.deploy.machine.node_process import dismiss_reaper
@@ -81,7 +79,7 @@ FEW_PARTITIONS: Final = {
 }
 """These settings are for tests. Kafka's defaults are 50, 50, and three seconds."""
 
-PROTOCOLS: Final = "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,CLIENTS:SSL,LOGIN:SASL_PLAINTEXT"
+PROTOCOLS: Final = "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,LOGIN:SASL_PLAINTEXT"
 """The protocol of every listener that a node can have."""
 
 LOGINS: Final = {
@@ -96,15 +94,6 @@ LOGINS: Final = {
     "group.consumer.max.session.timeout.ms": "600000",
 }
 """These settings are for tests. ACLs apply at the LOGIN listener, and the other listeners allow everything."""
-
-SCRAM_OVER_TLS: Final = {
-    "listener.security.protocol.map": "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,CLIENTS:SASL_SSL",
-    "sasl.enabled.mechanisms": "SCRAM-SHA-512",
-    "listener.name.clients.scram-sha-512.sasl.jaas.config": (
-        "org.apache.kafka.common.security.scram.ScramLoginModule required;"
-    ),
-}
-USER: Final = "admin"
 
 
 class KafkaNodeError(Exception):
@@ -147,31 +136,23 @@ class ApacheKafka:
         brokers: int,
         *,
         starts_quickly: bool = False,
-        over_tls: bool = False,
-        with_login: bool = False,
         settings: Mapping[str, str] | None = None,
     ) -> None:
-        """Formats the nodes' folders. `starts_quickly` is for tests, because such nodes are slow under load. With
-        `over_tls`, clients connect with TLS, and the nodes talk to each other without it. `with_login` implies
-        that, and clients also log in with SCRAM.
+        """Formats the nodes' folders. `starts_quickly` is for tests, because such nodes are slow under load.
 
         :raises NoKafkaToolsError: there is no Java, or the jars cannot be downloaded.
         :raises KafkaNodeError: formatting failed.
         """
-        over_tls = over_tls or with_login
-        self._password = secrets.token_hex() if with_login else None
         self._tools = KafkaTools()
         self._node_java = self._tools.java if starts_quickly else ("java", *HEAP, *COLLECTOR)
         self._settings = {**(STOCK | FEW_PARTITIONS | LOGINS if starts_quickly else STOCK), **(settings or {})}
         self._token = uuid.uuid4().hex
         self._folder = Path(tempfile.gettempdir()) / f"kafka-{self._token[:12]}"
-        self._certificate = Certificate() if over_tls else None
-        self._reservations = [PortReservation(HOST) for _ in range(4 * brokers)]
+        self._reservations = [PortReservation(HOST) for _ in range(3 * brokers)]
         ports = [reservation.port for reservation in self._reservations]
         self._ports = dict(enumerate(ports[:brokers], start=1))
         self._controller_ports = dict(enumerate(ports[brokers : 2 * brokers], start=1))
-        self._node_ports = dict(enumerate(ports[2 * brokers : 3 * brokers], start=1)) if over_tls else {}
-        self._login_ports = dict(enumerate(ports[3 * brokers :], start=1)) if starts_quickly else {}
+        self._login_ports = dict(enumerate(ports[2 * brokers :], start=1)) if starts_quickly else {}
         self._children: dict[int, subprocess.Popen[bytes]] = {}
         self._reaper = self._start_reaper()
         try:
@@ -183,13 +164,7 @@ class ApacheKafka:
     @property
     def servers(self) -> str:
         """Every broker's address, joined by commas."""
-        addresses = ",".join(f"{HOST}:{port}" for port in self._ports.values())
-        if self._certificate is None:
-            return addresses
-        if self._password is None:
-            return self._certificate.add_to(addresses)
-        login = f"sasl.mechanism=SCRAM-SHA-512&sasl.username={USER}&sasl.password={self._password}"
-        return f"{self._certificate.add_to(addresses, 'sasl_ssl')}&{login}"
+        return ",".join(f"{HOST}:{port}" for port in self._ports.values())
 
     @property
     def addresses(self) -> dict[int, tuple[str, int]]:
@@ -277,8 +252,6 @@ class ApacheKafka:
         self._children.clear()
         for reservation in self._reservations:
             reservation.close()
-        if self._certificate is not None:
-            self._certificate.close()
         dismiss_reaper(self._reaper)
         shutil.rmtree(self._folder, ignore_errors=True)
 
@@ -291,25 +264,13 @@ class ApacheKafka:
             self._config(node).write_text(self._properties(node), encoding="utf-8")
             voters.append(f"{node}@{HOST}:{self._controller_ports[node]}:{_kafka_uuid()}")
         quorum = ("--cluster-id", cluster_id, "--initial-controllers", ",".join(voters))
-        users = ("--add-scram", f"SCRAM-SHA-512=[name={USER},password={self._password}]") if self._password else ()
         for node in self._ports:
-            done = self._tools.call("kafka-storage", "format", *quorum, *users, "--config", str(self._config(node)))
+            done = self._tools.call("kafka-storage", "format", *quorum, "--config", str(self._config(node)))
             if done.returncode != 0:
                 raise KafkaNodeError(f"node {node} could not be formatted: {(done.stdout + done.stderr)[-1000:]}")
 
     def _properties(self, node: int) -> str:
         listeners = f"PLAINTEXT://{HOST}:{self._ports[node]},CONTROLLER://{HOST}:{self._controller_ports[node]}"
-        tls: dict[str, str] = {}
-        if self._certificate is not None:
-            listeners = f"CLIENTS://{HOST}:{self._ports[node]},PLAINTEXT://{HOST}:{self._node_ports[node]}," + (
-                f"CONTROLLER://{HOST}:{self._controller_ports[node]}"
-            )
-            tls = {
-                "listener.security.protocol.map": PROTOCOLS,
-                "ssl.keystore.type": "PEM",
-                "ssl.keystore.location": str(self._certificate.key_store),
-                **(SCRAM_OVER_TLS if self._password else {}),
-            }
         if node in self._login_ports:
             listeners += f",LOGIN://{HOST}:{self._login_ports[node]}"
         bootstrap = ",".join(f"{HOST}:{port}" for port in self._controller_ports.values())
@@ -321,7 +282,7 @@ class ApacheKafka:
             "log.dirs": str(self.data_folder(node)),
         }
         safe = SAFE_STATE if len(self._ports) >= 3 else {}
-        return "".join(f"{key}={value}\n" for key, value in (self._settings | safe | tls | own).items())
+        return "".join(f"{key}={value}\n" for key, value in (self._settings | safe | own).items())
 
     def _spawn(self, node: int) -> None:
         log: IO[bytes]

@@ -12,7 +12,6 @@ import resource
 import time
 import traceback
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from datetime import UTC, datetime
 
 from benchmarks.results import RowResult, number
 from benchmarks.row import Row, Side, Work, log
@@ -22,39 +21,52 @@ from benchmarks.usage import wait_until_quiet
 class Driver:
     """Collects the samples. An exception fails the row, but not the run, because other rows may have taken hours."""
 
-    def __init__(self, rows: Sequence[Row], sides: Sequence[Side], scale: float, machine: Mapping[str, str]) -> None:
+    def __init__(
+        self,
+        rows: Sequence[Row],
+        sides: Sequence[Side],
+        scale: float,
+        earlier: Mapping[str, RowResult],
+        save: Callable[[Mapping[str, RowResult]], None],
+    ) -> None:
+        """Goes on from `earlier` results, whose rounds are not repeated. Calls `save` after each run of a row."""
         self._rows = rows
         self._sides = sides
         self._scale = scale
-        now = datetime.now(UTC).isoformat(timespec="seconds")
-        self.results = {row.key: RowResult(now, machine, " ".join((row.run.__doc__ or "").split())) for row in rows}
+        self._save = save
+        self.results = {
+            row.key: earlier.get(row.key) or RowResult(" ".join((row.run.__doc__ or "").split())) for row in rows
+        }
+        self.failures: list[str] = []
+        """Those of this run. The results have the earlier ones too."""
 
-    def run(self, rounds: int, minutes: float | None, save: Callable[[Mapping[str, RowResult]], None]) -> None:
-        """Runs this many rounds, or as many as fit into `minutes` if that is given. Calls `save` after each round."""
+    def run(self, rounds: int, minutes: float | None) -> None:
+        """Runs this many rounds, or as many as fit into `minutes` if that is given."""
         _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
         resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))  # for nodes with thousands of partitions
         began = time.monotonic()
         for done in itertools.count(1):
             self._run_round(done, self._sides if done % 2 else self._sides[::-1])
-            save(self.results)
             minutes_after_next = (time.monotonic() - began) / 60 * (done + 1) / done
             if done >= rounds if minutes is None else minutes_after_next > minutes:
                 return
 
     def _run_round(self, round_number: int, sides: Sequence[Side]) -> None:
         for group in _groups(self._rows):
-            log(f"round {round_number}: {' '.join(row.key for row in group)}")
-            able = [side for side in sides if side.python or not group[0].klamm_only]
             shares_machine = group[0].brokers == 1 and not group[0].undisturbed
-            for together in [able] if shares_machine else [[side] for side in able]:
-                self._run_group(group, together)
-            for row in group:
-                self.results[row.key].rounds += 1
+            for together in [sides] if shares_machine else [[side] for side in sides]:
+                runs = [
+                    (row, side)
+                    for row, side in itertools.product(group, together)
+                    if side.runs(row) and self.results[row.key].rounds.get(side.name, 0) < round_number
+                ]
+                self._run_group(round_number, runs)
 
-    def _run_group(self, group: Sequence[Row], sides: Sequence[Side]) -> None:
+    def _run_group(self, round_number: int, runs: Iterable[tuple[Row, Side]]) -> None:
         works: dict[str, Work] = {}
         try:
-            for row, side in itertools.product(group, sides):
+            for row, side in runs:
+                log(f"round {round_number}: {row.key} on {side.name}")
                 try:
                     if side.name not in works:
                         works[side.name] = self._start(row, side)
@@ -62,18 +74,18 @@ class Driver:
                     self._run_row(row, works[side.name])
                 except Exception as error:  # noqa: BLE001 - see the class
                     traceback.print_exception(error)
-                    self.results[row.key].errors.append(f"{side.name}: {type(error).__name__}: {error}")
+                    message = f"{side.name}: {type(error).__name__}: {error}"
+                    self.results[row.key].errors.append(message)
+                    self.failures.append(f"{row.key} failed on {message}")
                     if side.name in works:
                         works.pop(side.name).close()  # it may be broken, so the next row gets a new cluster
+                self._save(self.results)
         finally:
             for work in works.values():
                 work.close()
 
     def _start(self, row: Row, side: Side) -> Work:
-        if row.brokers:
-            work = side.start_cluster(row.brokers, over_tls=row.over_tls, settings=row.settings)
-        else:
-            work = Work(side)
+        work = side.start_cluster(row.brokers) if row.brokers else Work(side)
         work.scale = self._scale
         return work
 
@@ -87,8 +99,10 @@ class Driver:
             samples.append(sample)
         if not row.alone:
             work.delete_topics()
+        result = self.results[row.key]
         for figure, value, unit in samples:
-            self.results[row.key].add(figure, unit, work.side.name, value)
+            result.add(figure, unit, work.side.name, value)
+        result.rounds[work.side.name] = result.rounds.get(work.side.name, 0) + 1
 
 
 def _groups(rows: Iterable[Row]) -> list[list[Row]]:
@@ -96,6 +110,6 @@ def _groups(rows: Iterable[Row]) -> list[list[Row]]:
     groups: dict[object, list[Row]] = {}
     for row in rows:
         has_own_cluster = row.alone or not row.brokers
-        kind = (row.brokers, row.over_tls, frozenset((row.settings or {}).items()))
+        kind = (row.brokers, row.klamm_only, row.undisturbed)
         groups.setdefault(row.key if has_own_cluster else kind, []).append(row)
     return list(groups.values())

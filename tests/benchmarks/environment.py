@@ -16,20 +16,20 @@ from benchmarks.builds import commit_name
 from contract.kafka_tools import kafka_version
 
 
-def environment(build: str) -> dict[str, str]:
-    """Returns what a reader must know to judge the figures. `build` is "pure" or "compiled"."""
+def environment() -> dict[str, str]:
+    """Returns what a reader must know to judge the figures."""
     return {
         "processor": _processor(),
         "cores": str(os.cpu_count()),
         "memory": f"{psutil.virtual_memory().total / 2**30:.0f} GiB",
-        "disk": f"{_file_system()} on {tempfile.gettempdir()}",
+        "file system": _file_system(),
         "system": f"{platform.system()} {platform.release()}",
         "Python": _python(),
         "Java": _java(),
         "Klamm": commit_name(),
-        "build": build,
         "Apache Kafka": kafka_version(),
         "confluent-kafka": version("confluent-kafka"),
+        "aiokafka": version("aiokafka"),
     }
 
 

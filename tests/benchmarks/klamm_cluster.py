@@ -11,14 +11,12 @@ import subprocess
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
-from urllib.parse import urlencode
 
 import psutil
-from benchmarks.certificate import Certificate
 from benchmarks.loads import PROGRAMS
 
-OFFSETS_TOPIC: Final = {"offsets.topic.num.partitions": "50", "offsets.topic.replication.factor": "1"}
-"""As in Apache Kafka's config/server.properties. A LocalCluster would have 5 partitions with 3 replicas each."""
+BROKER_DEFAULTS: Final = {"offsets.topic.num.partitions": "50"}
+"""The default of a broker, in Klamm and in Apache Kafka. A LocalCluster would lower it to 5."""
 
 
 class KlammClusterError(Exception):
@@ -30,28 +28,10 @@ class KlammCluster:
     and reserves ports, `start` starts the processes, and `close` removes everything.
     """
 
-    def __init__(
-        self,
-        python: Path,
-        brokers: int,
-        settings: Mapping[str, str],
-        *,
-        over_tls: bool = False,
-        with_login: bool = False,
-    ) -> None:
-        """With `over_tls`, Kafka clients connect with TLS. The nodes talk to each other without it.
-
-        `with_login` makes a secure cluster instead, whose clients connect with TLS and log in with SCRAM.
-        """
-        self._with_login = with_login
-        security = "secure" if with_login else "open"
-        settings = {**OFFSETS_TOPIC, **settings}
-        self._certificate = Certificate() if over_tls else None
-        if self._certificate is not None:
-            settings["listener.security.protocol.map"] = "GRPC:PLAINTEXT,KAFKA:SSL"
-            settings["ssl.keystore.location"] = str(self._certificate.key_store)
+    def __init__(self, python: Path, brokers: int, settings: Mapping[str, str]) -> None:
+        settings = {**BROKER_DEFAULTS, **settings}
         self._process = subprocess.Popen(
-            [python, "-P", PROGRAMS / "cluster.py", str(brokers), security, *map("=".join, settings.items())],
+            [python, "-P", PROGRAMS / "cluster.py", str(brokers), *map("=".join, settings.items())],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             text=True,
@@ -62,8 +42,7 @@ class KlammCluster:
         except BaseException:
             self.close()
             raise
-        servers = ",".join(kafka_addresses.values())
-        self.servers = servers if self._certificate is None else self._certificate.add_to(servers)
+        self.servers = ",".join(kafka_addresses.values())
         """The addresses for Kafka clients, separated by commas."""
         self.sdk_servers: str = sdk_servers
         """The addresses for Klamm's own SDK."""
@@ -76,13 +55,6 @@ class KlammCluster:
     def start(self) -> None:
         """Starts all nodes that are down. Clients then wait for the quorum to form, as they do with Kafka."""
         self._call("start")
-        if self._with_login:  # the passwords are made at the first start
-            addresses, _, _ = self.servers.partition("?")
-            self.servers = f"{addresses}?{urlencode(self._call('login_settings'))}"
-
-    def stop(self) -> None:
-        """Shuts all nodes down cleanly, and keeps their data."""
-        self._call("stop")
 
     def kill(self, node: int) -> None:
         """Sends SIGKILL to a node."""
@@ -122,8 +94,6 @@ class KlammCluster:
         """Ends all nodes and removes their folders. May be called twice."""
         if self._process.returncode is None:
             self._process.communicate()
-        if self._certificate is not None:
-            self._certificate.close()
 
     def _call(self, name: str, *arguments: object) -> Any:
         assert self._process.stdout is not None

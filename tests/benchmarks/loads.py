@@ -7,13 +7,11 @@ import sys
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import ExitStack
-from itertools import pairwise
 from pathlib import Path
 from typing import Final
 
-from benchmarks.programs.confluent_client import connection
-from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaException, Message, Producer, TopicPartition
-from confluent_kafka.admin import AdminClient
+from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
+from confluent_kafka.admin import AdminClient, ConfigResource
 from confluent_kafka.cimpl import NewTopic
 
 PROGRAMS: Final = Path(__file__).with_name("programs")
@@ -89,37 +87,29 @@ def _last_numbers(output: str) -> list[float]:
     return [float(word) for word in output.splitlines()[-1].split()]
 
 
-def produce(servers: str, topic: str, count: int, partitions: int, size: int, acks: str, before: int = 0) -> float:
+def produce(servers: str, topic: str, count: int, partitions: int, size: int) -> float:
     """Returns the records per second of confluent-kafka. It first sends one more record, which opens its connection.
 
     The producer has librdkafka's defaults, so it is not idempotent and can write a record twice after a timeout. Such
-    duplicates do not count. `before` is the number of records that the topic has already.
+    duplicates do not count.
 
     :raises ClientError: records are missing.
     """
-    ((seconds,),) = run_together(
-        [program("confluent_client", "produce", servers, topic, count, partitions, size, acks)]
-    )
-    check_count(servers, topic, partitions, before + count + 1, allow_duplicates=True)
+    ((seconds,),) = run_together([program("confluent_client", "produce", servers, topic, count, partitions, size)])
+    check_count(servers, topic, partitions, count + 1, allow_duplicates=True)
     return count / seconds
 
 
-def consume(servers: str, topic: str, count: int, partitions: int, processes: int = 1) -> float:
-    """Returns the records per second of all consumers together, from the first assignment to the last record.
-
-    :raises ClientError: they got fewer than `count` records.
-    """
-    shares = pairwise(partitions * number // processes for number in range(processes + 1))
-    clients = [program("confluent_client", "consume", servers, topic, first, end) for first, end in shares]
-    began, ended, counts = zip(*run_together(clients), strict=True)
-    if sum(counts) < count:
-        raise ClientError(f"{sum(counts):.0f} of {count} records were consumed")
-    return sum(counts) / (max(ended) - min(began))
+def consume(servers: str, topic: str, count: int, partitions: int) -> None:
+    """Reads a topic with confluent-kafka. :raises ClientError: it got fewer than `count` records."""
+    (consumed,) = run(program("confluent_client", "consume", servers, topic, partitions))
+    if consumed < count:
+        raise ClientError(f"{consumed:.0f} of {count} records were consumed")
 
 
 def end_offsets(servers: str, topic: str, partitions: Iterable[int]) -> list[int]:
     """Returns the end offset of each partition. Waits for those that have no leader."""
-    consumer = Consumer({**connection(servers), "group.id": "counter", "log_level": 0})
+    consumer = Consumer({"bootstrap.servers": servers, "group.id": "counter", "log_level": 0})
     try:
         return [_end_offset(consumer, TopicPartition(topic, number)) for number in partitions]
     finally:
@@ -137,24 +127,6 @@ def _end_offset(consumer: Consumer, partition: TopicPartition) -> int:
         time.sleep(POLL_SECONDS)
 
 
-def read_partition(servers: str, topic: str, partition: int) -> list[Message]:
-    """Returns all records of a partition. :raises ClientError: its end was not reached in time."""
-    settings = {"group.id": "reader", "enable.auto.commit": False, "enable.partition.eof": True, "log_level": 0}
-    consumer = Consumer({**connection(servers), **settings})
-    records: list[Message] = []
-    try:
-        consumer.assign([TopicPartition(topic, partition, OFFSET_BEGINNING)])
-        while (message := consumer.poll(WAIT_SECONDS_MAX)) is not None:
-            error = message.error()
-            if error is None:
-                records.append(message)
-            elif error.name() == "_PARTITION_EOF":
-                return records
-    finally:
-        consumer.close()
-    raise ClientError(f"{topic}-{partition} could not be read to its end")
-
-
 def check_count(servers: str, topic: str, partitions: int, count: int, *, allow_duplicates: bool = False) -> None:
     """:raises ClientError: the topic does not have this number of records."""
     found = sum(end_offsets(servers, topic, range(partitions)))
@@ -166,7 +138,7 @@ def check_count(servers: str, topic: str, partitions: int, count: int, *, allow_
 
 def admin(servers: str) -> AdminClient:
     """Returns an admin client that retries at once."""
-    return AdminClient({**connection(servers), **QUICK_RETRIES})
+    return AdminClient({"bootstrap.servers": servers, **QUICK_RETRIES})
 
 
 def create_topic(
@@ -177,6 +149,20 @@ def create_topic(
     topic = NewTopic(name, num_partitions=partitions, replication_factor=replication_factor, config=dict(config or {}))
     client.create_topics([topic], request_timeout=60, operation_timeout=60)[name].result()
     wait_until(lambda: in_sync(client, [name], partitions, replication_factor), what=f"{name} to be in sync")
+
+
+def syncs_each_write(servers: str, topic: str) -> bool:
+    """Returns True if the brokers say that they sync this topic's records before they acknowledge them."""
+    client = admin(servers)
+    resource = ConfigResource("topic", topic)
+    deadline = time.monotonic() + WAIT_SECONDS_MAX
+    while True:
+        try:
+            return bool(client.describe_configs([resource])[resource].result()["flush.messages"].value == "1")
+        except KafkaException as error:  # a broker may not know a new topic yet
+            if error.args[0].name() != "UNKNOWN_TOPIC_OR_PART" or time.monotonic() >= deadline:
+                raise
+        time.sleep(POLL_SECONDS)
 
 
 def delete_topic(servers: str, name: str) -> None:
@@ -207,7 +193,7 @@ def leaders(client: AdminClient, name: str) -> dict[int, int]:
 
 def first_record(servers: str, topic: str, replication_factor: int) -> None:
     """Creates a topic as soon as the cluster can, and returns when a record in it is acknowledged with acks=all."""
-    client, producer = admin(servers), Producer({**connection(servers), "acks": "all", **QUICK_RETRIES})
+    client, producer = admin(servers), Producer({"bootstrap.servers": servers, "acks": "all", **QUICK_RETRIES})
 
     def is_created() -> bool:
         wanted = NewTopic(topic, num_partitions=1, replication_factor=replication_factor)

@@ -6,22 +6,14 @@ Each run starts a new JVM, as it would from a shell. The figures are those that 
 from __future__ import annotations
 
 import re
-from typing import Final, NamedTuple
+from typing import Final
 
 from benchmarks.apache_kafka import COLLECTOR
 from benchmarks.loads import ClientError, output_of
 from contract.kafka_tools import KafkaTools
 
 RECORD_SIZE: Final = 1000
-HEAPS: Final = {"ProducerPerformance": "-Xmx512M", "ConsumerPerformance": "-Xmx512M", "EndToEndLatency": "-Xmx256M"}
-
-
-class Latency(NamedTuple):
-    """The time from sending a record until a consumer has it."""
-
-    average_ms: float
-    percentile_99_ms: float
-    """The tool rounds it down to whole milliseconds."""
+HEAPS: Final = {"ProducerPerformance": "-Xmx512M", "ConsumerPerformance": "-Xmx512M"}
 
 
 def produce(servers: str, topic: str, count: int) -> float:
@@ -46,12 +38,6 @@ def consume(servers: str, topic: str, count: int) -> float:
     if (got := int(columns["data.consumed.in.nMsg"])) != count:
         raise ClientError(f"the consumer tool got {got} of {count} records")
     return float(columns["fetch.nMsg.sec"])
-
-
-def latency(servers: str, topic: str, count: int) -> Latency:
-    """Runs kafka-e2e-latency with acks=all. :raises ClientError: a record did not arrive as it was sent."""
-    output = _run("EndToEndLatency", servers, topic, count, "--record-size", str(RECORD_SIZE), "--producer-acks", "all")
-    return Latency(*_numbers(r"^Avg latency: ([\d.]+) ms\s+Percentiles: .* 99th = (\d+)", output))
 
 
 def _numbers(pattern: str, output: str) -> list[float]:

@@ -11,19 +11,19 @@ from typing import Final
 
 KLAMM: Final = "klamm"
 BEFORE: Final = "before"
-KAFKA: Final = "kafka"
+COMPILED_KLAMM: Final = "klamm, compiled"
+SYNCING_KAFKA: Final = "kafka with syncs"
+KAFKA: Final = "kafka without syncs"
 
 
 @dataclass(slots=True)
 class RowResult:
     """All rounds of one row."""
 
-    measured: str
-    """When the run began, in UTC."""
-    environment: Mapping[str, str]
     how: str
     """How the row is measured, for readers of the file."""
-    rounds: int = 0
+    rounds: dict[str, int] = field(default_factory=dict)
+    """How many runs each side has finished without an error."""
     figures: dict[str, dict[str, list[float]]] = field(default_factory=dict)
     """The samples by figure and side, in the order in which they were measured."""
     units: dict[str, str] = field(default_factory=dict)
@@ -73,17 +73,16 @@ def lines(results: Mapping[str, RowResult], sides: Sequence[str]) -> Iterator[li
             yield [key, figure, result.units[figure], *measured, *ratios]
 
 
-def load(path: Path) -> dict[str, RowResult]:
-    """Reads results by the key of their row. A missing file has none."""
-    if not path.exists():
-        return {}
-    return {key: RowResult(**row) for key, row in json.loads(path.read_text(encoding="utf-8"))["rows"].items()}
+def load(path: Path) -> tuple[dict[str, str], dict[str, RowResult]]:
+    """Returns the environment, and the results by the key of their row."""
+    content = json.loads(path.read_text(encoding="utf-8"))
+    return content["environment"], {key: RowResult(**row) for key, row in content["rows"].items()}
 
 
-def save(path: Path, results: Mapping[str, RowResult]) -> None:
+def save(path: Path, environment: Mapping[str, str], results: Mapping[str, RowResult]) -> None:
     """Replaces the file atomically."""
     path.parent.mkdir(parents=True, exist_ok=True)
-    content = {"rows": {key: asdict(row) for key, row in results.items()}}
+    content = {"environment": environment, "rows": {key: asdict(row) for key, row in results.items()}}
     new = path.with_suffix(".new")
     new.write_text(json.dumps(content, indent=1) + "\n", encoding="utf-8")
     new.replace(path)

@@ -4,21 +4,33 @@ from __future__ import annotations
 
 import sys
 import time
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Container, Iterable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from benchmarks import loads
+from benchmarks import loads, usage
 from benchmarks.apache_kafka import ApacheKafka
 from benchmarks.klamm_cluster import KlammCluster
+from benchmarks.results import number
+from klamm.deploy.node import launcher
 
 PARTITIONS: Final = 6
 KILOBYTE: Final = 1000
 RATE: Final = "records/s"
-WARM_UP_RECORDS: Final = 200_000
-WARM_UP_TURNS_MIN: Final = 4
-WARM_UP_SECONDS_MAX: Final = 30.0
+WARM_UP_RECORDS: Final = 1_000_000
+LAUNCHER_SECONDS: Final = launcher.IDLE_SECONDS_MAX + 1
+SYNCS: Final = {"log.flush.interval.messages": "1"}
+"""This gives `flush.messages=1` to all of Kafka's topics, including its internal ones. It is Klamm's default."""
+
+JAVA_WARM_UP_RUNS: Final = 3
+COUNTED_RUNS: Final = 2
+RUNS_MAX: Final = 20
+SETTLED_GAIN_MAX: Final = 0.1
+
+
+class UnsettledError(Exception):
+    """A broker was still getting faster, so its figure would be too slow."""
 
 
 class Sample(NamedTuple):
@@ -41,10 +53,7 @@ class Row(NamedTuple):
     """Whether the cluster must be warmed up first."""
     alone: bool = False
     """Whether the row needs a cluster that no other row uses."""
-    over_tls: bool = False
     klamm_only: bool = False
-    settings: Mapping[str, str] | None = None
-    """Settings for the brokers of every side. Only rows with the same settings share a cluster."""
     undisturbed: bool = False
     """Whether even an idle cluster of another side would distort the row."""
 
@@ -57,29 +66,34 @@ class Side:
     python: Path | None = None
     """The Python that imports this build, or None for Apache Kafka."""
     settings: Mapping[str, str] = field(default_factory=dict)
+    rows: Container[str] | None = None
+    """The keys of the rows that it runs, or None for all."""
+    syncs: bool | None = None
+    """If a page says whether this side syncs its writes, each new cluster must confirm it."""
 
-    def start_cluster(
-        self,
-        brokers: int,
-        *,
-        over_tls: bool = False,
-        with_login: bool = False,
-        settings: Mapping[str, str] | None = None,
-    ) -> Work:
-        """Starts a new cluster, and returns when it has acknowledged a record. The caller must close it.
+    def runs(self, row: Row) -> bool:
+        """Returns True if this side takes part in the row."""
+        if row.klamm_only and self.python is None:
+            return False
+        return self.rows is None or row.key in self.rows
 
-        :param with_login: clients connect with TLS, and log in with SCRAM
-        """
+    def start_cluster(self, brokers: int, *, settings: Mapping[str, str] | None = None) -> Work:
+        """Starts a new cluster, and returns when it has acknowledged a record. The caller must close it."""
+        settings = {**self.settings, **(settings or {})}
+        replicas = min(brokers, 3)
         if self.python is None:
-            work = Work(self, ApacheKafka(brokers, over_tls=over_tls, with_login=with_login, settings=settings))
+            # Kafka's default is 3, as is Klamm's. Only its config/server.properties lowers it.
+            settings["offsets.topic.replication.factor"] = str(replicas)
+            work = Work(self, ApacheKafka(brokers, settings=settings))
         else:
-            settings = {**self.settings, **(settings or {})}
-            work = Work(self, KlammCluster(self.python, brokers, settings, over_tls=over_tls, with_login=with_login))
+            work = Work(self, KlammCluster(self.python, brokers, settings))
         try:
             began = time.monotonic()
             work.cluster.start()
-            loads.first_record(work.servers, "first", min(brokers, 3))
+            loads.first_record(work.servers, "first", replicas)
             work.start_seconds = time.monotonic() - began
+            if self.syncs is not None and loads.syncs_each_write(work.servers, "first") != self.syncs:
+                raise loads.ClientError(f"{self.name} must run {'with' if self.syncs else 'without'} syncs")
         except BaseException:
             work.close()
             raise
@@ -95,8 +109,7 @@ class Work:
         self.start_seconds = 0.0
         """The time from the start of the cluster's processes to its first acknowledged record."""
         self.is_warm = False
-        self.is_warm_for_small_batches = False
-        """`warm_up` sends batches of 1 MB. Those are too few requests for Java to compile the code that serves one."""
+        self._created_at = time.monotonic()
         self._cluster = cluster
         self._topics: list[str] = []
         self._topic_count = 0
@@ -123,9 +136,9 @@ class Work:
         """The addresses for Kafka clients."""
         return self.cluster.servers
 
-    def times(self, number: int) -> int:
+    def times(self, repetitions: int) -> int:
         """Scales a number of repetitions."""
-        return max(1, round(number * self.scale))
+        return max(1, round(repetitions * self.scale))
 
     def count(self, records: int) -> int:
         """Scales a number of records, and rounds it to thousands."""
@@ -145,26 +158,40 @@ class Work:
             loads.delete_topic(self.servers, self._topics.pop())
 
     def warm_up(self) -> None:
-        """Gives Java's just-in-time compiler the time that it would have had in production. Klamm gets the same.
-
-        Produces and consumes until the rate has risen by less than a tenth twice in a row, or the time is up.
-        """
-        best, turns, turns_without_gain, deadline = 0.0, 0, 0, time.monotonic() + WARM_UP_SECONDS_MAX
+        """Writes and reads 1 GB in large batches, so that Java compiles that code. Klamm gets the same."""
         count = self.count(WARM_UP_RECORDS)
-        while (turns < WARM_UP_TURNS_MIN or turns_without_gain < 2) and time.monotonic() < deadline:
-            topic = self.topic(PARTITIONS, len(self.cluster.addresses))
-            rate = loads.produce(self.servers, topic, count, PARTITIONS, KILOBYTE, "all")
-            loads.consume(self.servers, topic, count + 1, PARTITIONS)
-            log(f"{self.side.name} warms up: {rate:,.0f} {RATE}")
-            self.delete_topics()
-            turns += 1
-            turns_without_gain = turns_without_gain + 1 if rate < 1.1 * best else 0
-            best = max(best, rate)
+        topic = self.topic(PARTITIONS, len(self.cluster.addresses))
+        loads.produce(self.servers, topic, count, PARTITIONS, KILOBYTE)
+        loads.consume(self.servers, topic, count + 1, PARTITIONS)
         self.is_warm = True
+
+    def settle(self, run: Callable[[], float]) -> list[float]:
+        """Repeats a run that returns a time or a cost, until the broker gets no faster. Returns the last two results.
+
+        Neither of these may be more than a tenth below the best result before them. Kafka has at least three runs
+        before them, because Java needs over 10,000 single records to compile its code. Klamm has at least one.
+
+        :raises UnsettledError: the results were still falling after the last run.
+        """
+        warm_up_runs = JAVA_WARM_UP_RUNS if self.side.python is None else 1
+        results: list[float] = []
+        while len(results) < RUNS_MAX:
+            results.append(run())
+            earlier = results[:-COUNTED_RUNS]
+            counted = results[-COUNTED_RUNS:]
+            if len(earlier) >= warm_up_runs and min(counted) >= (1 - SETTLED_GAIN_MAX) * min(earlier):
+                log(f"{self.side.name} has settled: {', '.join(map(number, results))}")
+                return counted
+        raise UnsettledError(f"the results have not settled: {', '.join(map(number, results))}")
 
     def pids(self) -> list[int]:
         """Returns the ids of the cluster's processes."""
         return [] if self._cluster is None else self._cluster.pids()
+
+    def memory_mb(self) -> float:
+        """Returns the memory of the cluster's processes, once Klamm's launcher has given back what a start needs."""
+        time.sleep(max(0.0, self._created_at + self.start_seconds + LAUNCHER_SECONDS - time.monotonic()))
+        return usage.memory_mb(self.pids())
 
     def close(self) -> None:
         """Ends the cluster and removes its folders."""

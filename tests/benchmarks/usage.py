@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import os
 import sys
 import time
 from collections.abc import Callable, Iterable, Sequence
-from typing import Final, NamedTuple
+from typing import Final
 
 import psutil
 
@@ -14,19 +15,9 @@ QUIET_PERCENT: Final = 10
 QUIET_WAIT_SECONDS_MAX: Final = 30.0
 
 
-class Memory(NamedTuple):
-    """The memory of several processes."""
-
-    rss_mb: float
-    """A shared page counts once for each process."""
-    pss_mb: float
-    """A shared page counts once. This is what the processes take from the machine."""
-
-
-def memory(pids: Iterable[int]) -> Memory:
-    """Returns the sum over these processes."""
-    found = [psutil.Process(pid).memory_full_info() for pid in pids]
-    return Memory(sum(each.rss for each in found) / 1e6, sum(each.pss for each in found) / 1e6)
+def memory_mb(pids: Iterable[int]) -> float:
+    """Returns what these processes take from the machine. A page that several of them share counts once (PSS)."""
+    return sum(psutil.Process(pid).memory_full_info().pss for pid in pids) / 1e6
 
 
 def processor_seconds(pids: Iterable[int]) -> float:
@@ -44,6 +35,8 @@ def percent_of_core(pids: Sequence[int], action: Callable[[], object]) -> float:
 
 def wait_until_quiet(pids: Sequence[int]) -> None:
     """Waits until these processes have finished their background work, such as deleting topics."""
+    if pids:
+        os.sync()  # or the next writes that sync would wait for what a broker without syncs has left in the page cache
     deadline = time.monotonic() + QUIET_WAIT_SECONDS_MAX
     while pids and percent_of_core(pids, lambda: time.sleep(QUIET_SECONDS)) > QUIET_PERCENT:
         if time.monotonic() >= deadline:

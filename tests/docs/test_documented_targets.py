@@ -28,4 +28,4 @@ def test_the_comparison_with_kafka_gets_rows_that_exist() -> None:
     commands = [line.partition(" -m benchmarks ")[2] for line in output.splitlines() if " -m benchmarks " in line]
     (options, everything), (_, tools) = (parse_arguments(shlex.split(command)) for command in commands)
     assert options.kafka
-    assert len(everything) > len(tools) == 3
+    assert len(everything) > len(tools) == 2

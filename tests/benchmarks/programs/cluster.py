@@ -1,6 +1,6 @@
 """Runs a cluster for klamm_cluster.py, with the build of Klamm that this Python imports.
 
-    python cluster.py BROKERS open|secure [KEY=VALUE ...]
+    python cluster.py BROKERS [KEY=VALUE ...]
 
 Each line on stdin is a JSON list with the name of a method of `Cluster` and its arguments. The response is one line on
 stdout: {"result": ...} or {"error": "..."}. The cluster is closed when stdin ends.
@@ -30,13 +30,6 @@ class Cluster:
     def start(self) -> None:
         self._local.start(wait=False)
 
-    def login_settings(self) -> dict[str, object]:
-        """Returns the settings with which confluent-kafka logs in as the super user."""
-        return self._local.client_settings("confluent-kafka", "admin")
-
-    def stop(self) -> None:
-        self._local.stop(timeout_s=STOP_SECONDS_MAX)
-
     def kill(self, node: int) -> None:
         self._local.kill(node)
 
@@ -63,11 +56,10 @@ class Cluster:
         return sorted({node.pid for node in self._local.nodes() if node.pid is not None})
 
 
-def main(brokers: int, settings: dict[str, str], *, secure: bool) -> None:
-    local = LocalCluster(brokers, min(brokers, 3), combined=True, broker_config=settings, secure=secure, spare=False)
+def main(brokers: int, settings: dict[str, str]) -> None:
+    local = LocalCluster(brokers, min(brokers, 3), combined=True, broker_config=settings, spare=False)
     try:
-        if not secure:  # its observer needs a password, which the first start makes
-            _ = local.observer  # imports grpc now, and not while the nodes start
+        _ = local.observer  # imports grpc now, and not while the nodes start
         cluster = Cluster(local)
         for line in sys.stdin:
             name, *arguments = json.loads(line)
@@ -81,4 +73,4 @@ def main(brokers: int, settings: dict[str, str], *, secure: bool) -> None:
 
 
 if __name__ == "__main__":
-    main(int(sys.argv[1]), dict(setting.split("=", 1) for setting in sys.argv[3:]), secure=sys.argv[2] == "secure")
+    main(int(sys.argv[1]), dict(setting.split("=", 1) for setting in sys.argv[2:]))

@@ -1,19 +1,16 @@
 """Produces or consumes as fast as confluent-kafka can.
 
-    python confluent_client.py produce SERVERS TOPIC COUNT PARTITIONS SIZE ACKS
-    python confluent_client.py consume SERVERS TOPIC FIRST_PARTITION END_PARTITION
+    python confluent_client.py produce SERVERS TOPIC COUNT PARTITIONS SIZE
+    python confluent_client.py consume SERVERS TOPIC PARTITIONS
 
-Settings of the client can follow the addresses in SERVERS: `127.0.0.1:9092?security.protocol=ssl&...`.
-
-The program prints "ready" and waits for a line. The producer then prints its seconds. The consumer prints when it began
-and ended, by the monotonic clock that all processes share, and the number of its records.
+The producer prints "ready", waits for a line, and then prints its seconds. The consumer prints the number of
+its records.
 """
 
 from __future__ import annotations
 
 import sys
 import time
-from urllib.parse import parse_qsl
 
 from confluent_kafka import Consumer, Producer, TopicPartition
 
@@ -26,16 +23,10 @@ QUEUE_FULL_MS = 10
 """By default, a consumer whose queue was full sleeps for a second, even if the queue is empty again."""
 
 
-def connection(servers: str) -> dict[str, str | int]:
-    """Returns the settings with which confluent-kafka connects to these servers."""
-    addresses, _, settings = servers.partition("?")
-    return {"bootstrap.servers": addresses, **dict(parse_qsl(settings))}
-
-
-def produce(servers: str, topic: str, count: int, partitions: int, size: int, acks: str) -> None:
+def produce(servers: str, topic: str, count: int, partitions: int, size: int) -> None:
     """Sends one record to connect, and then `count` records. The caller must check the end offsets."""
     options = {"delivery.report.only.error": True, "queue.buffering.max.messages": 2 * QUEUED_MAX, "log_level": 4}
-    producer = Producer({**connection(servers), "acks": acks, **options})
+    producer = Producer({"bootstrap.servers": servers, **options})
     producer.produce(topic, b"warm")
     assert producer.flush(30) == 0
     at_once = min(PRODUCED_AT_ONCE, max(1, count // partitions))
@@ -51,20 +42,18 @@ def produce(servers: str, topic: str, count: int, partitions: int, size: int, ac
     print(time.monotonic() - began)
 
 
-def consume(servers: str, topic: str, first: int, end: int) -> None:
-    """Reads all records of these partitions."""
+def consume(servers: str, topic: str, partition_count: int) -> None:
+    """Reads all records of the topic."""
     options = {"group.id": "reader", "enable.auto.commit": False, "fetch.queue.backoff.ms": QUEUE_FULL_MS}
-    consumer = Consumer({**connection(servers), **options})
-    partitions = [TopicPartition(topic, number, 0) for number in range(first, end)]
+    consumer = Consumer({"bootstrap.servers": servers, **options})
+    partitions = [TopicPartition(topic, number, 0) for number in range(partition_count)]
     left = count = sum(consumer.get_watermark_offsets(partition, timeout=30)[1] for partition in partitions)
-    began, size = _wait_for_start(), 0
     consumer.assign(partitions)
     while left:
         for message in consumer.consume(min(CONSUMED_AT_ONCE, left), timeout=1.0):
             assert message.error() is None, message.error()
-            size += len(message)  # a real program would look at each record, too
             left -= 1
-    print(began, time.monotonic(), count)
+    print(count)
     consumer.close()
 
 
@@ -76,7 +65,4 @@ def _wait_for_start() -> float:
 
 if __name__ == "__main__":
     action, servers, topic, *rest = sys.argv[1:]
-    if action == "consume":
-        consume(servers, topic, *map(int, rest))
-    else:
-        produce(servers, topic, int(rest[0]), int(rest[1]), int(rest[2]), rest[3])
+    {"produce": produce, "consume": consume}[action](servers, topic, *map(int, rest))

@@ -4,8 +4,8 @@
 
 Each prints "ready" and waits for a line. A record contains the time at which it was due, by the monotonic clock that
 all processes share, so a late send does not hide a stall. COUNT records count, after those of the first second.
-The producer prints its own longest delay. The consumer prints the median, the 99th and the 99.9th percentile and the
-maximum of the records' ages. All are in milliseconds.
+The producer prints its own longest delay. The consumer prints the median, the 99th and the 99.9th percentile of the
+records' ages. All are in milliseconds.
 """
 
 from __future__ import annotations
@@ -14,7 +14,6 @@ import random
 import struct
 import sys
 import time
-from urllib.parse import parse_qsl
 
 from confluent_kafka import Consumer, Producer, TopicPartition
 
@@ -74,7 +73,7 @@ def receive(connection: dict[str, str], topic: str, count: int, rate: int) -> No
             arrivals.append((due, time.monotonic()))
     consumer.close()
     ages = sorted(arrived - due for due, arrived in sorted(arrivals)[rate:])
-    print(*(1000 * ages[min(count - 1, int(fraction * count))] for fraction in (0.5, 0.99, 0.999, 1)))
+    print(*(1000 * ages[min(count - 1, int(fraction * count))] for fraction in (0.5, 0.99, 0.999)))
 
 
 def _wait_for_start() -> None:
@@ -84,6 +83,5 @@ def _wait_for_start() -> None:
 
 if __name__ == "__main__":
     role, servers, topic, *numbers = sys.argv[1:]
-    addresses, _, settings = servers.partition("?")
-    connection = {"bootstrap.servers": addresses, "socket.nagle.disable": "true", **dict(parse_qsl(settings))}
+    connection = {"bootstrap.servers": servers, "socket.nagle.disable": "true"}
     {"send": send, "receive": receive}[role](connection, topic, *map(int, numbers))

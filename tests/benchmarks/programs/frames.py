@@ -1,6 +1,6 @@
-"""The program of the rows "scan" and "write". It prints its processor time for each format and way, in µs a record.
+"""The program of the row "scan". It prints its processor time for each format and way, in µs a record.
 
-python frames.py scan|write COUNT FORMAT...
+python frames.py COUNT avro|json...
 """
 
 from __future__ import annotations
@@ -24,21 +24,13 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.schema_registry import SchemaRegistryClient
 from confluent_kafka.schema_registry.avro import AvroDeserializer, AvroSerializer
 from confluent_kafka.schema_registry.json_schema import JSONDeserializer, JSONSerializer
-from confluent_kafka.schema_registry.protobuf import ProtobufDeserializer, ProtobufSerializer
 from confluent_kafka.serialization import MessageField, SerializationContext
-from google.protobuf.message_factory import GetMessageClass
 from klamm.deploy.local import LocalCluster
-from klamm.schemas.protobuf.files import load
-from klamm.schemas.schema import Schema, SchemaType
-from klamm.tables import scan, write
+from klamm.tables import scan
 
 PARTITIONS = 3
-RUNS = 3
+RUNS = 2
 PLACE = {"partition": pa.int32(), "offset": pa.int64(), "timestamp": pa.int64(), "key": pa.binary()}
-PROTO = """syntax = "proto3"; import "google/protobuf/timestamp.proto";
-message Order { int64 id = 1; string customer = 2; string item = 3; int32 count = 4; double price = 5; bool paid = 6;
-  google.protobuf.Timestamp at = 7; string note = 8; repeated string tags = 9; Address address = 10; %s }
-message Address { string city = 1; int32 zip = 2; }"""
 Row = dict[str, Any]
 
 
@@ -73,10 +65,7 @@ class Topic:
         self.context = SerializationContext(form, MessageField.VALUE)
 
     def schema(self, is_new: bool) -> Any:
-        """The text of a version, or its message class. Only the new one has the field `channel`."""
-        if self.form == "protobuf":
-            loaded = load(Schema(SchemaType.PROTOBUF, PROTO % ("string channel = 11;" * is_new)), for_records=True)
-            return GetMessageClass(loaded.pool.FindMessageTypeByName("Order"))
+        """The text of a version. Only the new one has the field `channel`."""
         if self.form == "avro":
             address = [{"name": "city", "type": "string"}, {"name": "zip", "type": "int"}]
             types: list[Any] = ["long", "string", "string", "int", "double", "boolean"]
@@ -92,16 +81,11 @@ class Topic:
         return json.dumps(closed | {"title": "Order", "properties": dict(zip(self.frame.columns, types, strict=False))})
 
     def serializer(self, is_new: bool) -> Callable[[Row], Any]:
-        if self.form == "bytes":
-            return orjson.dumps
         schema = self.schema(is_new)
         if self.form == "avro":
             return partial(AvroSerializer(self.registry, schema), ctx=self.context)
-        if self.form == "json":
-            as_json = JSONSerializer(schema, self.registry, conf={"validate": False})
-            return lambda row: as_json(row | {"at": row["at"].isoformat()}, self.context)
-        as_protobuf = ProtobufSerializer(schema, self.registry)
-        return lambda row: as_protobuf(schema(**row), self.context)
+        as_json = JSONSerializer(schema, self.registry, conf={"validate": False})
+        return lambda row: as_json(row | {"at": row["at"].isoformat()}, self.context)
 
     def produce(self, frame: pl.DataFrame, headers: Any = None) -> None:
         serialize = self.serializer("channel" in frame.columns)
@@ -112,14 +96,7 @@ class Topic:
         assert producer.flush(300) == 0
 
     def deserializer(self, is_expert: bool) -> Callable[[Any], Any]:
-        if self.form == "bytes":
-            return lambda data: {"value": data}
         schema = self.schema(True)
-        if self.form == "protobuf" and is_expert:
-            return lambda data: _row_of(schema.FromString(data[6:]))
-        if self.form == "protobuf":
-            to_message = ProtobufDeserializer(schema)
-            return lambda data: _row_of(to_message(data, self.context))
         if self.form == "json" and is_expert:
             return lambda data: orjson.loads(data[5:])
         if self.form == "json":
@@ -149,7 +126,7 @@ class Topic:
         if is_expert:
             known = {each.name: each.type for each in self.frame.head(0).to_arrow().schema}
             known |= {"at": pa.string()} if self.form == "json" else {}
-            of = pa.struct(({"value": pa.binary()} if self.form == "bytes" else known) | PLACE)
+            of = pa.struct(known | PLACE)
             frame = pl.DataFrame(pa.RecordBatch.from_struct_array(pa.array(rows, of)))
         else:
             frame = pl.DataFrame(rows, infer_schema_length=None)
@@ -158,15 +135,7 @@ class Topic:
         return frame.with_columns(pl.col("at").str.to_datetime("%+")) if self.form == "json" else frame
 
     def scan(self) -> pl.DataFrame:
-        return pl.DataFrame(scan(self.form, raw=self.form == "bytes", **self.arguments))
-
-
-def _row_of(order: Any) -> Row:
-    return {
-        "id": order.id, "customer": order.customer, "item": order.item, "count": order.count, "price": order.price,
-        "paid": order.paid, "at": order.at.ToMicroseconds(), "note": order.note, "tags": list(order.tags),
-        "address": {"city": order.address.city, "zip": order.address.zip}, "channel": order.channel,
-    }  # fmt: skip
+        return pl.DataFrame(scan(self.form, **self.arguments))
 
 
 def _best(work: Callable[[], Any], count: int) -> tuple[float, Any]:
@@ -185,23 +154,15 @@ def reading(topic: Topic) -> Iterator[float]:
     for way in (topic.scan, partial(topic.consume, is_expert=False), partial(topic.consume, is_expert=True)):
         cost, found = _best(way, frame.height)
         assert found.height == frame.height
-        assert topic.form == "bytes" or found.select("id", "count").sum().rows() == frame["id", "count"].sum().rows()
+        assert found.select("id", "count").sum().rows() == frame["id", "count"].sum().rows()
         yield cost
 
 
-def writing(topic: Topic) -> Iterator[float]:
-    frame = topic.frame.with_columns(pl.col("note").fill_null(""))  # this Protobuf field cannot be null
-    usual, _ = _best(partial(topic.produce, frame), frame.height)
-    ours, _ = _best(partial(write, topic.form, frame, key="customer", **topic.arguments), frame.height)
-    assert topic.scan()["count"].sum() == 2 * RUNS * frame["count"].sum()
-    yield from (ours, usual)
-
-
-def main(task: str, count: str, *forms: str) -> None:
-    measure, frame = {"scan": reading, "write": writing}[task], orders(int(count))
+def main(count: str, *forms: str) -> None:
+    frame = orders(int(count))
     settings = {"num.partitions": PARTITIONS}
     with LocalCluster(1, 1, combined=True, registry=True, spare=False, settings=settings) as cluster:
-        print(*[cost for form in forms for cost in measure(Topic(cluster, form, frame))])
+        print(*[cost for form in forms for cost in reading(Topic(cluster, form, frame))])
 
 
 if __name__ == "__main__":

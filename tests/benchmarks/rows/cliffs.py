@@ -1,4 +1,4 @@
-"""The rows for "Unusual sizes" in docs/operations/scaling.md: work that must grow linearly and not stop other clients.
+"""A guard for unusual sizes: work that must grow linearly and not stop other clients.
 
 Long logs are made by repeating the batches in the file of a killed node, because producing them would take minutes.
 """
@@ -21,7 +21,7 @@ from typing import Any, Final, NamedTuple
 from benchmarks import loads, usage, wire
 from benchmarks.row import Sample, Work
 from confluent_kafka import Producer
-from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic
+from confluent_kafka.admin import NewTopic
 from harness.kafka_client import part
 from klamm.proto.access_control import Operation, PatternType, Permission, ResourceType
 from klamm.proto.consumer_protocol import ConsumerProtocolSubscription
@@ -44,10 +44,6 @@ SEGMENT_BATCHES: Final = 6_300_000
 LATER_BATCHES: Final = 5_500
 CHECKPOINT_SECONDS: Final = 12
 """Long enough for two of Klamm's checkpoints, as in a node that has run for a while before it is killed."""
-NEW_TOPICS: Final = 100
-CLEANER_BYTES_PER_KEY: Final = 14
-"""This is the proportion of the default log.cleaner.dedupe.buffer.size to ten million keys."""
-FILLER_BYTES: Final = 500_000
 SLOW_SECONDS_MAX: Final = 900.0
 _OFFSET_AND_LENGTH: Final = struct.Struct(">qi")
 
@@ -70,61 +66,6 @@ def cliffs(work: Work) -> Iterator[Sample]:
         for size in (full_size // 10, full_size):
             with closing(work.side.start_cluster(1, settings=settings)) as own:
                 yield from probe(own, work.times(size))
-
-
-def crash_start(work: Work) -> Iterator[Sample]:
-    """One node has four partitions with two million batches of one record together. It first starts with only the
-    batches, as after a power cut. Each partition then gets 5,500 more, and 12 s later the node is killed with kill -9
-    and starts again. Each figure runs from the start of the process until it serves all partitions."""
-    with closing(work.side.start_cluster(1, settings=SETTINGS)) as own:
-        yield from _unclean_start(own, work.times(2_000_000), partitions=4)
-
-
-def change_beside_groups(work: Work) -> Iterator[Sample]:
-    """One node coordinates 60,000 idle groups with one committed offset each. A client creates 100 topics, one after
-    another."""
-    count = work.count(60_000)
-    samples: list[Sample] = []
-    with closing(work.side.start_cluster(1, settings=SETTINGS)) as own, _connect(own) as connection:
-        _add_idle_groups(own, count)
-        with _measured(own, f"{NEW_TOPICS} topics beside {count:,} groups", samples):
-            for number in range(NEW_TOPICS):
-                connection.sendall(wire.create_topic_frame(f"new-{number}"))
-                wire.check(wire.receive(connection, "create_topics", wire.CREATE_TOPICS_VERSION).topics)
-    yield from samples
-
-
-def many_keys(work: Work) -> Iterator[Sample]:
-    """One node compacts a partition that has each of 300,000 keys twice. The cleaner has 14 bytes of memory for each
-    key, as it has for ten million keys by default. Afterwards each key must have its second value."""
-    keys = [b"customer-%015d" % number for number in range(work.count(300_000))]
-    size_bytes = max(CLEANER_BYTES_PER_KEY * len(keys), 2 << 20)  # for the cleaner and for a segment
-    settings = {"log.cleaner.backoff.ms": "500", "log.cleaner.dedupe.buffer.size": str(size_bytes)}
-    samples: list[Sample] = []
-    with closing(work.side.start_cluster(1, settings=settings)) as own:
-        _write_twice(own, "table", keys, size_bytes)
-        with _measured(own, f"compact {len(keys):,} keys", samples):
-            _compact(own, "table", 2 * len(keys))
-        records = loads.read_partition(own.servers, "table", 0)
-    _expect(sum(record.value() == b"the new value" for record in records), len(keys), "new values")
-    _expect(sum(record.value() == b"the old value" for record in records), 0, "old values")
-    yield from samples
-
-
-def large_share_group(work: Work) -> Iterator[Sample]:
-    """300 members join a share group at once and subscribe to 50 topics of 10 partitions. They send a heartbeat twice
-    a second until each has partitions, and leave. Ten members of another group have done the same before."""
-    size = work.times(300)
-    topics = tuple(f"events-{number}" for number in range(SUBSCRIBED_TOPICS))
-    samples: list[Sample] = []
-    with closing(work.side.start_cluster(1, settings=LARGE_GROUPS)) as own, ExitStack() as stack:
-        _create(own, [NewTopic(name, 10, 1) for name in topics])
-        _wait_for_coordinator(own)
-        members = [stack.enter_context(_connect(own)) for _ in range(size)]
-        _form_share_group(members[:10], topics, all)
-        with _measured(own, f"{size:,} share members", samples):
-            _form_share_group(members, topics, all)
-    yield from samples
 
 
 def _commits(work: Work, count: int) -> list[Sample]:
@@ -152,18 +93,6 @@ def _commit(connections: Sequence[socket.socket], groups: Sequence[str], topic: 
     requests = [{"group_id": group, "member_id": "", "topics": (offsets,)} for group in groups]
     for response in wire.call_all(connections, "offset_commit", 5, requests):
         wire.check(response.topics[0].partitions)
-
-
-def _add_idle_groups(work: Work, count: int) -> None:
-    """`count` must be a multiple of 50."""
-    topic = work.topic(1)
-    _wait_for_coordinator(work)
-    with ExitStack() as stack:
-        connections = [stack.enter_context(_connect(work)) for _ in range(50)]
-        for first in range(0, count, len(connections)):
-            groups = [f"console-consumer-{first + number}" for number in range(len(connections))]
-            _commit(connections, groups, topic, 0)
-    usage.wait_until_quiet(work.cluster.node_pids())
 
 
 def _groups(work: Work, size: int) -> list[Sample]:
@@ -425,40 +354,6 @@ def _end_offsets(connection: socket.socket, topic: str, partitions: int) -> list
     (result,) = wire.call(connection, "list_offsets", 2, replica_id=-1, isolation_level=0, topics=topics).topics
     is_served = not any(partition.error_code for partition in result.partitions)
     return [partition.offset for partition in result.partitions] if is_served else []
-
-
-def _write_twice(work: Work, topic: str, keys: Sequence[bytes], segment_bytes: int) -> None:
-    """Creates a topic with two values for each key. Large records follow, because the last segment is not compacted."""
-    config = {"segment.bytes": str(segment_bytes), "min.cleanable.dirty.ratio": "0.001"}
-    _create(work, [NewTopic(topic, 1, 1, config=config)])
-    fillers = [(b"filler", bytes(FILLER_BYTES))] * (segment_bytes // FILLER_BYTES + 3)
-    settings = {"enable.idempotence": True, "batch.num.messages": 2_500, "queue.buffering.max.messages": 0}
-    producer = Producer({"bootstrap.servers": work.servers, **settings})
-    for value in (b"the old value", b"the new value"):
-        for key in keys:
-            producer.produce(topic, value, key)
-    for key, value in fillers:
-        producer.produce(topic, value, key)
-    producer.flush(loads.WAIT_SECONDS_MAX)
-    loads.check_count(work.servers, topic, 1, 2 * len(keys) + len(fillers))
-    usage.wait_until_quiet(work.cluster.node_pids())
-
-
-def _compact(work: Work, topic: str, end_offset: int) -> None:
-    """Turns compaction on, and waits until the cleaner's checkpoint has reached this offset."""
-    checkpoint = work.cluster.data_folder(NODE) / "cleaner-offset-checkpoint"
-
-    def is_compacted() -> bool:
-        lines = checkpoint.read_text().splitlines() if checkpoint.exists() else []
-        return any(line.startswith(f"{topic} 0 ") and int(line.split()[2]) >= end_offset for line in lines)
-
-    admin = loads.admin(work.servers)
-    policy = ConfigEntry("cleanup.policy", "compact", incremental_operation=AlterConfigOpType.SET)
-    for altered in admin.incremental_alter_configs(
-        [ConfigResource("topic", topic, incremental_configs=[policy])]
-    ).values():
-        altered.result()
-    loads.wait_until(is_compacted, what="the compaction", timeout_s=SLOW_SECONDS_MAX, poll_s=0.2)
 
 
 def _recompression(work: Work, count: int) -> list[Sample]:

@@ -1,39 +1,41 @@
-"""Rows that measure what a cluster costs: its memory, the processor time of a request, and the time of a test."""
+"""Rows that measure costs: a cluster's memory, a sync, the processor time of a request, and the time of a test."""
 
 from __future__ import annotations
 
+import os
+import tempfile
 import time
 from collections.abc import Iterator
-from statistics import mean
+from statistics import mean, median
 
 from benchmarks import loads, usage, wire
-from benchmarks.row import KILOBYTE, PARTITIONS, Sample, Work
+from benchmarks.row import KILOBYTE, Sample, Work
 
 
 def memory(work: Work) -> Iterator[Sample]:
-    """Resident memory of all processes of a cluster of three brokers, added up (RSS). Pages that several processes
-    share, such as those of libraries, count once for each. The figures "shared pages once" count them once (PSS), which
-    is what the cluster takes from the machine. Klamm's launcher, which has forked the nodes, counts too. Idle: 5 s
-    after the first record of a new cluster. 10 s after 1 GB: 1,000,000 records of 1 KB have been produced as in the row
-    "produce-replicated" and read by one consumer, without a warm-up."""
-    time.sleep(5)
-    yield from _memory_samples(work, "idle")
-    topic, count = work.topic(PARTITIONS, 3), work.count(1_000_000)
-    loads.produce(work.servers, topic, count, PARTITIONS, KILOBYTE, "all")
-    loads.consume(work.servers, topic, count + 1, PARTITIONS)
-    time.sleep(10)
-    yield from _memory_samples(work, "10 s after 1 GB")
+    """The memory of all processes of a new cluster of three brokers, after 1,000,000 records of 1 KB have been written
+    with three replicas and read once. Pages that several processes share count once (PSS). Klamm's launcher, which has
+    forked the nodes, counts too."""
+    usage.wait_until_quiet(work.pids())
+    yield Sample("after 1 GB", work.memory_mb(), "MB")
 
 
-def _memory_samples(work: Work, when: str) -> Iterator[Sample]:
-    used = usage.memory(work.pids())
-    yield Sample(when, used.rss_mb, "MB")
-    yield Sample(f"{when}, shared pages once", used.pss_mb, "MB")
+def disk(work: Work) -> Iterator[Sample]:
+    """The median time of 1,000 appends of 1 KB with fdatasync, in the folder in which the clusters keep their data."""
+    os.sync()
+    seconds = []
+    with tempfile.TemporaryFile(buffering=0) as file:
+        for _ in range(work.times(1000)):
+            began = time.monotonic()
+            file.write(bytes(KILOBYTE))
+            os.fdatasync(file)
+            seconds.append(time.monotonic() - began)
+    yield Sample("sync", 1000 * median(seconds), "ms")
 
 
 def request_cost(work: Work) -> Iterator[Sample]:
-    """The processor time of one broker for each of 100,000 requests as in the row "requests", with 8 in flight on one
-    connection. 5,000 requests before them do not count."""
+    """The processor time of one broker for each of 100,000 requests with one record of 100 B and acks=1, with 8 in
+    flight on one connection. 5,000 requests before them do not count."""
     topic, pids, warm_up, count = work.topic(1), work.pids(), work.count(5_000), work.count(100_000)
     leaders = [(work.cluster.addresses[1], 0)]
     wire.one_record_requests(leaders, topic, warm_up, 8)

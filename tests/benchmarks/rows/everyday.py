@@ -1,24 +1,26 @@
-"""What a broker's other work costs, apart from producing and consuming in bulk. All clients are confluent-kafka's."""
+"""Single records, and a broker's other work apart from producing and consuming in bulk.
+
+All clients are confluent-kafka's. Each row repeats its run until the result has settled (`Work.settle`).
+"""
 
 from __future__ import annotations
 
+import itertools
 import json
 import random
 import time
 import uuid
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, closing
-from functools import wraps
-from statistics import mean
+from contextlib import closing
+from statistics import mean, median, quantiles
 from typing import Any, Final
 
 from benchmarks import loads, usage
-from benchmarks.row import Sample, Work
+from benchmarks.row import KILOBYTE, Sample, Work
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, OffsetSpec
 
 COST: Final = "processor time"
-RUNS: Final = 3
 _SEGMENT_MS: Final = 600_000
 _WAIT_S: Final = 120
 _EVENTS: Final = [
@@ -27,179 +29,126 @@ _EVENTS: Final = [
 ]
 
 
-def _cheapest(run: Callable[[Work], float]) -> Callable[[Work], Iterator[Sample]]:
-    """Makes a row of a function that returns a cost in microseconds."""
+def latency(work: Work) -> Iterator[Sample]:
+    """One thread sends a record of 1 KB to a partition with three replicas, with acks=all and idempotence, and waits
+    until its consumer has it. A run has 4,000 records, and runs repeat until their median has settled. The percentiles
+    are those of the last two runs."""
+    (partition,) = _started_partitions(work, 1, replication_factor=3)
+    producer = _producer(work)
+    value = bytes(KILOBYTE)
+    count = max(2, work.times(4000))
+    times_ms: list[float] = []
 
-    @wraps(run)
-    def row(work: Work) -> Iterator[Sample]:
-        costs = []
-        for _ in range(RUNS):
-            costs.append(run(work))
-            work.delete_topics()
-        yield Sample(COST, min(costs), "CPU µs")
+    def median_ms() -> float:
+        for _ in range(count):
+            began = time.monotonic()
+            producer.produce(partition.topic, value)
+            record = consumer.poll(_WAIT_S)
+            times_ms.append(1000 * (time.monotonic() - began))
+            if record is None or record.value() != value:
+                raise loads.ClientError("a record has not arrived as it was sent")
+        return median(times_ms[-count:])
 
-    row.__doc__ = f"{run.__doc__} The cheapest of {RUNS} runs counts, so that Java has compiled this work."
-    return row
-
-
-class _Meter:
-    """Measures the broker's processor time from its creation."""
-
-    def __init__(self, work: Work) -> None:
-        self._pids = work.pids()
-        self._began_s = usage.processor_seconds(self._pids)
-
-    def microseconds_per(self, count: int) -> float:
-        return 1e6 * (usage.processor_seconds(self._pids) - self._began_s) / count
-
-
-@_cheapest
-def compressed(work: Work) -> float:
-    """The broker's cost for each of a million small records in zstd batches. The topic is compacted, so the broker must
-    check their keys."""
-    topic = work.topic(1)
-    _configure(work, "topic", topic, "cleanup.policy", "compact")
-    count = work.count(1_000_000)
-    meter = _Meter(work)
-    _fill(work, topic, count, "zstd")
-    return meter.microseconds_per(count)
+    with closing(_consumer_of(work, [partition])) as consumer:
+        usage.wait_until_quiet(work.pids())
+        counted = count * len(work.settle(median_ms))
+    _flush(producer)
+    loads.check_count(work.servers, partition.topic, 1, 1 + len(times_ms))
+    yield Sample("median", median(times_ms[-counted:]), "ms")
+    yield Sample("99th percentile", quantiles(times_ms[-counted:], n=100, method="inclusive")[-1], "ms")
 
 
-@_cheapest
-def compaction(work: Work) -> float:
-    """The broker's cost for each record of one compaction: a million records with 300,000 keys, in lz4 batches."""
-    count = work.count(1_000_000)
-    topic = _dirty_topic(work, count)
+def commits(work: Work) -> Iterator[Sample]:
+    """The broker's cost for a commit of 12 partitions, whose response the consumer waits for. A run has 3,500."""
+    partitions = _started_partitions(work, 12)
+    offsets = itertools.count()
+
+    def commit() -> None:
+        offset = next(offsets)
+        positions = [TopicPartition(name.topic, name.partition, offset) for name in partitions]
+        consumer.commit(offsets=positions, asynchronous=False)
+
+    with closing(_consumer_of(work, partitions)) as consumer:
+        yield _settled_cost(work, commit, 3500)
+
+
+def small_transactions(work: Work) -> Iterator[Sample]:
+    """The broker's cost for a transaction with two records and one committed offset. A run has 600."""
+    partitions = _started_partitions(work, 2)
+    topic = partitions[0].topic
+    offsets = itertools.count()
+    producer = _producer(work, {"transactional.id": uuid.uuid4().hex, "retry.backoff.ms": 1})
+
+    def transaction() -> None:
+        producer.begin_transaction()
+        for name in partitions:
+            producer.produce(topic, _EVENTS[0], partition=name.partition)
+        producer.send_offsets_to_transaction([TopicPartition(topic, 0, next(offsets))], group)
+        producer.commit_transaction()
+
+    with closing(_consumer_of(work, partitions)) as consumer:
+        consumer.unassign()
+        group = consumer.consumer_group_metadata()
+        producer.init_transactions()
+        yield _settled_cost(work, transaction, 600)
+
+
+def monitoring(work: Work) -> Iterator[Sample]:
+    """The broker's cost for one round of a lag exporter: the metadata, end offsets and commits of 500 partitions. A run
+    has 100 rounds."""
+    partitions = _started_partitions(work, 500)
     admin = loads.admin(work.servers)
-    meter = _Meter(work)
-    _configure(work, "topic", topic, "cleanup.policy", "compact")
-    _until_compacted(admin, topic, lambda: time.sleep(0.2))
-    return meter.microseconds_per(count)
+
+    def export() -> None:
+        admin.list_topics()
+        ends = admin.list_offsets(dict.fromkeys(partitions, OffsetSpec.latest()))
+        assert {end.result().offset for end in ends.values()} == {1}
+        assert {commit.offset for commit in consumer.committed(partitions)} == {1}
+
+    with closing(_consumer_of(work, partitions)) as consumer:
+        consumer.commit(asynchronous=False)
+        consumer.unassign()
+        yield _settled_cost(work, export, 100)
 
 
-def beside_compaction(work: Work) -> Iterator[Sample]:
-    """A producer waits for one record at a time, while the broker compacts 3 million records of another topic. The
-    slowdown divides the mean time of these writes by that of 5,000 writes just before."""
+def compaction(work: Work) -> Iterator[Sample]:
+    """A producer waits for one record at a time, in runs of 4,000 until their mean time has settled. It goes on while
+    the broker compacts 3 million records with 300,000 keys in another topic, in lz4 batches. The cleaner looks for work
+    every 200 ms, so that it begins at once."""
     dirty_topic = _dirty_topic(work, work.count(3_000_000))
     topic = work.topic(1)
     producer = _producer(work)
     admin = loads.admin(work.servers)
 
-    def write_seconds(count: int) -> float:
+    def write_ms(count: int) -> float:
         began = time.monotonic()
         for _ in range(count):
             producer.produce(topic, _EVENTS[0])
             _flush(producer)
-        return (time.monotonic() - began) / count
+        return 1000 * (time.monotonic() - began) / count
 
-    write_seconds(work.count(20_000))  # to warm up
-    at_rest = write_seconds(work.count(5000))
+    usage.wait_until_quiet(work.pids())
+    yield Sample("a write at rest", mean(work.settle(lambda: write_ms(work.times(4000)))), "ms")
     beside: list[float] = []
     _configure(work, "topic", dirty_topic, "cleanup.policy", "compact")
     began = time.monotonic()
-    _until_compacted(admin, dirty_topic, lambda: beside.append(write_seconds(200)))
+    _until_compacted(admin, dirty_topic, lambda: beside.append(write_ms(200)))
     yield Sample("duration", time.monotonic() - began, "s")
-    yield Sample("slowdown of other writes", mean(beside) / at_rest, "times")
+    yield Sample("a write beside it", mean(beside), "ms")
 
 
-@_cheapest
-def one_by_one(work: Work) -> float:
-    """The broker's cost for a record that is sent alone, and reaches one waiting consumer."""
-    return _tail(work, work.times(4000), partition_count=1, consumer_count=1)
+def _settled_cost(work: Work, action: Callable[[], None], repetitions: int) -> Sample:
+    """Returns the broker's processor time for one action."""
+    pids = work.pids()
+    count = work.times(repetitions)
 
-
-@_cheapest
-def fan_out(work: Work) -> float:
-    """The broker's cost for a record that is sent alone, and reaches 30 waiting consumers."""
-    return _tail(work, work.times(500), partition_count=1, consumer_count=30)
-
-
-@_cheapest
-def wide_consumer(work: Work) -> float:
-    """The broker's cost for a record that is sent alone, and reaches a consumer of 200 partitions. librdkafka names all
-    of them in each fetch."""
-    return _tail(work, work.times(600), partition_count=200, consumer_count=1)
-
-
-@_cheapest
-def commits(work: Work) -> float:
-    """The broker's cost for a commit of 12 partitions, whose response the consumer waits for."""
-    partitions = _started_partitions(work, 12)
-    count = work.times(3000)
-    with closing(_consumer_of(work, partitions)) as consumer:
-        consumer.commit(asynchronous=False)
-        meter = _Meter(work)
-        for offset in range(count):
-            offsets = [TopicPartition(name.topic, name.partition, offset) for name in partitions]
-            consumer.commit(offsets=offsets, asynchronous=False)
-        return meter.microseconds_per(count)
-
-
-@_cheapest
-def small_transactions(work: Work) -> float:
-    """The broker's cost for a transaction with two records and one committed offset."""
-    partitions = _started_partitions(work, 2)
-    topic = partitions[0].topic
-    count = work.times(500)
-    producer = _producer(work, {"transactional.id": uuid.uuid4().hex, "retry.backoff.ms": 1})
-    with closing(_consumer_of(work, partitions)) as consumer:
-        consumer.unassign()
-        group = consumer.consumer_group_metadata()
-        producer.init_transactions()
-        meter = _Meter(work)
-        for offset in range(count):
-            producer.begin_transaction()
-            for name in partitions:
-                producer.produce(topic, _EVENTS[0], partition=name.partition)
-            producer.send_offsets_to_transaction([TopicPartition(topic, 0, offset)], group)
-            producer.commit_transaction()
-        return meter.microseconds_per(count)
-
-
-@_cheapest
-def monitoring(work: Work) -> float:
-    """The broker's cost for one round of a lag exporter: the metadata, end offsets and commits of 500 partitions."""
-    partitions = _started_partitions(work, 500)
-    count = work.times(150)
-    admin = loads.admin(work.servers)
-    with closing(_consumer_of(work, partitions)) as consumer:
-        consumer.commit(asynchronous=False)
-        consumer.unassign()
-        meter = _Meter(work)
+    def microseconds() -> float:
+        before = usage.processor_seconds(pids)
         for _ in range(count):
-            admin.list_topics()
-            ends = admin.list_offsets(dict.fromkeys(partitions, OffsetSpec.latest()))
-            assert {end.result().offset for end in ends.values()} == {1}
-            assert {commit.offset for commit in consumer.committed(partitions)} == {1}
-        return meter.microseconds_per(count)
+            action()
+        return 1e6 * (usage.processor_seconds(pids) - before) / count
 
-
-@_cheapest
-def short_lived(work: Work) -> float:
-    """The broker's cost for a client that connects, sends one record and ends."""
-    topic = work.topic(1)
-    count = work.times(300)
-    meter = _Meter(work)
-    for _ in range(count):
-        producer = _producer(work, {"enable.idempotence": False})
-        producer.produce(topic, _EVENTS[0])
-        _flush(producer)
-    return meter.microseconds_per(count)
-
-
-def _tail(work: Work, count: int, *, partition_count: int, consumer_count: int) -> float:
-    partitions = _started_partitions(work, partition_count)
-    producer = _producer(work)
-    with ExitStack() as stack:
-        consumers = [stack.enter_context(closing(_consumer_of(work, partitions))) for _ in range(consumer_count)]
-        meter = _Meter(work)
-        for number in range(count):
-            event = _EVENTS[number % len(_EVENTS)]
-            producer.produce(partitions[0].topic, event, partition=number % partition_count)
-            for consumer in consumers:
-                record = consumer.poll(_WAIT_S)
-                assert record is not None and record.value() == event
-        return meter.microseconds_per(count)
+    return Sample(COST, mean(work.settle(microseconds)), "CPU µs")
 
 
 def _producer(work: Work, settings: dict[str, Any] | None = None) -> Producer:
@@ -215,9 +164,9 @@ def _flush(producer: Producer) -> None:
         raise loads.ClientError("some records were not acknowledged in time")
 
 
-def _started_partitions(work: Work, count: int) -> list[TopicPartition]:
+def _started_partitions(work: Work, count: int, replication_factor: int = 1) -> list[TopicPartition]:
     """Returns the beginnings of a new topic's partitions, which have one record each."""
-    topic = work.topic(count)
+    topic = work.topic(count, replication_factor)
     producer = _producer(work, {"enable.idempotence": False})
     for partition in range(count):
         producer.produce(topic, b"first", partition=partition)
@@ -229,14 +178,15 @@ def _consumer_of(work: Work, partitions: list[TopicPartition]) -> Consumer:
     """Returns a consumer that has read the first record of each partition."""
     settings = {"bootstrap.servers": work.servers, "log_level": 2, "enable.auto.commit": False}
     consumer = Consumer({**settings, "group.id": uuid.uuid4().hex})
+    consumer.committed(partitions, _WAIT_S)  # waits until the group has a coordinator
     consumer.assign(partitions)
     assert len(consumer.consume(len(partitions), _WAIT_S)) == len(partitions)
     return consumer
 
 
-def _fill(work: Work, topic: str, count: int, compression: str) -> None:
+def _fill(work: Work, topic: str, count: int) -> None:
     """Sends records with random keys. The first key comes again at the end, so that compaction removes offset 0."""
-    producer = _producer(work, {"compression.type": compression, "batch.size": 1 << 16, "linger.ms": 50})
+    producer = _producer(work, {"compression.type": "lz4", "batch.size": 1 << 16, "linger.ms": 50})
     chance = random.Random(1)
     key_count = work.count(300_000)
     for number in range(count):
@@ -252,7 +202,7 @@ def _dirty_topic(work: Work, count: int) -> str:
     _configure(work, "broker", "1", "log.cleaner.backoff.ms", "200")
     topic = work.topic(1)
     _configure(work, "topic", topic, "segment.ms", str(_SEGMENT_MS))
-    _fill(work, topic, count, "lz4")
+    _fill(work, topic, count)
     producer = _producer(work, {"enable.idempotence": False})
     producer.produce(topic, b"begins a segment", b"last", timestamp=time.time_ns() // 10**6 + 2 * _SEGMENT_MS)
     _flush(producer)

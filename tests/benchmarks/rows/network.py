@@ -1,4 +1,4 @@
-"""Clients during faults of the network. docs/operations/network-faults.md quotes this row."""
+"""Clients during faults of the network."""
 
 from __future__ import annotations
 

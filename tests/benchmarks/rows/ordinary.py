@@ -6,13 +6,11 @@ idempotence. Records have about 100 B. All figures are for one record.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Iterator, Sequence
 from typing import Final
 
 from benchmarks import loads
 from benchmarks.row import PARTITIONS, Sample, Work
-from benchmarks.slow_link import slow_link
 
 SDK: Final = "SDK"
 AIOKAFKA: Final = "aiokafka"
@@ -20,28 +18,12 @@ CONFLUENT: Final = "confluent-kafka"
 ELAPSED: Final = "elapsed"
 BOTH: Final = "both"
 """The processor time of the client and of all nodes."""
-SLOW_ROUND_TRIP_S: Final = 0.05
 
 
 def web(work: Work) -> Iterator[Sample]:
     """Fifty asyncio tasks share a producer, and each waits for its own record before it sends the next. Together they
     send 8,000 records with keys to 6 partitions."""
     yield from _compare(work, "web", AIOKAFKA, work.count(8000))
-
-
-def distant_web(work: Work) -> Iterator[Sample]:
-    """As the row "web" with 2,000 records, but a round trip between the client and any broker takes 50 ms longer."""
-    warm_up = 300
-    count = work.count(2000)
-
-    async def run(library: str, topic: str) -> list[float]:
-        async with slow_link(_servers(work, library), SLOW_ROUND_TRIP_S) as servers:
-            return await asyncio.to_thread(_run, work, "web", library, servers, topic, warm_up, count)
-
-    for library in (SDK, AIOKAFKA):
-        topic = work.topic(PARTITIONS, 3)
-        yield from _samples(library, asyncio.run(run(library, topic)))
-        loads.check_count(work.servers, topic, PARTITIONS, warm_up + count)
 
 
 def send_and_wait(work: Work) -> Iterator[Sample]:
@@ -55,11 +37,6 @@ def round_trip(work: Work) -> Iterator[Sample]:
     yield from _compare(work, "round_trip", CONFLUENT, work.times(500))
 
 
-def wide_round_trip(work: Work) -> Iterator[Sample]:
-    """As the row "round-trip", with 200 partitions. The warm-up is longer, so that it reaches most of them."""
-    yield from _compare(work, "round_trip", CONFLUENT, work.times(400), partitions=200, warm_up_share=1)
-
-
 def bulk(work: Work) -> Iterator[Sample]:
     """One thread sends 300,000 records with keys to 6 partitions, and waits only at the end. The queue of
     confluent-kafka has no limit."""
@@ -68,10 +45,10 @@ def bulk(work: Work) -> Iterator[Sample]:
 
 def backlog(work: Work) -> Iterator[Sample]:
     """A consumer in a group reads 500,000 records from 6 partitions, and looks at the value of each. The time begins
-    with its first record. confluent-kafka fetches again 10 ms after its queue was full, as in the row "consume"."""
+    with its first record. confluent-kafka fetches again 10 ms after its queue was full."""
     count = work.count(500_000)
     topic = work.topic(PARTITIONS, 3)
-    loads.produce(work.servers, topic, count, PARTITIONS, 100, "all")
+    loads.produce(work.servers, topic, count, PARTITIONS, 100)
     for library in (SDK, CONFLUENT):
         yield from _samples(library, _run(work, "backlog", library, _servers(work, library), topic, 1, count))
 
@@ -86,14 +63,12 @@ def figure(library: str, measure: str) -> str:
     return f"{SDK if library == SDK else 'Kafka client'}: {measure}"
 
 
-def _compare(
-    work: Work, program: str, other: str, count: int, *, partitions: int = PARTITIONS, warm_up_share: float = 0.2
-) -> Iterator[Sample]:
-    warm_up = max(1, round(count * warm_up_share))
+def _compare(work: Work, program: str, other: str, count: int) -> Iterator[Sample]:
+    warm_up = max(1, count // 5)
     for library in (SDK, other):
-        topic = work.topic(partitions, 3)
+        topic = work.topic(PARTITIONS, 3)
         yield from _samples(library, _run(work, program, library, _servers(work, library), topic, warm_up, count))
-        loads.check_count(work.servers, topic, partitions, warm_up + count)
+        loads.check_count(work.servers, topic, PARTITIONS, warm_up + count)
 
 
 def _servers(work: Work, library: str) -> str:

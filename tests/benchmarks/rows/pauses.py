@@ -83,7 +83,7 @@ def _create_topics(work: Work, each: int) -> Iterator[Sample]:
     usage.wait_until_quiet(pids)
     yield Sample(f"{name}: create", usage.processor_seconds(pids) - before, "CPU s")
     yield Sample(f"{name}: idle", usage.percent_of_core(pids, lambda: time.sleep(IDLE_SECONDS)), "% of a core")
-    yield Sample(f"{name}: memory", usage.memory(work.pids()).pss_mb, "MB")
+    yield Sample(f"{name}: memory", usage.memory_mb(work.pids()), "MB")
 
 
 def _wait_for_replicas(work: Work, each: int, in_sync_count: int) -> None:

@@ -5,30 +5,23 @@ partitions of one broker. A record's latency lasts from the time at which it was
 record must arrive. A *neighbour* causes the other work, over plain sockets. It repeats every few seconds what really
 happens about once a minute, so the 99th percentile is that of a bad minute.
 
-The rows share a cluster, and leave their topics and groups for the next row.
+The rows share a cluster, and leave their topics and groups for the next row. The first row repeats the traffic until
+its median has settled.
 """
 
 from __future__ import annotations
 
-import itertools
 import socket
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import ExitStack
 from datetime import timedelta
 from typing import Final, NamedTuple
 
 from benchmarks import loads, usage, wire
-from benchmarks.login import Login
 from benchmarks.row import Sample, Work
 from harness.kafka_client import part
 
-SETTINGS: Final = {
-    "offsets.topic.num.partitions": "5",
-    "log.retention.check.interval.ms": "2000",
-    "broker.session.timeout.ms": "60000",  # a stall must show as latency, and not get the only broker fenced
-}
 MEDIAN: Final = "median"
 P99: Final = "99th percentile"
 P999: Final = "99.9th percentile"
@@ -36,21 +29,16 @@ PERCENTILES: Final = (MEDIAN, P99, P999)
 
 RECORDS_PER_SECOND: Final = 2000
 SECONDS: Final = 9
-DELETION_SECONDS: Final = 30
-"""Brokers put off some of the work of a deletion."""
 LEAD_IN_SECONDS: Final = 1
 """The records of this time do not count (programs/fixed_rate_client.py)."""
-REHEARSAL_SECONDS: Final = 1.5
-JAVA_WARM_UP_SECONDS: Final = 25
-MANY_GROUPS: Final = 30_000
+WARM_UP_RUN_SECONDS: Final = 2
+REHEARSAL_SECONDS: Final = 2
 
 _NODE: Final = 1
 _TRAFFIC: Final = "traffic"
 _WIDE: Final = "wide"
-_WIDER: Final = "wider"
 _COMMIT_VERSION: Final = 5
 _NO_ERROR: Final = bytes(2)
-_SHORT_RETENTION: Final = {"segment.ms": "2500", "retention.ms": "2000", "file.delete.delay.ms": "1000"}
 
 
 class _Neighbour(NamedTuple):
@@ -58,28 +46,11 @@ class _Neighbour(NamedTuple):
 
     run_round: Callable[[], object]
     period_s: float = 1.0
-    can_rehearse: bool = True
 
 
 def quiet(work: Work) -> Iterator[Sample]:
     """The traffic alone."""
     yield from _measure(work, None)
-
-
-def many_rolls(work: Work) -> Iterator[Sample]:
-    """One request a second has a record for each of 300 partitions. They all begin a segment every three seconds, and
-    retention deletes the old ones."""
-    count = work.times(300)
-    _ensure_topic(work, "rolling", count, _SHORT_RETENTION)
-    partitions = [("rolling", number) for number in range(count)]
-    wire.record_in_each(work.servers, work.cluster.addresses, partitions, loads.WAIT_SECONDS_MAX)
-    with _connect(work) as connection:
-
-        def produce() -> None:
-            connection.sendall(wire.produce_frame(partitions, b"x" * 100, 1))
-            wire.check(wire.receive(connection, "produce", wire.PRODUCE_VERSION).responses[0].partition_responses)
-
-        yield from _measure(work, _Neighbour(produce))
 
 
 def commits(work: Work) -> Iterator[Sample]:
@@ -125,63 +96,14 @@ def _memberships(members: Sequence[socket.socket]) -> Iterator[None]:
         yield
 
 
-def large_heap(work: Work) -> Iterator[Sample]:
-    """A broker with over 4,000 partitions and 30,000 groups gets 1,000 new groups a second, and lists all groups every
-    five seconds."""
-    _ensure_large_broker(work)
-    rounds = itertools.count(1)
-    with ExitStack() as stack:
-        connections = [stack.enter_context(_connect(work)) for _ in range(10)]
-
-        def grow() -> None:
-            number = next(rounds)
-            _commit(connections, [_commit_frame(f"new-{number}-{place}", 1) for place in range(len(connections))])
-            if number % 500 == 0:
-                connections[0].sendall(wire.frame("list_groups", 1))
-                wire.read_frame(connections[0])
-
-        yield from _measure(work, _Neighbour(grow, period_s=0.01))
-
-
-def large_deletion(work: Work) -> Iterator[Sample]:
-    """A broker with at least 30,000 groups deletes a topic of 3,000 partitions, at the start of 30 seconds."""
-    _ensure_large_broker(work)
-    deletion = _Neighbour(lambda: loads.delete_topic(work.servers, _WIDER), DELETION_SECONDS, can_rehearse=False)
-    yield from _measure(work, deletion, DELETION_SECONDS)
-
-
-def reconnects(work: Work) -> Iterator[Sample]:
-    """Every three seconds, 300 clients connect with TLS and SCRAM, 50 at a time, and ask for metadata. The measured
-    traffic uses TLS too."""
-    with closing(work.side.start_cluster(1, with_login=True, settings=SETTINGS)) as own:
-        own.scale = work.scale
-        login = Login(own.servers)
-        topics = (part("metadata", 4, "MetadataRequestTopic", name=_TRAFFIC),)
-        metadata = wire.frame("metadata", 4, topics=topics, allow_auto_topic_creation=False)
-
-        def connect() -> socket.socket:
-            connection = login.connect(own.cluster.addresses[_NODE])
-            connection.sendall(metadata)
-            wire.read_frame(connection)
-            return connection
-
-        def connect_all() -> None:
-            clients = [threads.submit(connect) for _ in range(work.times(300))]
-            for connection in [client.result() for client in clients]:
-                connection.close()
-
-        with ThreadPoolExecutor(50) as threads:
-            yield from _measure(own, _Neighbour(connect_all, period_s=3))
-
-
 # --- the measurement ---
 
 
-def _measure(work: Work, neighbour: _Neighbour | None, full_seconds: int = SECONDS) -> Iterator[Sample]:
+def _measure(work: Work, neighbour: _Neighbour | None) -> Iterator[Sample]:
     """Runs the traffic beside the neighbour. If the producer's delay is large, the machine was too busy."""
     _ensure_topic(work, _TRAFFIC, 16)
     _warm_up(work, neighbour)
-    seconds = work.times(full_seconds)
+    seconds = work.times(SECONDS)
     samples: list[Sample] = []
 
     def repeat_neighbour() -> None:
@@ -196,7 +118,7 @@ def _measure(work: Work, neighbour: _Neighbour | None, full_seconds: int = SECON
         samples.append(Sample("processor time", busy, "% of a core"))
 
     latencies, (delay,) = _traffic(work, seconds, meanwhile)
-    for name, latency in zip((*PERCENTILES, "maximum"), latencies, strict=True):
+    for name, latency in zip(PERCENTILES, latencies, strict=True):
         yield Sample(name, latency, "ms")
     yield Sample("producer's longest delay", delay, "ms")
     yield from samples
@@ -204,11 +126,16 @@ def _measure(work: Work, neighbour: _Neighbour | None, full_seconds: int = SECON
 
 def _warm_up(work: Work, neighbour: _Neighbour | None) -> None:
     """Lets Java compile the code for the traffic and for the neighbour, and lets Python import its modules."""
-    if work.side.python is None and not work.is_warm_for_small_batches:
-        _traffic(work, work.times(JAVA_WARM_UP_SECONDS), lambda: None)
-        work.is_warm_for_small_batches = True
-    if neighbour is not None and neighbour.can_rehearse:
+    if not work.is_warm:
+        work.settle(lambda: _median_ms(work))
+        work.is_warm = True
+    if neighbour is not None:
         _repeat(neighbour._replace(period_s=min(neighbour.period_s, 0.05)), REHEARSAL_SECONDS)
+
+
+def _median_ms(work: Work) -> float:
+    (median_ms, *_), _ = _traffic(work, work.times(WARM_UP_RUN_SECONDS), lambda: None)
+    return median_ms
 
 
 def _traffic(work: Work, seconds: int, meanwhile: Callable[[], None]) -> list[list[float]]:
@@ -232,11 +159,11 @@ def _repeat(neighbour: _Neighbour, seconds: float) -> int:
 # --- what the broker holds ---
 
 
-def _ensure_topic(work: Work, name: str, partitions: int, config: Mapping[str, str] | None = None) -> None:
+def _ensure_topic(work: Work, name: str, partitions: int) -> None:
     """Creates a topic, unless an earlier row has."""
     admin = loads.admin(work.servers)
     if name not in admin.list_topics(timeout=wire.METADATA_SECONDS_MAX).topics:
-        loads.create_topic(work.servers, name, partitions, 1, config)
+        loads.create_topic(work.servers, name, partitions, 1)
         usage.wait_until_quiet(work.cluster.node_pids())
 
 
@@ -253,11 +180,6 @@ def _ensure_groups(work: Work, count: int) -> None:
         for first in range(0, count, len(connections)):
             frames = [_commit_frame(group, 2) for group in groups[first : first + len(connections)]]
             _commit(connections[: len(frames)], frames)
-
-
-def _ensure_large_broker(work: Work) -> None:
-    _ensure_topic(work, _WIDER, work.times(3000))
-    _ensure_groups(work, work.count(MANY_GROUPS))
 
 
 def _commit_frame(group: str, partitions: int) -> bytes:

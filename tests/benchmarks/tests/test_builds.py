@@ -11,6 +11,7 @@ import pytest
 from benchmarks import usage
 from benchmarks.builds import PURE, BuildError, commit_name, python_of
 from benchmarks.klamm_cluster import KlammClusterError
+from benchmarks.loads import ClientError
 from benchmarks.results import KLAMM
 from benchmarks.row import Side
 
@@ -49,7 +50,7 @@ def test_an_earlier_commit_has_its_own_klamm_and_our_dependencies(tmp_path: Path
 
 @pytest.mark.skipif(sys.platform != "linux", reason="the benchmarks need Linux")
 def test_a_cluster_in_another_process_can_be_controlled_and_measured() -> None:
-    with closing(Side(KLAMM, Path(sys.executable)).start_cluster(1)) as work:
+    with closing(Side(KLAMM, Path(sys.executable), syncs=True).start_cluster(1)) as work:
         cluster, first = work.klamm, work.pids()
         assert len(first) == 2, "the node and its launcher"
         assert usage.processor_seconds(first) > 0
@@ -61,3 +62,10 @@ def test_a_cluster_in_another_process_can_be_controlled_and_measured() -> None:
         assert cluster.pids() not in ([], first)
         with pytest.raises(KlammClusterError, match=r"kill: .*7"):
             cluster.kill(7)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="the benchmarks need Linux")
+def test_a_side_that_must_sync_is_not_measured_without_syncs() -> None:
+    side = Side(KLAMM, Path(sys.executable), {"log.flush.interval.messages": "1000"}, syncs=True)
+    with pytest.raises(ClientError, match="must run with syncs"):
+        side.start_cluster(1)

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from copy import deepcopy
 from dataclasses import dataclass, field
 from pathlib import Path
 from types import SimpleNamespace
@@ -12,8 +14,10 @@ import pytest
 from benchmarks import driver as driver_module
 from benchmarks import loads
 from benchmarks.driver import Driver
-from benchmarks.results import KAFKA, KLAMM
-from benchmarks.row import Row, Sample, Side, Work
+from benchmarks.results import KLAMM
+from benchmarks.row import RUNS_MAX, Row, Sample, Side, UnsettledError, Work
+
+KAFKA = "kafka"
 
 
 @dataclass(frozen=True)
@@ -23,11 +27,10 @@ class FakeSide(Side):
     events: list[str] = field(default_factory=list)
     can_start: bool = True
 
-    def start_cluster(self, brokers: int, *, over_tls: bool = False, settings: Mapping[str, str] | None = None) -> Work:
+    def start_cluster(self, brokers: int, *, settings: Mapping[str, str] | None = None) -> Work:
         if not self.can_start:
             raise OSError("no port")
         self.events.append(f"{self.name}{brokers}")
-        self.events.extend(f"{name}={value}" for name, value in (settings or {}).items())
         return Work(self, SimpleNamespace(pids=list, close=lambda: self.events.append("closed")))
 
 
@@ -44,46 +47,85 @@ def make_row(key: str, brokers: int, *, error: BaseException | None = None, alon
 
 
 def run(rows: list[Row], events: list[str], rounds: int = 1, minutes: float | None = None, **kafka: bool) -> Driver:
-    driver = Driver(rows, [FakeSide(KLAMM, events=events), FakeSide(KAFKA, events=events, **kafka)], 1.0, {})
-    driver.run(rounds, minutes, lambda _: events.append("saved"))
+    sides = [FakeSide(KLAMM, events=events), FakeSide(KAFKA, events=events, **kafka)]
+    driver = Driver(rows, sides, 1.0, {}, lambda _: None)
+    driver.run(rounds, minutes)
     return driver
 
 
 def test_sides_take_turns_and_only_single_brokers_run_at_the_same_time() -> None:
     events: list[str] = []
     driver = run([make_row("a", 1), make_row("b", 3), make_row("c", 1), make_row("d", 3, alone=True)], events, 2)
-    one_round = "{0}1 a {1}1 a c c closed closed {0}3 b closed {1}3 b closed {0}3 d closed {1}3 d closed saved "
+    one_round = "{0}1 a {1}1 a c c closed closed {0}3 b closed {1}3 b closed {0}3 d closed {1}3 d closed "
     assert events == (one_round.format(KLAMM, KAFKA) + one_round.format(KAFKA, KLAMM)).split()
     for result in driver.results.values():
-        assert (result.rounds, result.errors) == (2, [])
+        assert (result.rounds, result.errors) == ({KLAMM: 2, KAFKA: 2}, [])
         assert result.figures == {"figure": {KLAMM: [1.0, 1.0], KAFKA: [1.0, 1.0]}}
-
-
-def test_the_settings_of_a_row_apply_to_every_side_and_to_no_other_row() -> None:
-    events: list[str] = []
-    run([make_row("a", 3)._replace(settings={"x": "1"}), make_row("b", 3)], events)
-    assert " ".join(events) == "klamm3 x=1 a closed kafka3 x=1 a closed klamm3 b closed kafka3 b closed saved"
 
 
 def test_rows_that_must_be_undisturbed_share_a_cluster_but_not_the_machine() -> None:
     events: list[str] = []
-    run([make_row(key, 1)._replace(settings={"x": "1"}, undisturbed=True) for key in "ab"], events)
-    assert " ".join(events) == "klamm1 x=1 a b closed kafka1 x=1 a b closed saved"
+    run([make_row(key, 1)._replace(undisturbed=True) for key in "ab"], events)
+    assert " ".join(events) == "klamm1 a b closed kafka1 a b closed"
 
 
 def test_a_failed_row_has_no_samples_and_the_next_row_gets_a_new_cluster() -> None:
     events: list[str] = []
     results = run([make_row("a", 1, error=KeyError("a bug")), make_row("b", 1)], events).results
-    assert events == ["klamm1", "a", "kafka1", "a", "closed", "b", "kafka1", "b", "closed", "closed", "saved"]
+    assert events == ["klamm1", "a", "kafka1", "a", "closed", "b", "kafka1", "b", "closed", "closed"]
     assert (results["a"].errors, results["a"].figures) == (["kafka: KeyError: 'a bug'"], {"figure": {KLAMM: [1.0]}})
     assert (results["b"].errors, results["b"].figures["figure"][KAFKA]) == ([], [1.0])
 
 
 def test_kafka_does_not_run_the_rows_that_only_klamm_can() -> None:
     sides = [FakeSide(KLAMM, Path("python")), FakeSide(KAFKA)]
-    driver = Driver([make_row("a", 1, alone=True)._replace(klamm_only=True)], sides, 1.0, {})
-    driver.run(1, None, lambda _: None)
+    driver = Driver([make_row("a", 1, alone=True)._replace(klamm_only=True)], sides, 1.0, {}, lambda _: None)
+    driver.run(1, None)
     assert driver.results["a"].figures == {"figure": {KLAMM: [1.0]}}
+
+
+def test_a_side_starts_no_cluster_for_rows_that_it_does_not_run() -> None:
+    events = []
+    side = FakeSide(KLAMM, rows=("b",), events=events)
+    Driver([make_row("a", 1), make_row("b", 3)], [side], 1.0, {}, lambda _: None).run(1, None)
+    assert events == ["klamm3", "b", "closed"]
+
+
+@pytest.mark.parametrize("error", [KeyboardInterrupt(), OSError("once")])
+def test_after_a_stop_or_a_failure_only_the_missing_runs_are_made(error: BaseException) -> None:
+    events = []
+    sides = [FakeSide(KLAMM, events=events), FakeSide(KAFKA, events=events)]
+    saved = {}
+    first = Driver(
+        [make_row("a", 3), make_row("b", 3, error=error)], sides, 1.0, {}, lambda new: saved.update(deepcopy(new))
+    )
+    with suppress(KeyboardInterrupt):
+        first.run(1, None)
+    events.clear()
+    second = Driver([make_row("a", 3), make_row("b", 3)], sides, 1.0, saved, lambda _: None)
+    second.run(1, None)
+    assert events == ["kafka3", "b", "closed"]
+    assert second.failures == []
+    for result in second.results.values():
+        assert result.figures == {"figure": {KLAMM: [1.0], KAFKA: [1.0]}}
+
+
+@pytest.mark.parametrize(
+    ("python", "times", "counted"),
+    [
+        (Path("python"), [5, 5.1, 4.9, 1], [5.1, 4.9]),
+        (None, [9, 9, 9, 8.5, 8.4, 1], [8.5, 8.4]),
+        (None, [9, 9, 9, 9, 4, 4.1, 4.2, 1], [4.1, 4.2]),
+    ],
+)
+def test_only_runs_that_have_settled_count(python: Path | None, times: list[float], counted: list[float]) -> None:
+    assert Work(Side("it", python)).settle(iter(times).__next__) == counted
+
+
+def test_a_broker_that_keeps_getting_faster_has_no_figure() -> None:
+    times = (0.93**run for run in range(RUNS_MAX))
+    with pytest.raises(UnsettledError):
+        Work(Side(KAFKA)).settle(times.__next__)
 
 
 def test_a_cluster_that_does_not_start_fails_only_its_side() -> None:
@@ -103,7 +145,7 @@ def test_no_round_begins_that_would_exceed_the_time(
     monkeypatch: pytest.MonkeyPatch, minutes: float, rounds: int
 ) -> None:
     monkeypatch.setattr(driver_module, "time", SimpleNamespace(monotonic=itertools.count(0, 60).__next__))
-    assert run([make_row("a", 1)], [], 5, minutes).results["a"].rounds == rounds
+    assert run([make_row("a", 1)], [], 5, minutes).results["a"].rounds[KLAMM] == rounds
 
 
 def test_a_row_fails_for_missing_records_and_for_unexpected_duplicates(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -17,7 +17,6 @@ start.time, end.time, data.consumed.in.MB, MB.sec, data.consumed.in.nMsg, nMsg.s
 fetch.time.ms, fetch.MB.sec, fetch.nMsg.sec
 2026-01-01 00:00:00:000, 2026-01-01 00:00:04:000, 0.9537, 0.2384, 1000, 250.0000, 3500, 500, 1.9073, 2000.0000
 """,
-    "EndToEndLatency": "0\t80.5\nAvg latency: 1.7500 ms\nPercentiles: 50th = 1, 99th = 7, 99.9th = 15\n",
 }
 
 
@@ -32,10 +31,6 @@ def test_the_producer_has_the_rate_of_the_whole_run() -> None:
 
 def test_the_time_to_join_the_group_does_not_count() -> None:
     assert perf_tools.consume("nowhere:1", "it", 1000) == 2000
-
-
-def test_latency_has_the_average_and_the_99th_percentile() -> None:
-    assert perf_tools.latency("nowhere:1", "it", 1000) == (1.75, 7)
 
 
 def test_a_tool_that_misses_records_fails() -> None:
