@@ -49,7 +49,7 @@ def read(
 
     :param topic: the name of the topic
     :param offset: the range in each partition, as for `klamm consume --offset`, such as "5:7", "-100" or
-        "@2026-01-30:2026-01-31". It never includes records that are written after the call.
+        "@2026-01-30T00:00Z:1d". It never includes records that are written after the call.
     :param partitions: their numbers; None for all
     :param arguments: keyword arguments, such as `bootstrap_servers` and `value_type`. `ConsumerArguments` describes
         each one. `group_id`, `auto_offset_reset` and `consumer_timeout_ms` are not allowed.

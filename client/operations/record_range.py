@@ -67,7 +67,7 @@ def parse_offset_range(text: str, now_ms: int) -> RecordRange:
     if start is None or (last and end is None):
         raise ValueError(
             f"{text!r} must be start, end, an offset, -N, +N, a range such as 5:7 or :end, or a time after @, such as "
-            "@-1h or @2026-01-31"
+            "@-1h or @2026-01-31T12:00Z"
         )
     return _checked(RecordRange(start, end), text)
 

@@ -1,4 +1,4 @@
-"""The rules by which `klamm consume` and the console find records. Their callers read and decode the records. Pure."""
+"""The rules by which `klamm consume` and the console find records. Their callers read and decode the records."""
 
 from __future__ import annotations
 
