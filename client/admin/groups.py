@@ -44,6 +44,7 @@ from ..structs import (
     OffsetAndTimestamp,
     Partition,
 )
+from .batching import ask_in_batches
 
 Result = TypeVar("Result")
 
@@ -109,14 +110,9 @@ class AsyncGroupAdmin:
         :param group_ids: the names of the groups
         :raises GroupIdNotFoundError: a group does not exist
         """
-        limit = asyncio.Semaphore(_AT_ONCE_MAX)
-
-        async def describe(group_id: str) -> GroupDescription:
-            async with limit:
-                return await self._with_coordinator(group_id, "description", lambda client: _describe(client, group_id))
-
-        names = list(dict.fromkeys(group_ids))
-        return dict(zip(names, await asyncio.gather(*map(describe, names)), strict=True))
+        return await ask_in_batches(
+            group_ids, lambda first, others: self._with_coordinator(first, "description", _describe, others=others)
+        )
 
     async def list_consumer_group_offsets(
         self, group_id: str, partitions: Collection[Partition] | None = None
@@ -334,33 +330,39 @@ class AsyncGroupAdmin:
         attempt: Callable[[CoordinatorClient], Awaitable[Result]],
         *,
         is_transactional: bool = False,
+        others: Sequence[str] = (),
     ) -> Result:
         """Asks the coordinator of a group or of a transactional id, or the next one if it moves."""
-        client = CoordinatorClient(self._client(), name, is_transactional=is_transactional)
+        client = CoordinatorClient(self._client(), name, is_transactional=is_transactional, others=others)
         try:
             return await client.retrying(what, lambda: attempt(client), self._config.request_timeout_ms)
         finally:
             await client.close()
 
 
-async def _describe(client: CoordinatorClient, group_id: str) -> GroupDescription:
+async def _describe(client: CoordinatorClient) -> dict[str, GroupDescription]:
+    """Describes the client's group, and those of the others that its coordinator describes without an error."""
+    await client.find()
     response: pb.DescribeGroupsResponse = await client.call(
-        "DescribeGroups", pb.DescribeGroupsRequest(group_ids=[group_id])
+        "DescribeGroups", pb.DescribeGroupsRequest(group_ids=client.coordinated)
     )
+    descriptions = {}
     for group in response.groups:
-        if group.group_id == group_id:
-            raise_for(group.error_code, group.error_message, f"group {group_id!r}")
-            members = tuple(sorted(_member(entry, group.protocol_type) for entry in group.members))
-            return GroupDescription(
-                group_id,
+        if group.group_id == client.name:
+            raise_for(group.error_code, group.error_message, f"group {client.name!r}")
+        if not group.error_code:
+            descriptions[group.group_id] = GroupDescription(
+                group.group_id,
                 group.state,
                 group.type,
                 group.protocol_type,
                 group.protocol_name,
                 str(client.address or ""),
-                members,
+                tuple(sorted(_member(entry, group.protocol_type) for entry in group.members)),
             )
-    raise error_for(ErrorCode.GROUP_ID_NOT_FOUND, f"the coordinator returned no description of group {group_id!r}")
+    if client.name not in descriptions:
+        raise GroupIdNotFoundError(f"the coordinator returned no description of group {client.name!r}")
+    return descriptions
 
 
 def _member(entry: pb.DescribedMember, protocol_type: str) -> MemberDescription:

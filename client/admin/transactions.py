@@ -6,20 +6,22 @@ methods find the owner of such a transaction, and can end it.
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Callable, Collection, Coroutine, Iterable
-from typing import Any, Final, TypeVar
+from collections.abc import Collection, Iterable, Sequence
+from functools import partial
+from typing import Final
 from uuid import uuid4
 
 from ...proto import broker_pb2 as pb
 from ...proto import command_pb2 as cmd
 from ...proto.errors import (
     ErrorCode,
+    InvalidRequestError,
     TransactionalIdAuthorizationFailedError,
     TransactionalIdNotFoundError,
     error_for,
 )
 from ...proto.identifiers import NONE_ID, TopicPartition
+from ..network.cluster_client import ClusterClient
 from ..network.coordinator import CoordinatorClient
 from ..network.every_broker import ask_every_broker
 from ..network.leader import with_leader
@@ -31,11 +33,9 @@ from ..structs import (
     TransactionDescription,
     TransactionListing,
 )
+from .batching import ask_in_batches
 from .groups import AsyncGroupAdmin
 
-Result = TypeVar("Result")
-
-_AT_ONCE_MAX: Final = 16
 _CALL_TIMEOUT_MS: Final = 3000
 _MARKER_TIMEOUT_MS: Final = 6000
 """A leader waits for up to 5 s until the replicas have the marker."""
@@ -96,16 +96,12 @@ class AsyncTransactionAdmin(AsyncGroupAdmin):
         :param transactional_ids: the `transactional_id` of each producer to look up
         :raises TransactionalIdNotFoundError: an id does not exist
         """
-        limit = asyncio.Semaphore(_AT_ONCE_MAX)
-
-        async def describe(name: str) -> TransactionDescription:
-            async with limit:
-                return await self._with_coordinator(
-                    name, "description", lambda client: _describe(client, name), is_transactional=True
-                )
-
-        names = list(dict.fromkeys(transactional_ids))
-        return dict(zip(names, await asyncio.gather(*map(describe, names)), strict=True))
+        return await ask_in_batches(
+            transactional_ids,
+            lambda first, others: self._with_coordinator(
+                first, "description", _describe, is_transactional=True, others=others
+            ),
+        )
 
     async def fence_producers(self, transactional_ids: Iterable[str]) -> None:
         """Aborts the open transactions of these transactional ids, and stops the producers that use them.
@@ -138,17 +134,17 @@ class AsyncTransactionAdmin(AsyncGroupAdmin):
         :raises LeaderNotAvailableError: a partition still has no leader after that time, or its topic lacks it
         """
         wanted = [TopicPartition(*partition) for partition in partitions]
-
-        async def ask(leader_id: int, topic_partition: TopicPartition) -> list[ProducerState]:
-            request = pb.DescribeProducersRequest(partitions=[_reference(topic_partition)])
-            response: pb.DescribeProducersResponse = await self._client().call_broker(
-                leader_id, "DescribeProducers", request, _CALL_TIMEOUT_MS, grows=True
-            )
-            [described] = response.partitions
-            _raise(described.error_code, described.error_message, str(topic_partition))
-            return [_producer(entry) for entry in described.producers]
-
-        return {partition: await self._with_leader(partition, ask) for partition in wanted}
+        if not wanted:
+            return {}
+        cluster = self._client()
+        timeout_ms = self._config.request_timeout_ms
+        await cluster.refresh({partition.topic for partition in wanted})
+        return await ask_in_batches(
+            wanted,
+            lambda first, others: with_leader(
+                cluster, first, partial(_describe_producers, cluster, first, others), timeout_ms
+            ),
+        )
 
     async def list_open_transactions(self) -> list[OpenTransaction]:
         """Returns the transactions that are open at the moment, by partition, the oldest first. Those that block
@@ -232,36 +228,62 @@ class AsyncTransactionAdmin(AsyncGroupAdmin):
         :raises ClusterAuthorizationFailedError: the user lacks Alter on the cluster
         """
 
-        async def abort(leader_id: int, topic_partition: TopicPartition) -> None:
+        topic_partition = TopicPartition(*spec.topic_partition)
+        cluster = self._client()
+
+        async def abort(leader_id: int) -> None:
             request = pb.AbortTransactionRequest(
                 partition=_reference(topic_partition),
                 producer_id=spec.producer_id,
                 producer_epoch=spec.producer_epoch,
                 coordinator_epoch=spec.coordinator_epoch,
             )
-            response: pb.AbortTransactionResponse = await self._client().call_broker(
+            response: pb.AbortTransactionResponse = await cluster.call_broker(
                 leader_id, "AbortTransaction", request, _MARKER_TIMEOUT_MS, grows=True
             )
             _raise(response.error_code, response.error_message, str(topic_partition))
 
-        await self._with_leader(TopicPartition(*spec.topic_partition), abort)
-
-    async def _with_leader(
-        self, topic_partition: TopicPartition, attempt: Callable[[int, TopicPartition], Coroutine[Any, Any, Result]]
-    ) -> Result:
-        """Asks the leader of a partition, or the next one if it moves."""
-        cluster = self._client()
-        timeout_ms = self._config.request_timeout_ms
         await cluster.refresh((topic_partition.topic,))
-        return await with_leader(cluster, topic_partition, lambda at: attempt(at, topic_partition), timeout_ms)
+        await with_leader(cluster, topic_partition, abort, self._config.request_timeout_ms)
 
 
-async def _describe(client: CoordinatorClient, name: str) -> TransactionDescription:
+async def _describe_producers(
+    cluster: ClusterClient, first: TopicPartition, others: Sequence[TopicPartition], leader_id: int
+) -> dict[TopicPartition, list[ProducerState]]:
+    """Asks about the first partition, and adds those of the others that its leader describes without an error."""
+    led = [name for name in others if (leader := cluster.cache.leader_of(name)) and leader.broker_id == leader_id]
+    request = pb.DescribeProducersRequest(partitions=map(_reference, [first, *led]))
+    try:
+        response: pb.DescribeProducersResponse = await cluster.call_broker(
+            leader_id, "DescribeProducers", request, _CALL_TIMEOUT_MS, grows=True
+        )
+    except InvalidRequestError:  # together they have more producers than a response may have
+        if not led:
+            raise
+        return await _describe_producers(cluster, first, led[: len(led) // 2], leader_id)
+    producers = {}
+    for described in response.partitions:
+        partition = TopicPartition(described.topic, described.partition)
+        if partition == first:
+            _raise(described.error_code, described.error_message, str(first))
+        if not described.error_code:
+            producers[partition] = [_producer(entry) for entry in described.producers]
+    return producers
+
+
+async def _describe(client: CoordinatorClient) -> dict[str, TransactionDescription]:
+    """Describes the client's id, and those of the others that its coordinator describes without an error."""
+    await client.find()
     response: pb.DescribeTransactionsResponse = await client.call(
-        "DescribeTransactions", pb.DescribeTransactionsRequest(transactional_ids=[name])
+        "DescribeTransactions", pb.DescribeTransactionsRequest(transactional_ids=client.coordinated)
     )
-    [entry] = response.transactions
-    _raise(entry.error_code, entry.error_message, f"transactional id {name!r}")
+    entries = {entry.transactional_id: entry for entry in response.transactions}
+    own = entries[client.name]
+    _raise(own.error_code, own.error_message, f"transactional id {client.name!r}")
+    return {name: _description(entry, client) for name, entry in entries.items() if not entry.error_code}
+
+
+def _description(entry: pb.DescribedTransaction, client: CoordinatorClient) -> TransactionDescription:
     return TransactionDescription(
         entry.transactional_id,
         entry.state,

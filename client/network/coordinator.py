@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final, TypeVar
 
 from ...proto.broker_pb2 import GROUP, TRANSACTION, FindCoordinatorRequest, FindCoordinatorResponse, MetadataRequest
@@ -47,9 +47,17 @@ _MOVED: Final = frozenset({ErrorCode.NOT_COORDINATOR, ErrorCode.COORDINATOR_NOT_
 class CoordinatorClient:
     """The connection to the coordinator of one group or transactional id. It runs on one event loop."""
 
-    def __init__(self, cluster: ClusterClient, name: str, *, is_transactional: bool = False) -> None:
-        """Creates a client for the coordinator of `name`, which is a group id or a transactional id."""
+    def __init__(
+        self, cluster: ClusterClient, name: str, *, is_transactional: bool = False, others: Sequence[str] = ()
+    ) -> None:
+        """Creates a client for the coordinator of `name`, which is a group id or a transactional id.
+
+        :param others: further names to look up in the same request, for `coordinated`
+        """
         self.name = name
+        self.coordinated = [name]
+        """`name`, and those of the others that had the same coordinator when it was last found."""
+        self._names = [name, *others]
         self._of = _described(name, is_transactional)
         self._is_transactional = is_transactional
         self._cluster = cluster
@@ -189,7 +197,7 @@ class CoordinatorClient:
 
     async def _ask_brokers(self) -> BrokerAddress:
         request = FindCoordinatorRequest(
-            group_ids=[self.name], coordinator_type=TRANSACTION if self._is_transactional else GROUP
+            group_ids=self._names, coordinator_type=TRANSACTION if self._is_transactional else GROUP
         )
         response: FindCoordinatorResponse = await self._cluster.call_any(
             "FindCoordinator", request, _FIND_TIMEOUT_MS, attempt_ms=_FIND_ATTEMPT_MS
@@ -200,6 +208,11 @@ class CoordinatorClient:
                     raise error_for(
                         coordinator.error_code, coordinator.error_message or f"no coordinator was found for {self._of}"
                     )
+                self.coordinated = [
+                    other.group_id
+                    for other in response.coordinators
+                    if not other.error_code and other.broker_id == coordinator.broker_id
+                ]
                 return BrokerAddress(coordinator.host, coordinator.port)
         raise CoordinatorNotAvailableError(f"no coordinator was found for {self._of}")
 
