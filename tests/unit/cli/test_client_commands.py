@@ -199,6 +199,27 @@ def test_a_group_reads_several_topics_and_commits_only_what_it_has_printed(clust
     assert (len(first), sorted(first + rest)) == (3, ["offers:1", "offers:2", "orders:1", "orders:2"])
 
 
+def test_a_new_group_begins_at_the_oldest_record_unless_told_otherwise(cluster: FakeCluster) -> None:
+    def read(group, *options):
+        return klamm("consume", "orders", "--group", group, "--exit-at-end", *options, cluster=cluster).stdout.split()
+
+    klamm("produce", "orders", "-p", "0", cluster=cluster, stdin=b"1\n2\n")
+    assert (read("new"), read("late", "--offset", "end")) == (["1", "2"], [])
+    klamm("produce", "orders", "-p", "0", cluster=cluster, stdin=b"3\n")
+    assert (read("new"), read("late")) == (["3"], ["3"])
+
+
+def test_a_group_does_not_skip_records_that_were_deleted_before_it_read_them(cluster: FakeCluster) -> None:
+    command = ("consume", "orders", "--group", "g", "--exit-at-end")
+    for line in (b"1", b"2", b"3"):
+        klamm("produce", "orders", "-p", "0", cluster=cluster, stdin=line)
+    assert klamm(*command, "-b", "-n", "1", cluster=cluster).stdout == "1\n"
+    cluster.partition("orders", 0).log_start_offset = 2
+    stopped = klamm(*command, cluster=cluster)
+    assert stopped.exit_code == 1 and "were deleted before group 'g' read them" in stopped.stderr
+    assert klamm(*command, "--from-beginning", cluster=cluster).stdout == "3\n"
+
+
 def test_headers_may_repeat_and_separators_be_anything(cluster: FakeCluster) -> None:
     arguments = ("produce", "orders", "-H", "a=1", "-H", "a=2", "-k")
     for separator, line in (("§", "k§v"), ("\\t", "k\tv"), ("→", "k→v")):
