@@ -21,7 +21,7 @@ class JsonLines:
         meanings = {
             part: Meaning(content.schema_id, content.text, content.problem)
             for part, content in (("key", record.key), ("value", record.value))
-            if content is not None and (content.schema or content.schema_id) and not content.is_masked
+            if content is not None and _has_meaning(content)
         }
         return decoded_json_line(record.visible, meanings)
 
@@ -56,6 +56,11 @@ class Csv:
 
 FORMATS: Final[dict[str, JsonLines | Csv]] = {"jsonl": JsonLines(), "csv": Csv()}
 """By the suffix of the file."""
+
+
+def _has_meaning(content: Content) -> bool:
+    """Returns True if it was decoded, or if that has failed. Without a registry, nobody has tried."""
+    return bool(content.schema or (content.schema_id and content.problem)) and not content.is_masked
 
 
 def _text(content: Content | None, data: bytes | None) -> str | None:

@@ -148,6 +148,14 @@ def test_saved_files_keep_headers_and_tombstones(orders):
     assert json.loads(rows[0]["headers"]) == [["via", "first"], ["via", None], ["raw", r"\xff"]]
 
 
+def test_a_record_whose_schema_is_not_known_is_saved_as_its_bytes(orders):
+    data = b"\0\0\0\0\x07\x06tea"
+    orders.write(data, key=data)
+    (line,) = orders.saved("jsonl").splitlines()
+    copy = parse_json_line(line)
+    assert (copy.record.key, copy.record.value, copy.decoded) == (data, data, {})
+
+
 def test_masks_hold_in_every_search_and_file(orders, monkeypatch):
     monkeypatch.setattr(contents_module, "USUAL_BATCH_BYTES_MAX", 70_000)
     fields = frozenset(["email"])
