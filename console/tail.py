@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import AsyncGenerator, Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final
@@ -25,6 +26,7 @@ class Position:
     """How far a live view has come. It is empty before the view has begun."""
 
     topic_id: str = ""
+    began_ms: int = 0
     offsets: dict[int, int | None] = field(default_factory=dict)
     """The next offset by partition, or None until its end is known. A missing partition is newer than the view."""
 
@@ -34,18 +36,24 @@ class Position:
 
         :raises ValueError: the text has another form
         """
-        topic_id, *offsets = text.split(",")
-        return cls(topic_id, {number: int(offset) if offset else None for number, offset in enumerate(offsets)})
+        if not text:
+            return cls()
+        topic_id, began_ms, *texts = text.split(",")
+        offsets = {number: int(offset) if offset else None for number, offset in enumerate(texts)}
+        return cls(topic_id, int(began_ms), offsets)
 
     def __str__(self) -> str:
         offsets = (self.offsets[number] for number in range(len(self.offsets)))
-        return ",".join([self.topic_id, *("" if offset is None else str(offset) for offset in offsets)])
+        return ",".join(
+            [self.topic_id, str(self.began_ms), *("" if offset is None else str(offset) for offset in offsets)]
+        )
 
     def follow(self, topic: TopicInfo) -> None:
         """Adds the partitions that are new. All their records are new too, unless the view only begins."""
         start = 0 if self.topic_id else None
         if self.topic_id != topic.topic_id.hex:
             self.topic_id = topic.topic_id.hex
+            self.began_ms = int(time.time() * 1000)
             self.offsets.clear()
         for partition in topic.partitions:
             self.offsets.setdefault(partition.partition, start)
@@ -70,9 +78,13 @@ async def tail(
             (topic,) = await admin().describe_topics([query.topic])
             if consumer.assignment() and position.topic_id != topic.topic_id.hex:
                 return
+            since_ms = position.began_ms if position.topic_id else None
             position.follow(topic)
-            await _assign(consumer, topic, query.partition, position)
+            await _assign(consumer, topic, query.partition, position, since_ms)
             yield None
+            if not consumer.assignment():  # no partition has a leader
+                await asyncio.sleep(_DESCRIBE_S)
+                continue
             until_s = clock() + _DESCRIBE_S
             while clock() < until_s:
                 polled = await consumer.poll(timeout_ms=_POLL_MS, max_records=_DECODED_AT_ONCE)
@@ -83,8 +95,13 @@ async def tail(
                             yield record
 
 
-async def _assign(consumer: AsyncConsumer, topic: TopicInfo, only: int | None, position: Position) -> None:
-    """Adds the partitions that the consumer does not read yet. One without a leader waits until it has an end."""
+async def _assign(
+    consumer: AsyncConsumer, topic: TopicInfo, only: int | None, position: Position, since_ms: int | None
+) -> None:
+    """Adds the partitions that the consumer does not read yet. One without a leader waits until it has an end.
+
+    :param since_ms: when the view began, or None if it begins now
+    """
     wanted = {
         TopicPartition(topic.name, partition.partition)
         for partition in topic.partitions
@@ -93,9 +110,20 @@ async def _assign(consumer: AsyncConsumer, topic: TopicInfo, only: int | None, p
     }
     added = wanted - consumer.assignment()
     if without_offset := [partition for partition in added if position.offsets[partition.partition] is None]:
-        for partition, end in (await consumer.end_offsets(without_offset)).items():
-            position.offsets[partition.partition] = end
+        for partition, start in (await _starts(consumer, without_offset, since_ms)).items():
+            position.offsets[partition.partition] = start
     if added:
         consumer.assign(consumer.assignment() | added)
     for partition in added:
         consumer.seek(partition, position.offsets[partition.partition] or 0)
+
+
+async def _starts(
+    consumer: AsyncConsumer, partitions: list[TopicPartition], since_ms: int | None
+) -> dict[TopicPartition, int]:
+    """Returns where the new records begin. Only timestamps can tell if a partition had no leader at `since_ms`."""
+    ends = await consumer.end_offsets(partitions)
+    if since_ms is None:
+        return ends
+    by_time = await consumer.offsets_for_times(dict.fromkeys(partitions, since_ms))
+    return {name: ends[name] if first is None else min(first.offset, ends[name]) for name, first in by_time.items()}
