@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
@@ -34,14 +35,18 @@ def save(reader: pa.RecordBatchReader, path: Path, count_max: int | None = None)
 
 
 def rows_at(reader: pa.RecordBatchReader, offsets: Mapping[int, Sequence[int]], prefix: str) -> pa.RecordBatchReader:
-    """Returns the rows of the records that have these offsets, which are listed by partition."""
-    arrays = {partition: pa.array(numbers, pa.int64()) for partition, numbers in offsets.items()}
+    """Returns the rows of the records that have these offsets, which are listed by partition, in ascending order."""
 
     def chosen(batch: pa.RecordBatch) -> pa.RecordBatch:
+        partitions, row_offsets = batch[f"{prefix}partition"], batch[f"{prefix}offset"]
         is_chosen = pa.repeat(False, len(batch))
-        for partition in arrays.keys() & set(pc.unique(batch[f"{prefix}partition"]).to_pylist()):
-            is_there = pc.equal(batch[f"{prefix}partition"], partition)
-            is_chosen = pc.or_(is_chosen, pc.and_(is_there, pc.is_in(batch[f"{prefix}offset"], arrays[partition])))
+        for partition in offsets.keys() & set(pc.unique(partitions).to_pylist()):
+            is_there = pc.equal(partitions, partition)
+            # Arrow builds a hash table in each call, so all offsets would take time with the square of their number.
+            bounds = pc.min_max(row_offsets.filter(is_there)).as_py()
+            wanted = offsets[partition]
+            nearby = wanted[bisect_left(wanted, bounds["min"]) : bisect_right(wanted, bounds["max"])]
+            is_chosen = pc.or_(is_chosen, pc.and_(is_there, pc.is_in(row_offsets, pa.array(nearby, pa.int64()))))
         return batch.filter(is_chosen)
 
     return pa.RecordBatchReader.from_batches(reader.schema, filter(len, map(chosen, reader)))
