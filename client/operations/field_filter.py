@@ -31,6 +31,8 @@ _CONDITION: Final = re.compile(
 _PATH_OF_JQ: Final = re.compile(r"^\$?\.|\[[0-9*]*\]")
 _ESCAPES: Final = re.compile(r"(?P<of_json>(?:\\u[0-9a-fA-F]{4}|\\[nrt])+)|\\(?P<character>.)")
 _NUMBER: Final = re.compile(r"-?[0-9]+(\.[0-9]+)?([eE][+-]?[0-9]{1,6})?")
+_DECIMAL: Final = re.compile(r"-?(0|[1-9][0-9]*)\.[0-9]+")
+"""A string with a decimal, as decoders print it. Other digits in a string, such as a postal code, equal only text."""
 _ORDERS: Final = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge}
 
 _Column = tuple[Sequence[int], Sequence[Any]]
@@ -64,8 +66,10 @@ class Condition:
         types = set(map(type, values))
         if types == {int} and self.number is not None and self.sign != "~":
             return map(_ORDERS.get(self.sign, operator.eq), values, repeat(self.number))
-        if types == {str} and self.sign not in _ORDERS and self.text not in folded("\n".join(values)):
-            return ()
+        if types == {str} and self.sign not in _ORDERS:
+            joined = folded("\n".join(values))
+            if self.text not in joined and (self.number is None or "." not in joined):
+                return ()
         return map(self._fits, values)
 
     def _fits(self, value: Any) -> bool:
@@ -78,8 +82,11 @@ class Condition:
             return _is_number(value) and bool(order(value, self.number))
         if not self.sign:
             return True
-        if self.number is not None and self.sign != "~" and _is_number(value):
-            return bool(value == self.number)
+        if self.number is not None and self.sign != "~":
+            if _is_number(value):
+                return bool(value == self.number)
+            if isinstance(value, str) and _DECIMAL.fullmatch(value):
+                return Decimal(value) == self.number
         text = _text_of(value)
         return text is not None and (self.text in text if self.sign == "~" else self.text == text)
 

@@ -49,6 +49,8 @@ def selects(text: str, data: object = ORDER) -> bool:
         ("total < 1e3 AND total = 120.50", "total > 1e3"),
         ("ratio = nan", "ratio > 0"),
         ("price > 9", "price > 100"),
+        ("price = 12.3 and price = 12.300", "price != 12.3"),
+        ("price = 12.30", "price = '12.3'"),
         ("city = '東京'", "city = '京'"),
         ("customer.city ~ 'york and'", "customer.city = 'york'"),
         ("owner = o'brien", "owner = 'o'"),
