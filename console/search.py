@@ -25,9 +25,9 @@ BYTES_MAX: Final = 100 * 1024 * 1024
 SECONDS_MAX: Final = 15.0
 _NEWEST_WITH_HEADER_MAX: Final = 1_000
 """How many of each partition's newest records are searched for a header. Pages do this unprompted, so it is quick."""
-_READING: Final = {"isolation_level": "read_committed", "auto_offset_reset": "earliest", **WITH_RETRIES}
+READING: Final = {"isolation_level": "read_committed", "auto_offset_reset": "earliest", **WITH_RETRIES}
 """If retention deletes the records being read, a search continues with the rest."""
-_DECODED_AT_ONCE: Final = 8
+DECODED_AT_ONCE: Final = 8
 """A few bytes of a record can become megabytes of text, so the limits are checked after this many."""
 _STEPS_A_TURN: Final = 32
 """After this many such steps, the requests of other visitors are served."""
@@ -124,7 +124,7 @@ async def search(
 async def _matches(
     settings: Mapping[str, Any], query: Query, scanned: Scanned, contents: Contents
 ) -> AsyncGenerator[ShownRecord]:
-    async with AsyncConsumer(**{**settings, **_READING}) as consumer:
+    async with AsyncConsumer(**{**settings, **READING}) as consumer:
         offsets = await _offsets(consumer, query, await _partitions(consumer, query))
         if query.header is not None and any(len(unread) > _NEWEST_WITH_HEADER_MAX for unread in offsets.values()):
             offsets = {partition: unread[-_NEWEST_WITH_HEADER_MAX:] for partition, unread in offsets.items()}
@@ -152,7 +152,7 @@ async def _scan(
     for step in count(1):
         if scanned.size_bytes >= BYTES_MAX or time.monotonic() >= until_s:
             break
-        if not (records := await reader.take(_DECODED_AT_ONCE, until_s)):
+        if not (records := await reader.take(DECODED_AT_ONCE, until_s)):
             break
         scanned.size_bytes += sum(map(size_bytes, records))
         in_range = [record for record in records if query.has_time(record.timestamp)]

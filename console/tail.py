@@ -9,15 +9,11 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from ..client import AsyncAdmin, AsyncConsumer, TopicPartition
-from ..client.arguments import WITH_RETRIES
 from ..client.structs import TopicInfo
 from .records.contents import Contents, ShownRecord
-from .search import Query
+from .search import DECODED_AT_ONCE, READING, Query
 
-_READING: Final = {"isolation_level": "read_committed", "auto_offset_reset": "earliest", **WITH_RETRIES}
 _POLL_MS: Final = 500
-_DECODED_AT_ONCE: Final = 8
-"""A few bytes of a record can become megabytes of text."""
 _DESCRIBE_S: Final = 1.0
 
 
@@ -73,7 +69,7 @@ async def tail(
     :raises KafkaError: the topic cannot be read
     """
     clock = asyncio.get_running_loop().time
-    async with AsyncConsumer(**{**settings, **_READING}) as consumer:
+    async with AsyncConsumer(**{**settings, **READING}) as consumer:
         while True:
             (topic,) = await admin().describe_topics([query.topic])
             if consumer.assignment() and position.topic_id != topic.topic_id.hex:
@@ -87,7 +83,7 @@ async def tail(
                 continue
             until_s = clock() + _DESCRIBE_S
             while clock() < until_s:
-                polled = await consumer.poll(timeout_ms=_POLL_MS, max_records=_DECODED_AT_ONCE)
+                polled = await consumer.poll(timeout_ms=_POLL_MS, max_records=DECODED_AT_ONCE)
                 for partition, records in polled.items():
                     for record in await contents.show(query.topic, records):
                         position.offsets[partition.partition] = record.offset + 1

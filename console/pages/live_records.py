@@ -14,7 +14,7 @@ from starlette.routing import Route
 from ...proto.errors import KafkaError
 from ..site import fragment, visit_of
 from ..tail import Position, tail
-from .messages import _checked_query
+from .messages import checked_query
 
 
 async def live(request: Request) -> Response:
@@ -22,7 +22,7 @@ async def live(request: Request) -> Response:
 
     The id of an event is the position after it. A browser that reconnects sends the last one back.
     """
-    query = await _checked_query(request, request.query_params, 1)
+    query = await checked_query(request, request.query_params, 1)
     workspace = visit_of(request).workspace
     try:
         position = Position.parse(request.headers.get("last-event-id") or request.query_params.get("after", ""))

@@ -100,7 +100,7 @@ async def page(request: Request) -> Response:
     )
 
 
-async def _checked_query(request: Request, given: Mapping[str, str], limit_max: int) -> Query:
+async def checked_query(request: Request, given: Mapping[str, str], limit_max: int) -> Query:
     """Validates the query up front, because a streamed response cannot turn into an error page once it has begun."""
     admit_reader(request)
     (topic,) = await visit_of(request).admin().describe_topics([request.path_params["topic"]])
@@ -117,7 +117,7 @@ async def export(request: Request) -> Response:
     """Returns the records that a search finds, as a file. If any may be missing, its last line says why."""
     kind = request.path_params["kind"]
     workspace = visit_of(request).workspace
-    query = await _checked_query(request, {**request.query_params, "limit": str(_EXPORTED_MAX)}, _EXPORTED_MAX)
+    query = await checked_query(request, {**request.query_params, "limit": str(_EXPORTED_MAX)}, _EXPORTED_MAX)
     if (file_format := FORMATS.get(kind)) is None:
         raise HTTPException(404, f"Records can be saved as {' or '.join(f'.{suffix}' for suffix in FORMATS)}.")
 
