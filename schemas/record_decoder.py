@@ -78,6 +78,7 @@ def verify_topic(
     has_key_subject = bool(client.find(path_of("subjects", subject_of(topic, "key"), "versions")))
     partitions = reading.partitions_of(consumer, [topic], ())
     starts, ends = reading.offsets_of_range(consumer, partitions, RecordRange(START, END))
+    assert ends is not None
     consumer.assign(partitions)
     for partition, start in starts.items():
         consumer.seek(partition, start)
