@@ -32,7 +32,8 @@ def consume(servers: str, topic: str, count: int) -> float:
 
     :raises ClientError: it got another number of records.
     """
-    output = _run("ConsumerPerformance", servers, topic, count)
+    # By default it gives up after 10 s without a record, which a cluster's first group can need to form.
+    output = _run("ConsumerPerformance", servers, topic, count, "--timeout", "60000")
     head, values = output.splitlines()[0], output.splitlines()[-1]
     columns = dict(zip(head.split(", "), values.split(", "), strict=True))
     if (got := int(columns["data.consumed.in.nMsg"])) != count:

@@ -17,7 +17,7 @@ from typing import Any, Final
 
 from benchmarks import loads, usage
 from benchmarks.row import KILOBYTE, Sample, Work
-from confluent_kafka import Consumer, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, OffsetSpec
 
 COST: Final = "processor time"
@@ -178,10 +178,21 @@ def _consumer_of(work: Work, partitions: list[TopicPartition]) -> Consumer:
     """Returns a consumer that has read the first record of each partition."""
     settings = {"bootstrap.servers": work.servers, "log_level": 2, "enable.auto.commit": False}
     consumer = Consumer({**settings, "group.id": uuid.uuid4().hex})
-    consumer.committed(partitions, _WAIT_S)  # waits until the group has a coordinator
+    loads.wait_until(lambda: _has_coordinator(consumer, partitions[0]), what="a group coordinator", poll_s=0.1)
     consumer.assign(partitions)
     assert len(consumer.consume(len(partitions), _WAIT_S)) == len(partitions)
     return consumer
+
+
+def _has_coordinator(consumer: Consumer, partition: TopicPartition) -> bool:
+    """Kafka names the coordinator of a cluster's first group before that broker accepts its requests."""
+    try:
+        consumer.committed([partition], _WAIT_S)
+    except KafkaException as error:
+        if error.args[0].name() in ("NOT_COORDINATOR", "COORDINATOR_NOT_AVAILABLE", "COORDINATOR_LOAD_IN_PROGRESS"):
+            return False
+        raise
+    return True
 
 
 def _fill(work: Work, topic: str, count: int) -> None:
