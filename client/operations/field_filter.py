@@ -11,6 +11,7 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from datetime import datetime
 from decimal import Decimal
 from itertools import compress, repeat
 from typing import Any, Final
@@ -33,6 +34,8 @@ _ESCAPES: Final = re.compile(r"(?P<of_json>(?:\\u[0-9a-fA-F]{4}|\\[nrt])+)|\\(?P
 _NUMBER: Final = re.compile(r"-?[0-9]+(\.[0-9]+)?([eE][+-]?[0-9]{1,6})?")
 _DECIMAL: Final = re.compile(r"-?(0|[1-9][0-9]*)\.[0-9]+")
 """A string with a decimal, as decoders print it. Other digits in a string, such as a postal code, equal only text."""
+_DECIMAL_COMMA: Final = re.compile(r"-?[0-9]+,[0-9]+")
+_ZONED_TIME: Final = re.compile(r"\d{4}-\d\d-\d\d[t ][\d:.]+(z|[-+][\d:]+)", re.ASCII | re.IGNORECASE)
 _ORDERS: Final = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge}
 
 _Column = tuple[Sequence[int], Sequence[Any]]
@@ -47,6 +50,7 @@ class Condition:
     sign: str = ""
     text: str = ""
     number: int | Decimal | None = None  # the text as a number, unless it was in quotes
+    moment: datetime | None = None  # the text as a time, if it has a zone
 
     def matches(self, documents: Sequence[Any]) -> set[int]:
         """Returns the places of the documents that meet the condition.
@@ -66,7 +70,7 @@ class Condition:
         types = set(map(type, values))
         if types == {int} and self.number is not None and self.sign != "~":
             return map(_ORDERS.get(self.sign, operator.eq), values, repeat(self.number))
-        if types == {str} and self.sign not in _ORDERS:
+        if types == {str} and self.sign not in _ORDERS and self.moment is None:
             joined = folded("\n".join(values))
             if self.text not in joined and (self.number is None or "." not in joined):
                 return ()
@@ -74,6 +78,8 @@ class Condition:
 
     def _fits(self, value: Any) -> bool:
         """Compares one value. For `!=`, it returns True if the value is equal."""
+        if self.moment is not None and isinstance(value, str) and (moment := _moment_of(value)):
+            return bool(_ORDERS.get(self.sign, operator.eq)(moment, self.moment))
         if order := _ORDERS.get(self.sign):
             if self.number is None:
                 return isinstance(value, str) and bool(order(folded(value), self.text))
@@ -121,13 +127,23 @@ def _condition(path: str, sign: str, value: str) -> Condition:
     path = f"{folded(path)}."
     if value.startswith(('"', "'")):
         text = _ESCAPES.sub(lambda escape: escape["character"] or unescaped(escape["of_json"]), value[1:-1])
-        return Condition(path, sign, folded(text))
+        return Condition(path, sign, folded(text), moment=None if sign == "~" else _moment_of(text))
+    if sign in _ORDERS and _DECIMAL_COMMA.fullmatch(value):
+        raise ValueError(f"Write a number without a comma, such as {value.replace(',', '.')}.")
     number: int | Decimal | None = None
     if _NUMBER.fullmatch(value):
         number = Decimal(value)
         with suppress(ValueError):
             number = int(value)  # which is compared faster
-    return Condition(path, sign, folded(value), number)
+    return Condition(path, sign, folded(value), number, None if sign == "~" else _moment_of(value))
+
+
+def _moment_of(text: str) -> datetime | None:
+    """Returns None unless the text is a time of ISO 8601 with a zone."""
+    if _ZONED_TIME.fullmatch(text):
+        with suppress(ValueError):
+            return datetime.fromisoformat(text.upper())
+    return None
 
 
 def _columns(documents: Sequence[Any], path: str) -> Iterator[_Column]:

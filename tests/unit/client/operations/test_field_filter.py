@@ -99,3 +99,27 @@ def test_what_is_no_object_has_no_fields() -> None:
 def test_a_mistake_is_refused(text: str) -> None:
     with pytest.raises(ValueError, match="filter"):
         parse_filter(text)
+
+
+@pytest.mark.parametrize(
+    "shown", ["2026-12-26T00:30:00Z", "2026-12-25T19:30:00.000-05:00", "2026-12-26 09:30:00+09:00"]
+)
+@pytest.mark.parametrize(
+    ("text", "is_selected"),
+    [
+        ("at < 2026-12-25T20:00:00-05:00", True),
+        ("at < 2026-12-26T01:00:00Z", True),
+        ("at > 2026-12-26T01:00:00+01:00", True),
+        ("at < 2026-12-26T01:00:00+01:00", False),
+        ("at = 2026-12-26T01:30:00+01:00", True),
+        ("at != '2026-12-26T00:30Z'", False),
+    ],
+)
+def test_times_with_a_zone_are_compared_as_times(shown, text, is_selected):
+    assert selects(text, {"at": shown}) is is_selected
+
+
+def test_a_number_with_a_comma_is_refused_where_it_would_silently_find_nothing():
+    with pytest.raises(ValueError, match=r"19\.5"):
+        parse_filter("total > 19,5")
+    assert selects("size = 19,5", {"size": "19,5"})
