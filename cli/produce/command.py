@@ -27,7 +27,7 @@ from ..terminal.output import BootstrapServers, client_errors, explained_waits, 
 from .encoding import Choice, Encoding, KeyMessage, KeySchema, KeySubject, ValueMessage, ValueSchema, ValueSubject
 from .formats import LineFormat, LineParser, Record, line_format
 from .lines import file_progress, read_lines
-from .sending import Destination, LineError, all_or_none, report, send_all
+from .sending import Destination, InterruptedAtLine, LineError, all_or_none, report, report_interruption, send_all
 from .topic_checks import RecordCheck, check_keys, create_if_missing
 
 if TYPE_CHECKING:
@@ -229,6 +229,12 @@ def produce(
                 if form.has_timestamps or topic == SCHEMAS_TOPIC:  # no other record can fail the check
                     records = map(check.checked, records)
                 send_all(producer, destination, records, tally)
+        except InterruptedAtLine as interruption:
+            if transactional:
+                print("klamm: Interrupted. No line was written.", file=sys.stderr)
+            else:
+                report_interruption(producer, tally, interruption.line_number)
+            raise
         except LineError as error:
             if transactional:
                 raise

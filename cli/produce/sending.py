@@ -6,7 +6,7 @@ import sys
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from datetime import datetime
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from ...client.operations.wording import count_of
 from ...proto.errors import KafkaError, KafkaTimeoutError, MessageSizeTooLargeError
@@ -17,9 +17,18 @@ if TYPE_CHECKING:
     from ...client.produce.tally import Tally
     from ...client.producer import Producer
 
+_INTERRUPTED_WAIT_S: Final = 5.0
+
 
 class LineError(KafkaError):
     """A line is not a valid record, or the producer has refused it. The lines after it are not written."""
+
+
+class InterruptedAtLine(KeyboardInterrupt):
+    """Ctrl-C or a signal has come. The line may have been sent, those before it were, and none after it was."""
+
+    def __init__(self, line_number: int) -> None:
+        self.line_number = line_number
 
 
 class Destination(NamedTuple):
@@ -37,6 +46,7 @@ def send_all(producer: Producer, destination: Destination, records: Iterable[Rec
     """Sends the records, of which there is one for each line. None stands for a line that is skipped.
 
     :raises LineError: at the first line that cannot be read or sent
+    :raises InterruptedAtLine: in place of a plain `KeyboardInterrupt`
     """
     topic, common_headers, common_partition, keeps_partitions, delay_s, at = destination
     line_number = 1
@@ -48,6 +58,8 @@ def send_all(producer: Producer, destination: Destination, records: Iterable[Rec
                 partition = own_partition if keeps_partitions else common_partition
                 tally.add(producer.send(topic, value, key, headers, partition, timestamp_ms, delay_s, at), line_number)
             line_number += 1
+    except KeyboardInterrupt:
+        raise InterruptedAtLine(line_number) from None
     except MessageSizeTooLargeError:
         raise LineError(f"line {line_number}: the record is larger than --max-record-bytes allows") from None
     except (ValueError, KafkaError) as error:
@@ -65,6 +77,18 @@ def all_or_none(producer: Producer) -> Iterator[None]:
     except KafkaError as error:
         error.args = (f"{error}; no line was written",)
         raise
+
+
+def report_interruption(producer: Producer, tally: Tally, line_number: int) -> None:
+    """Waits a little for the records that were sent, and says where a second command would have to begin."""
+    try:
+        producer.flush(_INTERRUPTED_WAIT_S)
+    except KafkaError:
+        outcome = "Some of the lines before it may not have been written"
+    else:
+        failure = tally.outcome().first_failure
+        outcome = "The lines before it were written" if failure is None else f"Line {failure[0]} has failed"
+    say(f"klamm: Interrupted at line {line_number}. {outcome}. No line after it was written.", sys.stderr)
 
 
 def report(tally: Tally, topic: str, is_new: bool) -> None:

@@ -172,3 +172,18 @@ def test_topics_are_shown_with_the_size_of_one_replica(run: Run) -> None:
     assert 100_000 < listed["size_bytes"] < 100_500
     assert "100 kB" in run("topics list")
     assert "size of one replica: 100 kB" in run("topics describe blobs")
+
+
+def test_an_interrupted_load_says_where_it_stopped(plain_cluster: LocalCluster) -> None:
+    servers = plain_cluster.bootstrap_servers
+    command = [KLAMM, "produce", "interrupted-load", "--create-topic", "--bootstrap-server", servers]
+    with (
+        subprocess.Popen(command, stdin=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as loader,
+        Consumer("interrupted-load", bootstrap_servers=servers, auto_offset_reset="earliest") as consumer,
+    ):
+        loader.stdin.write("one\ntwo\n")
+        loader.stdin.flush()
+        assert {next(consumer).value, next(consumer).value} == {b"one", b"two"}
+        loader.terminate()
+        assert "Interrupted at line 3. The lines before it were written" in loader.stderr.read()
+        assert loader.wait() == 130
