@@ -23,11 +23,13 @@ from .column_warnings import ColumnWarnings
 from .connection import Connection, ConnectionArguments
 from .contents import JSON_OBJECT
 from .decoding import NO_REGISTRY, Decoder, OnError, seem_to_name_schemas
+from .formats.json_choices import leaf_types
 from .formats.json_types import EXTRA
 from .interfaces import RecordSource
 from .pandas_types import with_nullable_integers
 from .progress import progress_bar
 from .raw import RAW
+from .rounding import refuse_rounding
 from .selection import checked_names, columns_named
 from .source import Ranges, length_of, read_ranges, within
 from .sources import source_of
@@ -208,6 +210,7 @@ class Scan:
     _latest_in: Ranges | None
     """With `latest`, the ranges before any split: a record of one part may be replaced by one of any other part."""
     _shows_progress: bool
+    _refuses_rounding: bool = False
 
     @property
     def schema(self) -> pa.Schema:
@@ -253,7 +256,7 @@ class Scan:
 
             def read(ranges: Ranges) -> Iterator[pa.RecordBatch]:
                 for raw in within(self._times, read_ranges(source, ranges, advance)):
-                    yield from rows.slices(raw)
+                    yield from rows.slices(refuse_rounding(raw) if self._refuses_rounding else raw)
 
             self._check_restores(source)  # or it could wait for offsets that no longer exist
             yield from rows.of(read(self.ranges), partial(read, all_ranges) if self._latest_in else None)
@@ -272,6 +275,12 @@ class Scan:
                 raise OffsetOutOfRangeError(
                     f"a restore has lost the records of {name} from offset {lost_from} on; make a new scan"
                 )
+
+
+def without_rounding(table: Scan) -> Scan:
+    """Returns a scan that raises `RoundedNumberError` at a fraction in JSON that its column of floats would change."""
+    has_floats = any(leaf == pa.float64() for _, leaf in leaf_types(pa.struct(table.schema), ()))
+    return replace(table, _refuses_rounding=has_floats)
 
 
 class _Rows:

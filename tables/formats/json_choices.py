@@ -72,12 +72,12 @@ def with_choices(part: Part, choices: Choices, route: Route) -> Part:
 
 def decimals_in(columns: pa.StructType) -> Choices:
     """Returns the decimals among columns at any depth."""
-    return {route: kind for route, kind in _leaves(columns, ()) if pa.types.is_decimal(kind)}
+    return {route: kind for route, kind in leaf_types(columns, ()) if pa.types.is_decimal(kind)}
 
 
 def times_in(columns: pa.StructType) -> Choices:
     """Returns the type for a `date-time` in each of the columns, at any depth, that can hold one."""
-    families = {(route, family(kind)) for route, kind in _leaves(columns, ())}
+    families = {(route, family(kind)) for route, kind in leaf_types(columns, ())}
     choices: Choices = {}
     for name, time_type in _TIME_TYPES.items():
         for route, leaf_family in families:
@@ -86,14 +86,15 @@ def times_in(columns: pa.StructType) -> Choices:
     return choices
 
 
-def _leaves(arrow_type: pa.DataType, route: Route) -> Iterator[tuple[Route, pa.DataType]]:
+def leaf_types(arrow_type: pa.DataType, route: Route) -> Iterator[tuple[Route, pa.DataType]]:
+    """Yields the route and the type of each field that has no fields or items of its own."""
     if pa.types.is_struct(arrow_type):
         for column in arrow_type:
-            yield from _leaves(column.type, (*route, source_of(column)))
+            yield from leaf_types(column.type, (*route, source_of(column)))
     elif pa.types.is_map(arrow_type):
-        yield from _leaves(arrow_type.item_type, (*route, "item"))
+        yield from leaf_types(arrow_type.item_type, (*route, "item"))
     elif isinstance(arrow_type, LISTS):
-        yield from _leaves(arrow_type.value_type, (*route, "item"))
+        yield from leaf_types(arrow_type.value_type, (*route, "item"))
     else:
         yield route, arrow_type
 

@@ -166,6 +166,16 @@ def test_the_command_writes_a_complete_file_or_none(local: LocalCluster, tmp_pat
     assert [(line["a"], line["_value"]) for line in lines] == [("2", ""), ("", "junk")]
 
 
+def test_the_command_rounds_no_amount_unless_it_is_told_to(local: LocalCluster, tmp_path: Path) -> None:
+    names = {"KLAMM_BOOTSTRAP_SERVERS": local.bootstrap_servers}
+    options = {"folder": tmp_path, "environment": names, "is_known": True}
+    run_klamm("produce", "amounts", "--create-topic", answer='{"total": 90071992547409.93}\n', **options)
+    refused = run_klamm("consume", "amounts", "--output", "t.parquet", **options)
+    assert "90071992547409.93" in refused.stderr
+    assert (refused.returncode, list(tmp_path.iterdir())) == (1, [])
+    assert run_klamm("consume", "amounts", "--output", "t.parquet", "--round", **options).returncode == 0
+
+
 @pytest.mark.job("java")
 @pytest.mark.timeout(600)
 def test_apache_kafka_gives_the_same_rows(local: LocalCluster, kafka: Any, tmp_path: Path) -> None:
