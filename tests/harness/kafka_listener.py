@@ -40,6 +40,7 @@ from klamm.cluster.image import Endpoint, MetadataImage
 from klamm.cluster.process.system_clock import SystemClock
 from klamm.cluster.settings.node_config import Address
 from klamm.proto.command_pb2 import Command, CommandResponse
+from klamm.proto.errors import NetworkError
 from klamm.proto.identifiers import BrokerEpoch, BrokerId, ProducerId
 from klamm.proto.share_state_pb2 import ShareStateRequest, ShareStateResponse
 
@@ -93,10 +94,10 @@ def broker_config(folder: Path, **values: Any) -> BrokerConfig:
 
 
 class _NoLeaders(GrpcReplicaTransport):
-    """Nothing listens at port 1. At the port in the metadata, a follower could reach a running cluster."""
+    """Connects to nothing. At the port in the metadata, a follower could reach a running cluster."""
 
     def open(self, endpoint: Endpoint) -> ReplicaStream:
-        return super().open(Endpoint(HOST, 1))
+        raise NetworkError(f"no leader runs at {endpoint}")
 
 
 class OneBroker:
