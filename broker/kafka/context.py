@@ -103,6 +103,7 @@ class RequestContext(ClientView):
     listener: str = KAFKA_LISTENER  # its name: clients are told the addresses that brokers have under it
     library: ClientLibrary = ClientLibrary.OTHER
     lost_membership: LostMembership = field(default_factory=LostMembership)  # shared by all requests of the connection
+    has_carried_records: bool = False  # True once the client has produced or fetched on this connection
     _shares: ClientShares | None = field(init=False, default=None, repr=False, compare=False)
 
     def __post_init__(self) -> None:

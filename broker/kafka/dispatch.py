@@ -96,6 +96,7 @@ class Dispatcher:
         "_client_host",
         "_connection_id",
         "_earlier_header",
+        "_has_carried_records",
         "_last_header",
         "_library",
         "_listener_name",
@@ -126,6 +127,7 @@ class Dispatcher:
         self.opened_ms = self._broker.clock.monotonic_ms()
         self._last_header: _Header | None = None
         self._earlier_header: _Header | None = None  # the most recent header that differs from `_last_header`
+        self._has_carried_records = False
         self._library = ClientLibrary.OTHER
         self._lost_membership = LostMembership()
         self.software = ""
@@ -240,6 +242,9 @@ class Dispatcher:
         """Returns the context for the handler, and the position of the request's body."""
         client_id, body = read_client_id(frame, route)
         self.client_id = client_id[:NAME_LENGTH_MAX]
+        if route.api.has_records and not self._has_carried_records:
+            self._has_carried_records = True
+            self._last_header = self._earlier_header = None  # their cached contexts say otherwise
         context = RequestContext(
             self._broker,
             self.client,
@@ -251,6 +256,7 @@ class Dispatcher:
             self._listener_name,
             self._library,
             self._lost_membership,
+            self._has_carried_records,
         )
         context.software = self.software
         position = body.position

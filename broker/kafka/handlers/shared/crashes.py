@@ -7,11 +7,13 @@ from typing import Final
 from ...context import RequestContext
 
 NEW_CONNECTION_MS: Final = 250
-"""A request this soon after connecting is a client's first one, and no sign of a crash."""
+"""A client that asks this soon after connecting, and has not yet produced or fetched, is probably only starting."""
 
 
 async def wait_for_failure_detection(context: RequestContext) -> None:
     """Lets this broker hear of a crash that the client may have noticed: see `LostLeaders`."""
     broker = context.broker
-    if broker.clock.monotonic_ms() - context.connection_opened_ms >= NEW_CONNECTION_MS:
+    is_new = broker.clock.monotonic_ms() - context.connection_opened_ms < NEW_CONNECTION_MS
+    is_starting = is_new and not context.has_carried_records
+    if not is_starting and len(broker.image().brokers) > 1:
         await broker.lost_leaders.wait_for_detection()
