@@ -23,6 +23,7 @@ class Position:
 
     topic_id: str = ""
     began_ms: int = 0
+    unsearched: int = 0  # how many records could not be decoded, or are not JSON
     offsets: dict[int, int | None] = field(default_factory=dict)
     """The next offset by partition, or None until its end is known. A missing partition is newer than the view."""
 
@@ -34,15 +35,14 @@ class Position:
         """
         if not text:
             return cls()
-        topic_id, began_ms, *texts = text.split(",")
+        topic_id, began_ms, unsearched, *texts = text.split(",")
         offsets = {number: int(offset) if offset else None for number, offset in enumerate(texts)}
-        return cls(topic_id, int(began_ms), offsets)
+        return cls(topic_id, int(began_ms), int(unsearched), offsets)
 
     def __str__(self) -> str:
         offsets = (self.offsets[number] for number in range(len(self.offsets)))
-        return ",".join(
-            [self.topic_id, str(self.began_ms), *("" if offset is None else str(offset) for offset in offsets)]
-        )
+        fields = (self.topic_id, self.began_ms, self.unsearched, *offsets)
+        return ",".join("" if content is None else str(content) for content in fields)
 
     def follow(self, topic: TopicInfo) -> None:
         """Adds the partitions that are new. All their records are new too, unless the view only begins."""
@@ -87,7 +87,9 @@ async def tail(
                 for partition, records in polled.items():
                     for record in await contents.show(query.topic, records):
                         position.offsets[partition.partition] = record.offset + 1
-                        if query.selects(record):
+                        verdict = query.selects(record)
+                        position.unsearched += verdict is None
+                        if verdict:
                             yield record
 
 

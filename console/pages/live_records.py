@@ -21,6 +21,7 @@ async def live(request: Request) -> Response:
     """Streams server-sent events, each with the HTML of a new record.
 
     The id of an event is the position after it. A browser that reconnects sends the last one back.
+    An event named "position" has the number of records that could not be searched so far.
     """
     query = await checked_query(request, request.query_params, 1)
     workspace = visit_of(request).workspace
@@ -36,7 +37,7 @@ async def live(request: Request) -> Response:
             async with aclosing(records):
                 async for record in records:
                     if record is None:
-                        yield f"id: {position}\nevent: position\ndata:\n\n"
+                        yield f"id: {position}\nevent: position\ndata: {position.unsearched}\n\n"
                     else:
                         html = fragment(request, "record.html", record=record)
                         yield f"id: {position}\ndata: {json.dumps(html)}\n\n"

@@ -7,6 +7,7 @@ const query = new URLSearchParams(location.search);
 const SHOWN_MAX = 500;
 const RETRY_MS = 1000;
 const found = document.getElementById("found");
+const unsearched = document.getElementById("live-unsearched");
 const openAll = document.getElementById("open");
 let areOpen = false;
 let arrived = 0;
@@ -26,6 +27,11 @@ function add(html) {
   while (list.children.length > SHOWN_MAX) list.lastElementChild.remove();
 }
 
+function showUnsearched(count) {
+  unsearched.hidden = count === 0;
+  unsearched.textContent = `${count} new record${count === 1 ? "" : "s"} could not be searched completely: a key or a value was not decoded, or a value is not JSON.`;
+}
+
 openAll.addEventListener("click", () => {
   areOpen = !areOpen;
   openAll.textContent = areOpen ? "Close all" : "Open all";
@@ -40,7 +46,10 @@ function follow(search, position = "") {
     position = lastEventId;
     button.textContent = "Live: on";
   };
-  own.addEventListener("position", note);
+  own.addEventListener("position", (event) => {
+    note(event);
+    showUnsearched(Number(event.data));
+  });
   own.addEventListener("message", (event) => {
     note(event);
     add(JSON.parse(event.data));

@@ -190,6 +190,21 @@ def test_live_records_continue_after_a_broken_connection_and_in_added_partitions
     expect(values).to_have_text(["added", "during", "before"])
 
 
+def test_live_records_that_a_filter_cannot_search_are_counted(open_page, admin, producer):
+    admin.create_topics([NewTopic("mixed", 1)])
+    page = open_page("/topics/mixed/messages")
+    page.locator("[name=filter]").fill("total > 1")
+    page.get_by_role("button", name="Live").click()
+    expect(page.get_by_role("button", name="Live: on")).to_be_visible()
+    notice = page.locator("#live-unsearched")
+    expect(notice).to_be_hidden()
+    for value in (b"not JSON", b'{"total": 1}', b'{"total": 2}'):
+        producer.send("mixed", value).get()
+    expect(page.locator(".record")).to_have_count(1)
+    expect(notice).to_be_visible()
+    expect(notice).to_contain_text("1 new record could not be searched")
+
+
 def test_dead_letters_reach_other_groups_only_if_the_box_is_ticked(open_page, admin, producer):
     admin.create_topics([NewTopic("parcels", 1), NewTopic("parcels.dead", 1)])
     parcels = TopicPartition("parcels", 0)

@@ -42,3 +42,8 @@ def test_a_partition_that_gets_its_leader_later_shows_its_new_records(reconnects
             await cluster.stop()
 
     assert asyncio.run(main()).offset == 1
+
+
+def test_a_position_survives_a_reconnection():
+    position = Position("a1", began_ms=5, unsearched=2, offsets={0: 0, 1: None, 2: 7})
+    assert Position.parse(str(position)) == position
