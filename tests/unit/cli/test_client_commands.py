@@ -18,6 +18,7 @@ from klamm.cli.terminal import output
 from klamm.client import Admin
 from klamm.client.network.wait_log import WaitLog
 from klamm.client.produce import sender
+from klamm.proto.broker_pb2 import MetadataRequest
 from klamm.proto.controller_pb2 import DISK_FULL, BrokerDisk
 from klamm.proto.errors import ErrorCode
 from klamm.proto.records.batch import set_offset_and_epoch
@@ -197,6 +198,18 @@ def test_a_group_reads_several_topics_and_commits_only_what_it_has_printed(clust
     first = klamm(*command, "--regex", "o.*", "-b", "-n", "3", cluster=cluster).stdout.split()
     rest = klamm(*command, "orders", "offers", "-o", ":end", cluster=cluster).stdout.split()
     assert (len(first), sorted(first + rest)) == (3, ["offers:1", "offers:2", "orders:1", "orders:2"])
+
+
+def test_the_topics_of_a_regex_are_not_looked_up_one_by_one(cluster):
+    for number in range(5):
+        cluster.create_topic(f"shop{number}", 1)
+    klamm("produce", "shop3", cluster=cluster, stdin=b"tea\n")
+    cluster.requests.clear()
+    consumed = klamm("consume", "--regex", "shop.", "-b", "--exit-at-end", "--format", "%t:%s", cluster=cluster)
+    assert consumed.stdout == "shop3:tea"
+    lookups = [request for request in cluster.requests if isinstance(request, MetadataRequest)]
+    assert lookups
+    assert not [request for request in lookups if len(request.topics) == 1]
 
 
 def test_a_new_group_begins_at_the_oldest_record_unless_told_otherwise(cluster: FakeCluster) -> None:
