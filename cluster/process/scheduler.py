@@ -11,6 +11,7 @@ between the end of the previous queue's turn and the next turn of its own queue.
 from __future__ import annotations
 
 import asyncio
+import math
 import time
 from collections import deque
 from collections.abc import Callable
@@ -21,6 +22,7 @@ TIME_SLICE_SECONDS: Final = 0.001
 _CALLS_PER_SLICE: Final = 10
 _TASKS_PER_SLICE: Final = 2
 """A turn begins at most this many calls or tasks in a time slice, because most of their cost shows only later."""
+_TASK_SECONDS: Final = TIME_SLICE_SECONDS / _TASKS_PER_SLICE
 _DEBT_TURNS_MAX: Final = 10
 """A queue pays back at most this many turns, because an overrun can also come from a stall of the whole process."""
 _LOOP_ATTRIBUTE: Final = "_klamm_scheduler"
@@ -55,9 +57,12 @@ class RunQueue:
         """Returns True if work may begin at once. The caller must then `charge` its time."""
         return not self._waiting and not self._urgent and self._unqueued_seconds < self._shortest_turn_seconds
 
-    def charge(self, seconds: float) -> None:
-        """Counts work that has begun at once. When that adds up to a turn, further work has to wait."""
-        self._unqueued_seconds += seconds
+    def charge(self, seconds: float, *, goes_on: bool = False) -> None:
+        """Counts work that has begun at once. When that adds up to a turn, further work has to wait.
+
+        :param goes_on: it has started a task, whose time would pass for the foreground's
+        """
+        self._unqueued_seconds += max(seconds, _TASK_SECONDS) if goes_on else seconds
         if self._unqueued_seconds >= self._shortest_turn_seconds:
             self._scheduler.start()
 
@@ -97,7 +102,7 @@ class RunQueue:
                 work.set_result(None)
                 woken += 1
                 self.task_seconds = seconds / woken
-                left_seconds -= TIME_SLICE_SECONDS / _TASKS_PER_SLICE
+                left_seconds -= _TASK_SECONDS
             if left_seconds <= 0:
                 break
         if self:
@@ -144,7 +149,8 @@ class Scheduler:
         if self._is_running:
             return
         self._is_running = True
-        self._foreground_began = self._processor_seconds()
+        # The first turns are short: the time until then also holds the tasks of the requests that have begun at once.
+        self._foreground_began = math.inf
         self.loop.call_soon(self._begin_round)
         for index in range(len(self._queues)):
             self.loop.call_soon(self._take_turn, index)

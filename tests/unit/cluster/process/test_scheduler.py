@@ -104,6 +104,18 @@ def test_reading_a_burst_of_requests_earns_no_long_turn(earlier_reads: int) -> N
     run(test)
 
 
+def test_the_requests_that_began_at_once_earn_the_rest_of_their_burst_no_long_turn() -> None:
+    async def test(node: Node) -> None:
+        for _ in range(40):
+            node.loop.call_soon(node.work, "commit", SLICE / 2)
+        for _ in range(2_000):
+            node.scheduler.requests.call(node.commit)
+        await asyncio.sleep(0)
+        assert max(await node.serve_records(SLICE / 10, 10)) < 7 * SLICE
+
+    run(test)
+
+
 def test_records_wait_for_only_one_of_many_handshakes() -> None:
     async def test(node: Node) -> None:
         async def shake_hands() -> None:
@@ -191,6 +203,17 @@ def test_work_skips_an_empty_queue_for_one_time_slice() -> None:
         assert requests.is_free()
         requests.call(node.commit)
         assert not requests.is_free(), "nothing overtakes waiting work"
+
+    run(test)
+
+
+def test_only_two_requests_that_start_a_task_skip_the_queue() -> None:
+    async def test(node: Node) -> None:
+        requests = node.scheduler.requests
+        requests.charge(SLICE / 100, goes_on=True)
+        assert requests.is_free()
+        requests.charge(SLICE / 100, goes_on=True)
+        assert not requests.is_free()
 
     run(test)
 
