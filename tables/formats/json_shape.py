@@ -151,7 +151,7 @@ class Shape:
 
     def learn(self, record: dict[str, Any]) -> None:
         """Adds the columns that a parsed record needs."""
-        self._allowance = (FIELDS_MAX - self.field_count) // 2
+        self._allowance = (FIELDS_MAX - self.field_count + 1) // 2  # rounded up, or the last one would stay free
         self._learn_members(self.root, record)
 
     def _learn_members(self, fields: Fields, members: dict[str, Any]) -> None:

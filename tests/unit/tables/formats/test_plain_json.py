@@ -144,6 +144,17 @@ def test_one_wide_record_leaves_room_for_the_fields_of_others(is_nested: bool) -
     assert record_of(reader.decode(encoded(wide))[0].as_py(), list(reader.type)) == wide
 
 
+def test_records_with_as_many_fields_as_the_limit_need_no_slow_parser(monkeypatch: pytest.MonkeyPatch) -> None:
+    wide = {f"name{number}": number for number in range(FIELDS_MAX)}
+    reader = reader_for(*[wide] * 16)
+    parsed = []
+    monkeypatch.setattr(json_reader, "parse", lambda record, _: parsed.append(record) or json.loads(record))
+    rows = reader.decode(encoded(*[wide] * 16))
+    assert len(parsed) == 0
+    assert rows[0].as_py() == wide | {"_extra": None}
+    assert "one_more" not in reader_for(*[wide | {"one_more": 1}] * 16).type.names
+
+
 def test_wide_records_of_texts_are_usual_unless_a_member_has_the_type_of_another():
     wide = {f"näme{number}": "tea" if number % 10 else number for number in range(3 * FIELDS_MAX)}
     reader = reader_for(known={name: pa.scalar(value).type for name, value in wide.items()})
