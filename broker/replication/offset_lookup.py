@@ -128,6 +128,9 @@ def _list_offset(
     else:
         end_offset = partition.log.log_end_offset
     leader = partition.leader
+    if timestamp == LATEST_TIMESTAMP and leader is not None and end_offset >= leader.state.leader_epoch_start_offset:
+        # Monitoring asks this of every partition. The log has the same epoch, but in memory that is seldom cached.
+        return ListOffsetOutcome(_NO_ERROR, "", None, end_offset, partition.leader_epoch)
     unsure = committed_only and leader is not None and high_watermark < leader.state.leader_epoch_start_offset
     if timestamp == LATEST_TIMESTAMP:
         return _not_available(partition) if unsure else _outcome(partition, None, end_offset)
