@@ -131,7 +131,7 @@ def test_the_command_the_console_and_a_backup_have_the_settings_of_groups(tmp_pa
         run(f"configs alter --from-file {tmp_path}/file")
         for group in ("a/b", "kept"):
             run(f"configs alter --group {group} {SESSION}=50000")
-        asyncio.run(set_in_the_console(servers, "a/b", "55000"))
+        asyncio.run(set_in_the_console(servers, "a/b", "55000 ms"))
         run(f"backup {tmp_path}/backup")
         run(f"configs alter --group a/b --delete-config {SESSION}")
         run(f"configs alter --group kept {SESSION}=60000")

@@ -174,8 +174,8 @@ def test_topics_are_shown_with_the_size_of_one_replica(run: Run) -> None:
     assert "size of one replica: 100 kB" in run("topics describe blobs")
 
 
-def test_an_interrupted_load_says_where_it_stopped(plain_cluster: LocalCluster) -> None:
-    servers = plain_cluster.bootstrap_servers
+def test_an_interrupted_load_says_where_it_stopped(clean_cluster: LocalCluster) -> None:
+    servers = clean_cluster.bootstrap_servers
     command = [KLAMM, "produce", "interrupted-load", "--create-topic", "--bootstrap-server", servers]
     with (
         subprocess.Popen(command, stdin=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as loader,
