@@ -19,8 +19,8 @@ from ..client.operations.topic_sizes import topic_sizes
 from ..client.structs import EARLIEST, LATEST, PartitionTiers, TopicInfo
 from ..proto.errors import KafkaError
 from ..proto.identifiers import TopicPartition
-from .site import OFFSETS_MS_MAX, if_allowed
-from .watch.group_lags import progress_of
+from .site import OFFSETS_MS_MAX
+from .watch.group_lags import in_portions, progress_of
 
 _GROUPS_AT_ONCE: Final = 16
 
@@ -96,12 +96,12 @@ async def readers_of(admin: AsyncAdmin) -> Readers:
     readers = Readers()
     with suppress(KafkaError, TimeoutError):
         async with asyncio.timeout(OFFSETS_MS_MAX / 1000):
-            waiting = iter(await admin.list_consumer_groups())
+            waiting = in_portions(await admin.list_consumer_groups(), _GROUPS_AT_ONCE)
 
             async def ask_some() -> None:
-                for group in waiting:
-                    if progress := await if_allowed(progress_of(admin, group)):
-                        readers.add(group.group_id, progress)
+                for portion in waiting:
+                    for group_id, progress in (await progress_of(admin, portion)).items():
+                        readers.add(group_id, progress)
 
             failures = await asyncio.gather(*(ask_some() for _ in range(_GROUPS_AT_ONCE)), return_exceptions=True)
         for failure in filter(None, failures):

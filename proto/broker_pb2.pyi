@@ -2939,11 +2939,16 @@ class OffsetFetchRequest(_message.Message):
     PARTITIONS_FIELD_NUMBER: _builtins.int
     ALL_PARTITIONS_FIELD_NUMBER: _builtins.int
     REQUIRE_STABLE_FIELD_NUMBER: _builtins.int
+    OTHER_GROUP_IDS_FIELD_NUMBER: _builtins.int
     group_id: _builtins.str
     all_partitions: _builtins.bool
     require_stable: _builtins.bool
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[_command_pb2.TopicPartitionReference]: ...
+    @_builtins.property
+    def other_group_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """asks the same about further groups of this coordinator"""
+
     def __init__(
         self,
         *,
@@ -2951,10 +2956,11 @@ class OffsetFetchRequest(_message.Message):
         partitions: _abc.Iterable[_command_pb2.TopicPartitionReference] | None = ...,
         all_partitions: _builtins.bool = ...,
         require_stable: _builtins.bool = ...,
+        other_group_ids: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["all_partitions", b"all_partitions", "group_id", b"group_id", "partitions", b"partitions", "require_stable", b"require_stable"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["all_partitions", b"all_partitions", "group_id", b"group_id", "other_group_ids", b"other_group_ids", "partitions", b"partitions", "require_stable", b"require_stable"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -3002,23 +3008,50 @@ Global___FetchedOffset: _TypeAlias = FetchedOffset  # noqa: Y015
 class OffsetFetchResponse(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
+    @_typing.final
+    class OtherGroupsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        @_builtins.property
+        def value(self) -> Global___OffsetFetchResponse: ...
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: Global___OffsetFetchResponse | None = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _typing.Literal["value", b"value"]  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     ERROR_CODE_FIELD_NUMBER: _builtins.int
     PARTITIONS_FIELD_NUMBER: _builtins.int
     ERROR_MESSAGE_FIELD_NUMBER: _builtins.int
+    OTHER_GROUPS_FIELD_NUMBER: _builtins.int
     error_code: _builtins.int
     error_message: _builtins.str
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___FetchedOffset]: ...
+    @_builtins.property
+    def other_groups(self) -> _containers.MessageMap[_builtins.str, Global___OffsetFetchResponse]:
+        """the broker may leave out any, to keep the response small"""
+
     def __init__(
         self,
         *,
         error_code: _builtins.int = ...,
         partitions: _abc.Iterable[Global___FetchedOffset] | None = ...,
         error_message: _builtins.str = ...,
+        other_groups: _abc.Mapping[_builtins.str, Global___OffsetFetchResponse] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["error_code", b"error_code", "error_message", b"error_message", "partitions", b"partitions"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["error_code", b"error_code", "error_message", b"error_message", "other_groups", b"other_groups", "partitions", b"partitions"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -6,11 +6,12 @@ holds all the rules. They also limit how many items a request may have.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import Final
 
 from ...cluster.image import MetadataImage
+from ...cluster.process.time_slice import TimeSlice
 from ...cluster.topic_names import OFFSETS_TOPIC
 from ...proto import broker_pb2, broker_pb2_grpc
 from ...proto.errors import ErrorCode
@@ -34,6 +35,7 @@ from ..groups.group_request import (
     OffsetCommitRequest,
     OffsetCommitResult,
     OffsetFetchRequest,
+    OffsetFetchResult,
     OffsetToCommit,
     SyncRequest,
     TransactionOffsetCommitRequest,
@@ -49,11 +51,54 @@ GROUPS_PER_REQUEST_MAX: Final = 10_000
 MEMBERS_PER_REQUEST_MAX: Final = 20_000
 PROTOCOLS_PER_REQUEST_MAX: Final = 100
 OFFSETS_PER_REQUEST_MAX: Final = 100_000
+_OFFSET_RESPONSE_BYTES: Final = 256 * 1024
+"""A response to OffsetFetch that has reached this size gets no further groups."""
+_GROUPS_FETCHED_AT_ONCE: Final = 16
+"""Each waits for its coordinator's followers. Some may be fetched in vain, because their sizes are unknown before."""
 
 
 def _one(text: str) -> str | None:
     """Returns the text, or None if it is empty."""
     return text or None
+
+
+def _fetched_offsets(result: OffsetFetchResult) -> broker_pb2.OffsetFetchResponse:
+    return broker_pb2.OffsetFetchResponse(
+        error_code=result.error,
+        partitions=[
+            broker_pb2.FetchedOffset(
+                topic=fetched.topic,
+                partition=fetched.partition,
+                error_code=fetched.error,
+                offset=NONE_ID if fetched.offset is None else fetched.offset,
+                leader_epoch=NONE_ID if fetched.leader_epoch is None else fetched.leader_epoch,
+                metadata=fetched.metadata,
+            )
+            for fetched in result.offsets
+        ],
+    )
+
+
+async def _add_other_groups(
+    response: broker_pb2.OffsetFetchResponse,
+    group_ids: Sequence[str],
+    fetch: Callable[[str], Awaitable[OffsetFetchResult]],
+) -> None:
+    """Adds the offsets of as many of these groups as fit into the response."""
+    if not group_ids or response.error_code:
+        return
+    time_slice = TimeSlice()
+    bytes_left = _OFFSET_RESPONSE_BYTES - response.ByteSize()
+    for start in range(0, len(group_ids), _GROUPS_FETCHED_AT_ONCE):
+        if bytes_left <= 0:
+            return
+        some = group_ids[start : start + _GROUPS_FETCHED_AT_ONCE]
+        for group_id, result in zip(some, await ask_each(some, fetch), strict=True):
+            if bytes_left > 0:
+                other = _fetched_offsets(result)
+                response.other_groups[group_id].CopyFrom(other)
+                bytes_left -= other.ByteSize()
+                await time_slice.pause()
 
 
 def _offset_commit(request: broker_pb2.OffsetCommitRequest) -> OffsetCommitRequest:
@@ -257,26 +302,19 @@ class GroupCalls(broker_pb2_grpc.BrokerServicer):
         self, request: broker_pb2.OffsetFetchRequest, context: Context
     ) -> broker_pb2.OffsetFetchResponse:
         await check_count(context, request.partitions, OFFSETS_PER_REQUEST_MAX, "partitions")
+        await check_count(context, request.other_group_ids, GROUPS_PER_REQUEST_MAX, "groups")
+        groups = self._parts.seen_by(context).groups
         partitions = (
             None if request.all_partitions else tuple((asked.topic, asked.partition) for asked in request.partitions)
         )
-        result = await self._parts.seen_by(context).groups.fetch_offsets(
-            OffsetFetchRequest(request.group_id, partitions, require_stable=request.require_stable)
-        )
-        return broker_pb2.OffsetFetchResponse(
-            error_code=result.error,
-            partitions=[
-                broker_pb2.FetchedOffset(
-                    topic=fetched.topic,
-                    partition=fetched.partition,
-                    error_code=fetched.error,
-                    offset=NONE_ID if fetched.offset is None else fetched.offset,
-                    leader_epoch=NONE_ID if fetched.leader_epoch is None else fetched.leader_epoch,
-                    metadata=fetched.metadata,
-                )
-                for fetched in result.offsets
-            ],
-        )
+
+        async def fetch(group_id: str) -> OffsetFetchResult:
+            asked = OffsetFetchRequest(group_id, partitions, require_stable=request.require_stable)
+            return await groups.fetch_offsets(asked)
+
+        response = _fetched_offsets(await fetch(request.group_id))
+        await _add_other_groups(response, request.other_group_ids, fetch)
+        return response
 
     async def OffsetDelete(
         self, request: broker_pb2.OffsetDeleteRequest, context: Context

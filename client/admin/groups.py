@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Final, TypeVar
 
 from ...proto import broker_pb2 as pb
@@ -21,6 +22,7 @@ from ...proto.consumer_protocol import (
 )
 from ...proto.errors import (
     ErrorCode,
+    GroupAuthorizationFailedError,
     GroupIdNotFoundError,
     KafkaError,
     KafkaTimeoutError,
@@ -47,6 +49,7 @@ from ..structs import (
 from .batching import ask_in_batches
 
 Result = TypeVar("Result")
+_Offsets = dict[TopicPartition, OffsetAndMetadata]
 
 _AT_ONCE_MAX: Final = 16
 _REMOVAL_TIMEOUT_MS: Final = 6000
@@ -131,14 +134,29 @@ class AsyncGroupAdmin:
         :param group_id: the name of the group
         :param partitions: the partitions to look up. The default is all.
         """
-        request = pb.OffsetFetchRequest(
-            group_id=group_id, partitions=_references(partitions or ()), all_partitions=partitions is None
-        )
+        return (await self._with_coordinator(group_id, "offsets", partial(_fetch_offsets, partitions)))[group_id]
 
-        async def fetch(client: CoordinatorClient) -> dict[TopicPartition, OffsetAndMetadata]:
-            return fetched_offsets(await client.call("OffsetFetch", request))
+    async def list_offsets_of_groups(
+        self, group_ids: Iterable[str], partitions: Collection[Partition] | None = None
+    ) -> dict[str, dict[TopicPartition, OffsetAndMetadata]]:
+        """Returns the committed offsets of many groups, by their names, with few requests.
 
-        return await self._with_coordinator(group_id, "offsets", fetch)
+        Groups that the user may not describe are left out, and so are partitions without an offset.
+
+        :param group_ids: the names of the groups
+        :param partitions: the partitions to look up. The default is all.
+        """
+
+        async def fetch(first: str, others: Sequence[str]) -> Mapping[str, _Offsets | None]:
+            try:
+                return await self._with_coordinator(
+                    first, "offsets", partial(_fetch_offsets, partitions), others=others
+                )
+            except GroupAuthorizationFailedError:
+                return {first: None}
+
+        fetched = await ask_in_batches(group_ids, fetch)
+        return {group_id: offsets for group_id, offsets in fetched.items() if offsets is not None}
 
     async def alter_consumer_group_offsets(self, group_id: str, offsets: GivenOffsets) -> None:
         """Changes the committed offsets of a group, which must have no members and need not exist yet.
@@ -338,6 +356,23 @@ class AsyncGroupAdmin:
             return await client.retrying(what, lambda: attempt(client), self._config.request_timeout_ms)
         finally:
             await client.close()
+
+
+async def _fetch_offsets(partitions: Collection[Partition] | None, client: CoordinatorClient) -> dict[str, _Offsets]:
+    """Returns the offsets of the client's group, and of the others that its coordinator returns without an error."""
+    await client.find()
+    request = pb.OffsetFetchRequest(
+        group_id=client.name,
+        other_group_ids=[name for name in client.coordinated if name != client.name],
+        partitions=_references(partitions or ()),
+        all_partitions=partitions is None,
+    )
+    response: pb.OffsetFetchResponse = await client.call("OffsetFetch", request)
+    offsets = {client.name: fetched_offsets(response)}
+    for name, other in response.other_groups.items():
+        with suppress(KafkaError):  # the group is asked for again, as the first of a batch
+            offsets[name] = fetched_offsets(other)
+    return offsets
 
 
 async def _describe(client: CoordinatorClient) -> dict[str, GroupDescription]:

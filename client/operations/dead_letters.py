@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import itertools
 from collections import Counter
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, field
 from functools import partial
@@ -318,21 +318,26 @@ class DeadLetters:
         Brokers list only the groups that the user may see.
         """
         own_topics = {partition.topic for partition in self._input_partitions()}
-        readers = {}
-        for group in self._admin.list_consumer_groups(complete=True):
-            if group.group_id == self._queue or group.group_id.startswith(PROGRESS_PREFIX):
-                continue
+        groups = [
+            group
+            for group in self._admin.list_consumer_groups(complete=True)
+            if group.group_id != self._queue and not group.group_id.startswith(PROGRESS_PREFIX)
+        ]
+        partitions: dict[str, Iterable[TopicPartition]] = {}
+        partitions |= self._admin.list_offsets_of_groups([group.group_id for group in groups if group.type != "share"])
+        for name in (group.group_id for group in groups if group.type == "share"):
             self._on_poll()
-            admin = self._admin
-            list_offsets = (
-                admin.list_share_group_offsets if group.type == "share" else admin.list_consumer_group_offsets
-            )
             try:
-                topics = own_topics.intersection(partition.topic for partition in list_offsets(group.group_id))
+                partitions[name] = self._admin.list_share_group_offsets(name)
             except GroupIdNotFoundError:  # it was deleted in the meantime
+                partitions[name] = ()
+            except GroupAuthorizationFailedError:
                 continue
-            except GroupAuthorizationFailedError:  # it may read any of them
-                topics = own_topics
+        readers = {}
+        for group in groups:
+            read = partitions.get(group.group_id)
+            # A group that the user may not describe may read any of the topics.
+            topics = own_topics if read is None else own_topics.intersection(partition.topic for partition in read)
             if topics:
                 readers[group.group_id] = topics
         return readers

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 LOG_RANGE: Final = (EARLIEST, LATEST)
 """The timestamps whose offsets `partition_lags` needs."""
-_GROUPS_PER_LOOKUP: Final = 50
+_GROUPS_PER_LOOKUP: Final = 500
 """These share one lookup of the logs' offsets. With more, records that arrive after the first group was asked for its
 offsets would inflate its lag."""
 
@@ -70,11 +70,9 @@ def group_lags(admin: Admin, groups: Sequence[GroupDescription]) -> dict[str, li
     return lags
 
 
-def _lags_together(admin: Admin, groups: Iterable[GroupDescription]) -> dict[str, list[PartitionLag]]:
-    progress = {
-        group.group_id: GroupProgress(admin.list_consumer_group_offsets(group.group_id), group.members)
-        for group in groups
-    }
+def _lags_together(admin: Admin, groups: Sequence[GroupDescription]) -> dict[str, list[PartitionLag]]:
+    committed = admin.list_offsets_of_groups([group.group_id for group in groups])
+    progress = {group.group_id: GroupProgress(committed.get(group.group_id, {}), group.members) for group in groups}
     has_topics = any(group.topics for group in progress.values())
     topics = {topic.name: topic for topic in admin.describe_topics()} if has_topics else {}
     partitions = {name: group.partitions(topics) for name, group in progress.items()}

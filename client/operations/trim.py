@@ -6,7 +6,6 @@ The plan has exact offsets. Records that are written after it was made are never
 from __future__ import annotations
 
 from collections.abc import Sequence, Set
-from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple
 from uuid import UUID
 
@@ -14,7 +13,6 @@ from ...proto.copy_notes import NOTES
 from ...proto.dead_letter_headers import PROGRESS_PREFIX
 from ...proto.errors import (
     ErrorCode,
-    GroupAuthorizationFailedError,
     LeaderNotAvailableError,
     OffsetOutOfRangeError,
     TopicAuthorizationFailedError,
@@ -91,15 +89,17 @@ def groups_stopped_by(admin: Admin, plan: Sequence[Trim]) -> list[str]:
     }
     if not new_starts:
         return []
-    stopped = []
-    for group in admin.list_consumer_groups(complete=True):
-        if group.type == SHARE or group.group_id.startswith((NOTES, PROGRESS_PREFIX)):
-            continue  # queues go on at the new start, and Klamm's tools only keep notes in their offsets
-        with suppress(GroupAuthorizationFailedError):
-            committed = admin.list_consumer_group_offsets(group.group_id, list(new_starts))
-            if any(entry.offset < new_starts[partition] for partition, entry in committed.items()):
-                stopped.append(group.group_id)
-    return stopped
+    # Queues go on at the new start, and Klamm's tools only keep notes in their offsets.
+    names = [
+        group.group_id
+        for group in admin.list_consumer_groups(complete=True)
+        if group.type != SHARE and not group.group_id.startswith((NOTES, PROGRESS_PREFIX))
+    ]
+    return [
+        name
+        for name, committed in admin.list_offsets_of_groups(names, list(new_starts)).items()
+        if any(entry.offset < new_starts[partition] for partition, entry in committed.items())
+    ]
 
 
 def check_trimmable(admin: Admin, topic: str) -> None:

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Mapping
+import math
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import Final
 
 from ...client import AsyncAdmin
+from ...client.admin.batching import BATCH_SIZE
 from ...client.operations.lag import LOG_RANGE, GroupProgress, partition_lags, total_lag
 from ...client.operations.offset_reset import SHARE, WITHOUT_MEMBERS
 from ...client.operations.offsets import offsets_by_time_within
@@ -20,14 +22,22 @@ STEP_MS_MAX: Final = 1_500
 _GROUPS_AT_ONCE: Final = 8
 
 
-async def progress_of(admin: AsyncAdmin, group: GroupListing) -> GroupProgress:
-    """Returns the offsets and the members of a consumer group. A share group has neither."""
-    committed = await admin.list_consumer_group_offsets(group.group_id)
-    if group.state not in WITHOUT_MEMBERS and group.type != SHARE:
-        with suppress(GroupIdNotFoundError):
-            described = await admin.describe_consumer_groups([group.group_id])
-            return GroupProgress(committed, described[group.group_id].members)
-    return GroupProgress(committed)
+def in_portions(groups: Sequence[GroupListing], task_count: int) -> Iterator[Sequence[GroupListing]]:
+    """Splits the groups among tasks. With few groups, each is alone, and a coordinator that hangs delays no other."""
+    size = max(1, min(BATCH_SIZE, math.ceil(len(groups) / task_count)))
+    return (groups[start : start + size] for start in range(0, len(groups), size))
+
+
+async def progress_of(admin: AsyncAdmin, groups: Sequence[GroupListing]) -> dict[str, GroupProgress]:
+    """Returns the offsets and the members of the consumer groups that the user may describe."""
+    committed = await admin.list_offsets_of_groups([group.group_id for group in groups if group.type != SHARE])
+    progress = {name: GroupProgress(offsets) for name, offsets in committed.items()}
+    active = [group.group_id for group in groups if group.group_id in progress and group.state not in WITHOUT_MEMBERS]
+    if active:
+        with suppress(GroupIdNotFoundError, GroupAuthorizationFailedError):  # both have only just happened
+            for name, described in (await admin.describe_consumer_groups(active)).items():
+                progress[name] = GroupProgress(committed[name], described.members)
+    return progress
 
 
 async def lags_of(
@@ -37,23 +47,26 @@ async def lags_of(
     lags: dict[str, Lag] = {}
     refused: set[str] = set()
     progress: dict[str, GroupProgress] = {}
-    waiting = iter(groups)
+    waiting = in_portions(list(groups), _GROUPS_AT_ONCE)
+
+    async def ask_queue(name: str) -> None:
+        try:
+            shares = await admin.list_share_group_offsets(name)  # without topics that the user may not see
+        except GroupAuthorizationFailedError:
+            refused.add(name)
+            return
+        jobs = backlog_of(shares.values())
+        if shares and not jobs.unknown:
+            lags[name] = Lag(jobs.lag, jobs.deleted)
 
     async def ask_some() -> None:
-        for group in waiting:
-            name = group.group_id
-            try:
-                if group.type != SHARE:
-                    progress[name] = await progress_of(admin, group)
-                    continue
-                shares = await admin.list_share_group_offsets(name)  # without topics that the user may not see
-                jobs = backlog_of(shares.values())
-                if shares and not jobs.unknown:
-                    lags[name] = Lag(jobs.lag, jobs.deleted)
-            except GroupAuthorizationFailedError:
-                refused.add(name)
-            except KafkaError:
-                continue
+        for portion in waiting:
+            with suppress(KafkaError):
+                progress.update(await progress_of(admin, portion))
+                refused.update({group.group_id for group in portion if group.type != SHARE}.difference(progress))
+            for name in (group.group_id for group in portion if group.type == SHARE):
+                with suppress(KafkaError):
+                    await ask_queue(name)
 
     with suppress(TimeoutError):
         async with asyncio.timeout(STEP_MS_MAX / 1000), asyncio.TaskGroup() as tasks:

@@ -128,7 +128,7 @@ SECTIONS: Final = {
             "Manage groups and their committed offsets.",
             """list_consumer_group_offsets list_consumer_groups describe_consumer_groups alter_consumer_group_offsets
             delete_consumer_group_offsets remove_members_from_consumer_group delete_consumer_groups
-            delete_empty_consumer_groups""",
+            delete_empty_consumer_groups list_offsets_of_groups""",
             "GroupListing, GroupDescription, MemberDescription",
         ),
         _admin(

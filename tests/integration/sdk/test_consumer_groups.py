@@ -22,6 +22,8 @@ from klamm.client import (
     Producer,
     TopicPartition,
 )
+from klamm.client.network.coordinator import CoordinatorClient
+from klamm.client.operations.lag import group_lags
 from klamm.deploy.local import LocalCluster
 
 PARTITIONS = 6
@@ -241,3 +243,20 @@ def test_two_share_one_leaves_and_a_restart_goes_on(cluster: LocalCluster) -> No
         assert admin.describe_consumer_groups([GROUP])[GROUP].state == "Empty"
         admin.delete_consumer_groups([GROUP])
         assert admin.list_consumer_groups() == []
+
+
+def test_the_lags_of_many_groups_take_one_fetch_for_each_coordinator(
+    cluster: LocalCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    create(cluster, "orders")
+    offsets = {f"group-{number}": number for number in range(30)}
+    requests = []
+    call = CoordinatorClient.call
+    with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
+        for name, offset in offsets.items():
+            admin.alter_consumer_group_offsets(name, {TopicPartition("orders", 0): offset})
+        groups = list(admin.describe_consumer_groups(offsets).values())
+        monkeypatch.setattr(CoordinatorClient, "call", lambda *given: requests.append(given[1]) or call(*given))
+        lags = group_lags(admin, groups)
+    assert {name: partitions[0].current_offset for name, partitions in lags.items()} == offsets
+    assert requests == ["OffsetFetch"] * len({group.coordinator for group in groups})

@@ -65,6 +65,9 @@ class LongNames(FakeAdmin):
     def list_consumer_group_offsets(self, _: object) -> dict[TopicPartition, OffsetAndMetadata]:
         return {PARTITION: OffsetAndMetadata(12345678)}
 
+    def list_offsets_of_groups(self, _: object) -> dict[str, dict[TopicPartition, OffsetAndMetadata]]:
+        return {GROUP: self.list_consumer_group_offsets(GROUP)}
+
     def list_offsets(self, wanted: dict[TopicPartition, int]) -> dict[TopicPartition, OffsetAndTimestamp]:
         return {partition: OffsetAndTimestamp(12345999 if at == -1 else 0, 0, 0) for partition, at in wanted.items()}
 

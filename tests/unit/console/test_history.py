@@ -16,7 +16,7 @@ from klamm.client.structs import LATEST, GroupListing, OffsetAndMetadata, Offset
 from klamm.console.visitors import Visitors, Workspace
 from klamm.console.watch.history import GROUPS_MAX, INTERVAL_MS, POINTS_MAX, SPAN_MS, TOPICS_MAX, History, Lag, Sample
 from klamm.console.watch.sampler import Sampler
-from klamm.proto.errors import GroupAuthorizationFailedError, KafkaTimeoutError
+from klamm.proto.errors import KafkaTimeoutError
 
 
 def topic(name: str = "orders", leaders: tuple[int | None, ...] = (1, 2), epoch: int = 0, id: int = 1) -> TopicInfo:
@@ -161,16 +161,15 @@ def test_the_history_fills_before_a_visit_only_with_permissions_of_its_own(
 def test_a_lag_needs_all_partitions_and_the_permission_to_see_the_group() -> None:
     first, second, asked = TopicPartition("orders", 0), TopicPartition("refunds", 0), []
 
-    def committed(name: str) -> dict[TopicPartition, OffsetAndMetadata]:
-        asked.append(name)
-        if name == "secret":
-            raise GroupAuthorizationFailedError(name)
-        return dict.fromkeys({"billing": [first], "both": [first, second], "new": []}[name], OffsetAndMetadata(3, ""))
+    def committed(names: list[str]) -> dict[str, dict[TopicPartition, OffsetAndMetadata]]:
+        asked.extend(names)
+        allowed = {"billing": [first], "both": [first, second], "new": []}
+        return {name: dict.fromkeys(allowed[name], OffsetAndMetadata(3, "")) for name in names if name in allowed}
 
     admin = AsyncMock()
     groups = [GroupListing(name, "consumer", "Empty", "classic") for name in ("billing", "both", "new", "secret")]
     admin.list_consumer_groups.side_effect = [groups, groups, KafkaTimeoutError("a coordinator is missing")]
-    admin.list_consumer_group_offsets.side_effect = committed
+    admin.list_offsets_of_groups.side_effect = committed
     admin.list_offsets.side_effect = lambda wanted, within_ms: {
         first: OffsetAndTimestamp(10 if wanted[first] == LATEST else 0, 0, 0)
     }
@@ -186,7 +185,8 @@ def test_groups_with_members_take_the_places_of_empty_ones() -> None:
     live = GroupListing("payments", "consumer", "Stable", "classic")
     newer = GroupListing("audit", "consumer", "Stable", "classic")
     admin = AsyncMock()
-    admin.list_consumer_group_offsets.return_value = {}
+    admin.list_offsets_of_groups.side_effect = lambda names: {name: {} for name in names}
+    admin.describe_consumer_groups.return_value = {}
     admin.list_offsets.return_value = {}
     sampler = Sampler(lambda: admin)
 

@@ -71,6 +71,15 @@ def test_groups_are_described_together_even_after_a_failed_attempt(cluster, admi
         admin.describe_consumer_groups(["a", "missing", "b"])
 
 
+def test_offsets_that_a_coordinator_leaves_out_are_asked_for_again_and_refused_groups_are_skipped(cluster, admin):
+    names = ["secret", "c", "a"]
+    for number, name in enumerate(names):
+        admin.alter_consumer_group_offsets(name, {PARTITIONS[0]: number})
+    alone = [(name, admin.list_consumer_group_offsets(name)) for name in names[1:]]
+    cluster.groups.faults.append(GroupFault("OffsetFetch", ErrorCode.GROUP_AUTHORIZATION_FAILED))
+    assert list(admin.list_offsets_of_groups(names).items()) == alone
+
+
 def test_transactional_ids_are_described_together(cluster, admin):
     names = ["shop", "billing"]
     admin.fence_producers(names)

@@ -41,6 +41,7 @@ def admin_with(committed: dict[TopicPartition, int]) -> Mock:
     ]
     admin.describe_consumer_groups.return_value = {"billing": EMPTY}
     admin.list_consumer_group_offsets.return_value = {name: OffsetAndMetadata(at) for name, at in committed.items()}
+    admin.list_offsets_of_groups.side_effect = lambda names: {n: admin.list_consumer_group_offsets(n) for n in names}
     return admin
 
 
@@ -51,12 +52,13 @@ def group_lag(admin, group):
 def test_many_groups_share_their_lookups_and_each_gets_its_own_lag():
     admin = admin_with({})
     admin.list_offsets = Mock(side_effect=list_offsets)
-    commits = {f"g{number}": {(FIRST, SECOND)[number % 2]: OffsetAndMetadata(number)} for number in range(119)}
+    commits = {f"g{number}": {(FIRST, SECOND)[number % 2]: OffsetAndMetadata(number)} for number in range(1199)}
     commits["new"] = {}
     admin.list_consumer_group_offsets.side_effect = commits.get
     groups = [EMPTY._replace(group_id=name) for name in commits]
     lags = group_lags(admin, groups)
     assert (admin.describe_topics.call_count, admin.list_offsets.call_count) == (3, 6)
+    assert admin.list_offsets_of_groups.call_count == 3
     assert lags == {group.group_id: group_lag(admin, group) for group in groups}
     assert [partition.lag for partition in lags["g21"]] == [40, 29, None]
     assert lags["new"] == []

@@ -25,7 +25,7 @@ def admin(monkeypatch):
     admin.describe_share_groups.return_value = {"jobs": QUEUE}
     admin.list_consumer_groups.return_value = admin.list_share_groups.return_value = [QUEUE]
     admin.list_consumer_group_offsets.return_value = admin.list_share_group_offsets.return_value = {}
-    admin.list_offsets.return_value = {}
+    admin.list_offsets.return_value = admin.list_offsets_of_groups.return_value = {}
     admin.describe_topics.return_value = []
     admin.list_transactions.return_value = admin.list_open_transactions.return_value = []
     admin.describe_configs.side_effect = lambda resources: dict.fromkeys(resources, ())
