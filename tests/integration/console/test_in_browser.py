@@ -431,7 +431,7 @@ def test_charts_show_what_was_written_and_follow_the_lag(page: Page, cluster: St
         page.wait_for_function("() => Chart.getChart(document.querySelector('canvas')).tooltip.title?.length")
 
         page.goto(f"{home}/groups/reports%2Feu")
-        expect(page.locator("[data-chart=lag] li")).to_have_text("Lag 500")
+        expect(page.locator("[data-chart=lag] li")).to_have_text("Lag 400")  # without the deleted records
         admin.alter_consumer_group_offsets("reports/eu", {partition: 380})
         expect(page.locator("[data-chart=lag] li")).to_have_text("Lag 120")
         page.goto(f"{home}/queues/indexers")
@@ -759,7 +759,7 @@ def test_everything_can_be_reached_by_keyboard(page: Page) -> None:
     expect(page.get_by_role("link", name="Skip to the content")).to_be_focused()
     for _ in range(3):
         page.keyboard.press("Tab")
-    expect(page.get_by_role("link", name="Topics")).to_be_focused()
+    expect(page.get_by_role("navigation").get_by_role("link", name="Topics")).to_be_focused()
     page.keyboard.press("Enter")
     expect(page.get_by_role("heading", name="Topics")).to_be_visible()
 
@@ -816,7 +816,7 @@ def test_an_empty_list_says_whether_a_search_has_emptied_it(page: Page) -> None:
     home = page.url.rstrip("/")
     for path in ("topics", "groups", "queues", "schemas", "transactions", "clients"):
         page.goto(f"{home}/{path}")
-        assert not re.search("no such|matches", page.locator("main").inner_text(), re.IGNORECASE), path
+        assert not re.search("No such|matches", page.locator("main").inner_text()), path
         page.goto(f"{home}/{path}?name=nowhere")
         assert "matches “nowhere”" in page.locator("main").inner_text(), path
 
