@@ -9,11 +9,14 @@ from __future__ import annotations
 
 import gc
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from typing import Final, TypeVar
 
 Result = TypeVar("Result")
 
+_NEW_OBJECTS_MAX: Final = 50_000
+"""More than two polls of 5,000 records make, with their lists of headers."""
 _at_it: Final[set[object]] = set()
 _rests = False  # True if it was switched off here, and not by the user
 
@@ -36,6 +39,17 @@ def without_collector(work: Callable[[], Result]) -> Result:
             if _rests and not _at_it:
                 _rests = False  # before the next line, after which another thread may start a pause
                 gc.enable()
+
+
+@contextmanager
+def rare_collections() -> Iterator[None]:
+    """For a command that reads many records: they are freed before the collector has counted enough to scan them."""
+    thresholds = gc.get_threshold()
+    gc.set_threshold(_NEW_OBJECTS_MAX)
+    try:
+        yield
+    finally:
+        gc.set_threshold(*thresholds)
 
 
 def _go_on_after_fork() -> None:
