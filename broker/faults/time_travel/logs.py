@@ -126,7 +126,7 @@ class LogTimeTravel:
         return deleted_below(parts, _segments(log), log.config, self._clock.wall_ms()) > log.log_start_offset
 
     def _can_coordinators_answer(self) -> bool:
-        """Returns False if the test has stopped so many brokers that no answer can come."""
+        """Returns False if too few brokers are running for the group coordinators to respond."""
         config = self._image().topic_config(OFFSETS_TOPIC)
         return all(
             shard.leader is not None and len(shard.isr) >= config.effective_min_insync_replicas(len(shard.replicas))

@@ -306,7 +306,7 @@ class TopicCopier:
     async def _copy_after_open(
         self, files: ArchivedPartition, topic: TopicInfo, partition: TopicPartition, begin: int, log: LogCut
     ) -> None:
-        """Copies the committed records after an open transaction into their own file, which has room for it."""
+        """Copies the committed records behind an open transaction into their own file. A later backup fills the gap."""
         if wanted := range(max(begin, log.stable), log.end):
             with files.replacing(files.path_at(wanted.start)) as writer:
                 async for record in self._reader.committed(topic, partition, wanted, log, self._copied):
