@@ -15,7 +15,12 @@ from ...client.operations.offset_reset import SHARE, WITHOUT_MEMBERS
 from ...client.operations.offsets import offsets_by_time_within
 from ...client.operations.queues import backlog_of
 from ...client.structs import GroupListing, TopicInfo
-from ...proto.errors import GroupAuthorizationFailedError, GroupIdNotFoundError, KafkaError
+from ...proto.errors import (
+    GroupAuthorizationFailedError,
+    GroupIdNotFoundError,
+    KafkaError,
+    TopicAuthorizationFailedError,
+)
 from .history import Lag
 
 STEP_MS_MAX: Final = 1_500
@@ -32,11 +37,23 @@ async def progress_of(admin: AsyncAdmin, groups: Sequence[GroupListing]) -> dict
     """Returns the offsets and the members of the consumer groups that the user may describe."""
     committed = await admin.list_offsets_of_groups([group.group_id for group in groups if group.type != SHARE])
     progress = {name: GroupProgress(offsets) for name, offsets in committed.items()}
+
+    async def add_members(names: list[str]) -> None:
+        try:
+            described = await admin.describe_consumer_groups(names)
+        except (GroupIdNotFoundError, GroupAuthorizationFailedError, TopicAuthorizationFailedError) as error:
+            if len(names) > 1:  # the error is that of one group
+                for name in names:
+                    await add_members([name])
+            elif not isinstance(error, GroupIdNotFoundError):  # for example, its members read a hidden topic
+                del progress[names[0]]
+            return
+        for name, group in described.items():
+            progress[name] = GroupProgress(committed[name], group.members)
+
     active = [group.group_id for group in groups if group.group_id in progress and group.state not in WITHOUT_MEMBERS]
     if active:
-        with suppress(GroupIdNotFoundError, GroupAuthorizationFailedError):  # both have only just happened
-            for name, described in (await admin.describe_consumer_groups(active)).items():
-                progress[name] = GroupProgress(committed[name], described.members)
+        await add_members(active)
     return progress
 
 
