@@ -147,15 +147,16 @@ class AsyncGroupAdmin:
         :param partitions: the partitions to look up. The default is all.
         """
 
-        async def fetch(first: str, others: Sequence[str]) -> Mapping[str, _Offsets | None]:
+        async def fetch(client: CoordinatorClient) -> Mapping[str, _Offsets | None]:
             try:
-                return await self._with_coordinator(
-                    first, "offsets", partial(_fetch_offsets, partitions), others=others
-                )
+                offsets = await _fetch_offsets(partitions, client)
             except GroupAuthorizationFailedError:
-                return {first: None}
+                return dict.fromkeys([client.name, *client.refused])
+            return {**dict.fromkeys(client.refused), **offsets}
 
-        fetched = await ask_in_batches(group_ids, fetch)
+        fetched = await ask_in_batches(
+            group_ids, lambda first, others: self._with_coordinator(first, "offsets", fetch, others=others)
+        )
         return {group_id: offsets for group_id, offsets in fetched.items() if offsets is not None}
 
     async def alter_consumer_group_offsets(self, group_id: str, offsets: GivenOffsets) -> None:

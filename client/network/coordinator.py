@@ -57,6 +57,8 @@ class CoordinatorClient:
         self.name = name
         self.coordinated = [name]
         """`name`, and those of the others that had the same coordinator when it was last found."""
+        self.refused: set[str] = set()
+        """The groups among these names that the user may not describe."""
         self._names = [name, *others]
         self._of = _described(name, is_transactional)
         self._is_transactional = is_transactional
@@ -202,6 +204,11 @@ class CoordinatorClient:
         response: FindCoordinatorResponse = await self._cluster.call_any(
             "FindCoordinator", request, _FIND_TIMEOUT_MS, attempt_ms=_FIND_ATTEMPT_MS
         )
+        self.refused = {
+            entry.group_id
+            for entry in response.coordinators
+            if entry.error_code == ErrorCode.GROUP_AUTHORIZATION_FAILED
+        }
         for coordinator in response.coordinators:
             if coordinator.group_id == self.name:
                 if coordinator.error_code:

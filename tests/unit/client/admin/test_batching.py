@@ -80,6 +80,26 @@ def test_offsets_that_a_coordinator_leaves_out_are_asked_for_again_and_refused_g
     assert list(admin.list_offsets_of_groups(names).items()) == alone
 
 
+def test_a_refused_group_is_looked_up_only_once(cluster, admin, monkeypatch):
+    """Each lookup is a line in the broker's audit trail."""
+    admin.alter_consumer_group_offsets("open", {PARTITIONS[0]: 1})
+    names = ["secret-1", "secret-2", "open", "secret-3"]
+    call_any = ClusterClient.call_any
+    refused = []
+
+    async def refusing(client, name, request, *arguments, **options):
+        response = await call_any(client, name, request, *arguments, **options)
+        for coordinator in response.coordinators:
+            if coordinator.group_id != "open":
+                coordinator.error_code = ErrorCode.GROUP_AUTHORIZATION_FAILED
+                refused.append(coordinator.group_id)
+        return response
+
+    monkeypatch.setattr(ClusterClient, "call_any", refusing)
+    assert list(admin.list_offsets_of_groups(names)) == ["open"]
+    assert refused == ["secret-1", "secret-2", "secret-3"]
+
+
 def test_transactional_ids_are_described_together(cluster, admin):
     names = ["shop", "billing"]
     admin.fence_producers(names)
