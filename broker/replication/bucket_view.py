@@ -96,7 +96,11 @@ class BucketView:
         return newest[-1].blocks[-1].leader_epoch if newest else None
 
     def _has_older_epoch_at(self, offset: int, leader_epoch: int) -> bool:
-        """Returns True if `offset` is known to have an older epoch. That shows a fork even if the log starts there."""
+        """Returns True if the log is known to have an older epoch at `offset`, or at its start if that is later.
+
+        Epochs never fall within one history, so that shows a fork even if the log has dropped the records before it.
+        """
+        offset = max(offset, self._log.log_start_offset)
         epoch = self._log.epoch_cache.epoch_for_offset(offset)
         return epoch is not None and epoch < leader_epoch and not self._log.damage.at(offset)
 

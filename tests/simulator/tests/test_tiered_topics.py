@@ -410,6 +410,36 @@ def test_a_log_that_was_once_compacted_starts_over_after_a_fork_at_its_start() -
     with_topic(scenario, KEPT, brokers=1)
 
 
+@pytest.mark.rules("B2")
+def test_a_log_that_starts_after_the_end_of_a_forked_bucket_starts_over() -> None:
+    async def scenario(it: Tiered) -> None:
+        world = it.world
+        first = it.leader_node
+        [second] = [node for node in world.brokers.values() if node is not first]
+        second.kill()
+        await it.write(30)
+        assert it.leader.log.log_start_offset > 3
+        await it.configure({"remote.storage.enable": "false", "remote.log.delete.on.disable": "true"})
+
+        first.kill()
+        second.start()
+        await world.until(lambda: second.serving and it.replica(second).leader is not None, "the empty log leads")
+        await it.write(3)
+        await it.configure({"remote.storage.enable": "true", "segment.ms": "1000"})
+        await world.until(lambda: it.leader.bucket.record.end_offset == 3, "the bucket has the fork")
+
+        second.kill()
+        first.start()
+        await world.until(lambda: first.serving and it.replica(first).leader is not None, "the old log leads")
+        assert it.leader.log.log_end_offset == 3
+        second.start()
+        await it.write(30)
+        assert await it.read() == list(range(30, 63))
+        assert not it.problems()
+
+    with_topic(scenario, TIERED | {"min.insync.replicas": "1", "unclean.leader.election.enable": "true"}, brokers=2)
+
+
 def test_damage_on_the_disk_does_not_cost_the_last_copy_of_a_lost_object() -> None:
     async def scenario(it: Tiered) -> None:
         await it.write(30)
