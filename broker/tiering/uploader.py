@@ -5,7 +5,7 @@ Each step reads that record, uploads what is needed, and asks the controllers to
 response is lost, the next step sees the outcome in the metadata.
 
     what it finds                                                what it commits
-    `klamm recover` has brought back older metadata              the objects that these metadata do not list
+    `klamm recover` has brought back older metadata              the objects that these metadata lack, or new ones
     the log of a topic that is not tiered has lost records       the objects that still match the log, and new ones
     an object is damaged, and the disk has its records           the objects before it, and new ones
     a compacted log is less than half the size of its objects    new objects for the whole log
@@ -20,14 +20,15 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from typing import Final, NamedTuple, Protocol
 
 from ...cluster.clock import Clock
 from ...cluster.confirmed_clock import confirmed_wall_ms
 from ...cluster.features import MERGED_OBJECTS_VERSION
 from ...cluster.recovery import Recovery
-from ...cluster.remote_log import following
+from ...cluster.remote_log import following, starting_at
 from ...proto.bucket_pb2 import ObjectFooter, RemoteLogRecord, RemoteObject
 from ...proto.errors import ErrorCode, KafkaError, KafkaStorageError
 from ...proto.identifiers import Offset
@@ -257,11 +258,7 @@ class Uploader:
         partition = self.partition
         log = self._log
         if old.recovery_offset != self._host.recovery.offset:
-            new = await self._adopt(old)
-            # Restore points from before the recovery may have higher generations. New objects must get a still higher
-            # one, or the sweep would take them for abandoned and delete them.
-            new.generation = max(new.generation, self._host.recovery.offset)
-            return new
+            return await self._recover(old)
         if old.is_tiered and old.end_offset < log.log_start_offset:
             raise DamagedObjectError(f"offsets {old.end_offset} to {log.log_start_offset - 1} are in no object")
         if partition.config.remote_log_copy_disable and not partition.config.tiered:
@@ -351,9 +348,13 @@ class Uploader:
         # Once the topic is tiered, consumers read these objects, and the disk can no longer replace them.
         if abs(age_ms) < self._host.backup_retention_ms and not partition.config.tiered:
             return False
+        return self._bytes_on_disk(objects) != sum(map(records_bytes_of, objects))
+
+    def _bytes_on_disk(self, objects: list[RemoteObject]) -> int:
+        """Returns the size of the batches that the log has at the offsets of these objects."""
+        log = self._log
         end = max(end_of(objects[-1]), log.log_start_offset)
-        disk_bytes = bytes_from(log, max(objects[0].base_offset, log.log_start_offset)) - bytes_from(log, end)
-        return disk_bytes != sum(map(records_bytes_of, objects))
+        return bytes_from(log, max(objects[0].base_offset, log.log_start_offset)) - bytes_from(log, end)
 
     async def _copy_again(self, old: RemoteLogRecord, kept: list[RemoteObject]) -> RemoteLogRecord:
         """Replaces the objects after `kept` in one commit, so that the bucket has a complete list at all times."""
@@ -471,8 +472,62 @@ class Uploader:
         except KafkaError as error:  # the follower asks again
             logger.warning("producers_not_read partition=%s error=%s", self.partition, error)
 
-    async def _adopt(self, old: RemoteLogRecord) -> RemoteLogRecord:
-        """Takes over objects that the metadata do not list.
+    # --- after a recovery ------------------------------------------------------------------------------------
+
+    async def _recover(self, old: RemoteLogRecord) -> RemoteLogRecord:
+        """Returns the first record after `klamm recover`. The bucket may be ahead of both `old` and the log."""
+        log = self._log
+        bucket = self._host.bucket
+        recovery_offset = self._host.recovery.offset
+        listing = bucket.list(folder_of(bucket.prefix, self.partition.topic_id_partition))
+        stored = [(name, listed) async for listed in listing if (name := Name.of(listed.key))]
+        stored.sort(key=_upload_order, reverse=True)
+
+        new, adopted = await self._adopt(old, stored)
+        swept_below = await self._swept_below(old, stored, max(new.end_offset, log.log_start_offset))
+        self._check()
+        if new.start_offset < swept_below:
+            # The records on the disk stay, because the operator may have gone back in order to undo their deletion.
+            new = starting_at(new, min(swept_below, log.log_start_offset))
+
+        # Restore points from before the recovery may have higher generations. New objects must get a still higher one,
+        # or the sweep would take them for abandoned and delete them.
+        new.generation = max(new.generation, recovery_offset)
+        is_disk_damaged = log.damage.any or log.state.explained_to < log.log_start_offset
+        if is_disk_damaged or self.partition.config.remote_log_copy_disable:  # nothing can replace the objects
+            return new
+        if new.start_offset < swept_below or (not new.is_tiered and self._may_lack_compacted_records(adopted)):
+            new.generation = max(old.generation, recovery_offset)  # the same in each attempt, so that the copy resumes
+            return await self._copy_again(new, [])
+        return new
+
+    async def _swept_below(self, old: RemoteLogRecord, stored: list[tuple[Name, Listed]], end_offset: int) -> int:
+        """Returns where the last gap in the stored objects below `end_offset` ends, if a deletion explains it, or 0.
+
+        The recovered metadata may lack that deletion, but each later footer has its start offset.
+        """
+        before_recovery = [(name, listed) for name, listed in stored if name.generation < self._host.recovery.offset]
+        gap_end = _stored_from((name for name, _ in before_recovery), end_offset)
+        for name, listed in before_recovery:
+            if gap_end <= old.start_offset or name.generation <= old.generation:
+                break
+            with suppress(UnreadableObjectError):
+                footer = await read_unlisted_footer(self._host.bucket, listed)
+                return gap_end if gap_end <= footer.start_offset else 0
+        return 0
+
+    def _may_lack_compacted_records(self, adopted: list[RemoteObject]) -> bool:
+        """Returns True if compaction may have removed records from the adopted objects in favor of lost ones."""
+        if self.partition.config.compacted:
+            return bool(adopted)
+        # The recovery may also have forgotten that compaction was turned on.
+        objects = [entry for entry in adopted if entry.base_offset >= self._log.log_start_offset]
+        return bool(objects) and sum(map(records_bytes_of, objects)) < self._bytes_on_disk(objects)
+
+    async def _adopt(
+        self, old: RemoteLogRecord, stored: list[tuple[Name, Listed]]
+    ) -> tuple[RemoteLogRecord, list[RemoteObject]]:
+        """Takes over objects that the metadata do not list. Returns the next record and the adopted objects.
 
         Recovered metadata may be older than the bucket. The list is then rebuilt from the footer of the newest object
         that matches the log.
@@ -480,9 +535,9 @@ class Uploader:
         partition = self.partition
         # Below this offset, only the bucket is sure to have a tiered partition's records.
         history_end = max(old.end_offset if old.is_tiered else 0, self._log.log_start_offset)
-        unlisted = await self._find_unlisted(old, history_end)
+        unlisted = await self._find_unlisted(old, stored, history_end)
         if unlisted is None:
-            return following(old)
+            return following(old), []
 
         generation, footer = unlisted
         if footer.is_tiered and not (partition.config.tiered or partition.config.remote_log_delete_on_disable):
@@ -497,12 +552,12 @@ class Uploader:
             generation = max(generation, self._host.recovery.offset)
             objects.append(await self._copy_front(footer, history_end, generation))
         elif not (footer.is_tiered and objects and await self._matches_log(objects[-1], history_end)):
-            return self._record(old, [], self._log.log_start_offset)  # everything is uploaded again from the disk
+            return self._record(old, [], self._log.log_start_offset), []  # everything is uploaded again from the disk
         new = self._record(old, objects, max(old.start_offset, footer.start_offset))
         new.generation = generation
         new.is_tiered = partition.config.tiered and (old.is_tiered or footer.is_tiered)
         logger.warning("objects_adopted partition=%s from=%d to=%d", partition, old.end_offset, new.end_offset)
-        return new
+        return new, objects
 
     async def _matches_log(self, entry: RemoteObject, history_end: int) -> bool:
         """Returns True unless the log is known to lack the last batch of an object.
@@ -529,19 +584,18 @@ class Uploader:
         on_disk = log.view(last_offset, max_bytes=1, end_offset=log.log_end_offset)
         return any(header.crc == uploaded.crc for _, header in batches(on_disk))
 
-    async def _find_unlisted(self, old: RemoteLogRecord, history_end: int) -> tuple[int, ObjectFooter] | None:
+    async def _find_unlisted(
+        self, old: RemoteLogRecord, stored: list[tuple[Name, Listed]], history_end: int
+    ) -> tuple[int, ObjectFooter] | None:
         """Returns the generation and the footer of the object to adopt, or None if there is none.
 
         An object that a later one has replaced is never chosen, because a sweep deletes it. The later one is returned,
         although it does not match the log, if it has records that the disk lacks, or has replaced objects of `old`.
         """
         bucket = self._host.bucket
-        partition = self.partition
-        listing = bucket.list(folder_of(bucket.prefix, partition.topic_id_partition))
-        candidates = [(name, listed) async for listed in listing if (name := Name.of(listed.key))]
         passed_over: list[Name] = []  # objects that do not match the log, and that the disk can do without
         replacing: list[tuple[int, ObjectFooter]] = []  # the others that do not match it
-        for name, listed in sorted(candidates, key=_upload_order, reverse=True):
+        for name, listed in stored:
             if name.generation <= old.generation or (old.is_tiered and name.end_offset < old.end_offset):
                 continue
             if any(later.generation > name.generation and later.base_offset < name.end_offset for later in passed_over):
@@ -602,6 +656,15 @@ def _has_history_below(offset: int, footer: ObjectFooter, old: RemoteLogRecord) 
     """Returns True if a tiered object reaches across an offset, and has records below it that are not deleted."""
     start = max(footer.entry.base_offset, footer.start_offset, old.start_offset)
     return footer.is_tiered and start < offset < end_of(footer.entry)
+
+
+def _stored_from(names: Iterable[Name], end_offset: int) -> int:
+    """Returns the lowest offset from which these objects reach `end_offset` without a gap."""
+    offset = end_offset
+    for name in sorted(names, key=lambda name: name.end_offset, reverse=True):
+        if name.base_offset < offset <= name.end_offset:
+            offset = name.base_offset
+    return offset
 
 
 def _last_leader_epoch(candidate: tuple[int, ObjectFooter]) -> int:

@@ -4,17 +4,22 @@ from __future__ import annotations
 
 import asyncio
 from random import Random
+from unittest.mock import AsyncMock, patch
 
 import pytest
 from klamm.broker.bucket.objects import Name
 from klamm.broker.bucket.store import BucketError
+from klamm.broker.tiering.inventory import Inventory
+from klamm.client import AsyncProducer, ConfigResource
 from klamm.proto.errors import PolicyViolationError
 from klamm.proto.problems_pb2 import ProblemKind
 from simulator.damage.lost_quorum import folder_copies, recover_from_brokers, start_from_copies
 from simulator.worlds.bucket_backup import Cluster, numbered, run
-from simulator.worlds.restore import restore_points_of
+from simulator.worlds.restore import as_client, restore_points_of
+from simulator.worlds.tiered_topic import T
 
 QUIET = {"remote.storage.enable": "true", "local.retention.ms": "1", "retention.ms": "-1"}
+SMALL_SEGMENTS = {"segment.bytes": "1000", "retention.ms": "-1"}
 
 
 async def wait_for_broker(cluster: Cluster) -> None:
@@ -149,3 +154,95 @@ def test_objects_that_the_lost_history_has_merged_are_not_reported_as_lost(monke
         assert await cluster.values() == numbered(range(2))
 
     run(scenario, retention_ms=1_000)
+
+
+async def write_keys(cluster: Cluster, keys: list[int]) -> None:
+    """Writes a record for each key, with the key as its value."""
+
+    async def work() -> None:
+        async with AsyncProducer(bootstrap_servers=cluster.world.bootstrap_servers) as producer:
+            for key in keys:
+                await producer.send_and_wait("t", b"%0100d" % key, key=b"%d" % key)
+
+    await as_client(cluster.world, work())
+    await asyncio.sleep(5)
+
+
+@pytest.mark.rules("B2")
+@pytest.mark.job("recovery")
+@pytest.mark.parametrize("policy", ["compact", "delete"])
+def test_a_backup_keeps_the_record_that_the_lost_history_has_compacted_away(policy: str) -> None:
+    """The first object of the lost history lacks only that record, so its last batch matches the log."""
+
+    async def scenario(cluster: Cluster) -> None:
+        await cluster.create(SMALL_SEGMENTS | {"cleanup.policy": policy, "min.cleanable.dirty.ratio": "0.01"})
+        await write_keys(cluster, list(range(8)))
+        await cluster.back_up()
+        await asyncio.sleep(3)
+        copies = folder_copies(cluster.world)
+
+        resource = ConfigResource("topic", "t", {"cleanup.policy": "compact"})
+        await cluster.admin(lambda admin: admin.alter_configs([resource]))
+        await write_keys(cluster, [0] * 50)
+        await asyncio.sleep(60)
+        assert [name.base_offset for name in map(Name.of, cluster.bucket.objects) if name].count(0) > 1
+
+        cluster.bucket.is_down = True
+        start_from_copies(copies)
+        await wait_for_broker(cluster)
+        cluster.bucket.is_down = False
+        await recover(cluster)
+        await cluster.back_up()
+        restored = await cluster.restored()
+        assert await restored.values() == numbered(range(8))
+
+    run(scenario)
+
+
+@pytest.mark.rules("B5", "B6")
+@pytest.mark.job("recovery")
+@pytest.mark.parametrize("is_swept", [False, True])
+@pytest.mark.parametrize(
+    "settings",
+    [{}, {"remote.storage.enable": "true"}, {"remote.storage.enable": "true", "local.retention.bytes": "1000"}],
+    ids=["not tiered", "all on the disk", "part on the disk"],
+)
+def test_a_recovery_lists_no_objects_that_the_lost_history_has_deleted(
+    settings: dict[str, str], is_swept: bool
+) -> None:
+    """It keeps the records that the disk or the bucket still has, because their deletion may have been a mistake."""
+
+    async def scenario(cluster: Cluster) -> None:
+        await cluster.create(SMALL_SEGMENTS | settings)
+        await cluster.write(range(13))
+        await asyncio.sleep(15)
+        await cluster.back_up()
+        await asyncio.sleep(3)
+        copies = folder_copies(cluster.world)
+        old_keys = set(filter(Name.of, cluster.bucket.objects))
+        server = cluster.world.brokers[1].server
+        assert server is not None
+        partition = server.components.replica_manager.partitions.get(*T)
+        assert partition is not None
+        disk_start = partition.log.log_start_offset
+        assert (disk_start > 0) == ("local.retention.bytes" in settings)
+
+        await cluster.write(range(13, 30))
+        await cluster.admin(lambda admin: admin.delete_records({T: 30}))
+        await cluster.write(range(30, 40))
+        await asyncio.sleep(15)
+        await cluster.back_up()
+        await asyncio.sleep(15)
+        assert old_keys.isdisjoint(cluster.bucket.objects) == is_swept
+
+        start_from_copies(copies)
+        await wait_for_broker(cluster)
+        with patch.object(Inventory, "take", AsyncMock()):  # it would find and repair some of the missing objects
+            await recover(cluster)
+            await cluster.back_up()
+        expected = numbered(range(disk_start if is_swept else 0, 13))
+        restored = await cluster.restored()
+        assert await asyncio.wait_for(restored.values(), 60) == expected
+        assert not restored.problems(ProblemKind.BUCKET_DAMAGED)
+
+    run(scenario, retention_ms=1_000 if is_swept else 86_400_000)
