@@ -157,3 +157,21 @@ def test_a_topic_deleted_before_a_recovery_leaves_the_bucket_unless_it_is_back(
         assert (key in it.bucket.objects) is is_deletion_forgotten
 
     run(scenario, retention_ms=40_000)
+
+
+@pytest.mark.rules("B2")
+def test_a_compacted_partition_adopts_objects_that_its_damaged_disk_cannot_replace() -> None:
+    async def scenario(it: Tiered) -> None:
+        await asyncio.sleep(5)  # until the broker's copy of the metadata has the topic
+        old_copies = metadata_copies(it.world)
+        await it.write(8)
+        keys = it.object_keys()
+        it.damage_batch(it.leader_node, 0)
+        replica = it.leader
+
+        recover_from_copies(it.world, old_copies)
+        await it.world.until(lambda: not replica.bucket.record.newest, "the broker has the old metadata")
+        await it.world.until(lambda: bool(replica.bucket.record.newest), "objects are listed again")
+        assert [entry.key for entry in replica.bucket.record.newest] == keys
+
+    with_topic(scenario, {"cleanup.policy": "compact", "min.compaction.lag.ms": str(2**60), **NOT_TIERED}, brokers=1)
