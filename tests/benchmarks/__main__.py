@@ -34,7 +34,7 @@ def main() -> int:
     for name in UNWANTED_VARIABLES:
         os.environ.pop(name, None)
     try:
-        sides = _sides(arguments)
+        sides = _sides(arguments, rows)
     except (BuildError, NoKafkaToolsError) as error:
         print(error, file=sys.stderr)
         return 1
@@ -45,7 +45,11 @@ def main() -> int:
     else:
         log(f"results are kept in {publication.progress_file}")
         driver = Driver(rows, sides, arguments.scale, publication.results, publication.save)
-    driver.run(arguments.rounds, arguments.minutes)
+    try:
+        driver.run(arguments.rounds, arguments.minutes)
+    except KeyboardInterrupt:
+        log("stopped; the same command goes on from here" if publication else "stopped")
+        return 130
 
     names = [side.name for side in sides]
     title = f"{KLAMM} is {commit_name()}, {arguments.build}"
@@ -57,17 +61,17 @@ def main() -> int:
     for failure in driver.failures:
         print(failure)
     if publication is not None:
-        if missing := publication.missing_rows(sides):
+        if missing := publication.missing_rows():
             print(f"The page is not written yet. Run the command again for these rows: {' '.join(missing)}")
         else:
             publication.write()
     return 1 if driver.failures else 0
 
 
-def _sides(arguments: argparse.Namespace) -> list[Side]:
+def _sides(arguments: argparse.Namespace, rows: Sequence[Row]) -> list[Side]:
     syncs = True if arguments.publish else None
     sides = [Side(KLAMM, python_of(None, arguments.build), dict(arguments.settings), syncs=syncs)]
-    if arguments.publish:
+    if arguments.publish and any(row in table.COMPARISON for row in rows):
         sides.append(Side(COMPILED_KLAMM, python_of(None, COMPILED), rows=table.SETS["comparison"], syncs=True))
     if arguments.before:
         sides.append(Side(BEFORE, python_of(arguments.before, arguments.before_build)))

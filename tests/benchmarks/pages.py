@@ -86,7 +86,7 @@ TABLES: Final = {
             Line("jobs", "throughput", BY_KEY["jobs"].title),
             Line("compaction", "a write at rest", "write one record"),
             Line("compaction", "a write beside it", "write one record beside a compaction"),
-            Line("compaction", "duration", "compact 3 million records beside these writes"),
+            Line("compaction", "duration", "compact 1.5 million records beside these writes"),
         ),
         (_KLAMM,),
         _KAFKA,
@@ -130,6 +130,12 @@ TABLES: Final = {
     ),
 }
 """The tables by the names of their marks."""
+
+
+def sides_of(key: str) -> set[str]:
+    """Returns the sides on which the page needs a row to be measured."""
+    quoting = [table for table in TABLES.values() if any(line.key == key for line in table.lines)]
+    return {KLAMM, *(column.side for table in quoting for column in (*table.ours, *table.rivals))}
 
 
 def write(page: Path, environment: Mapping[str, str], results: Results) -> None:

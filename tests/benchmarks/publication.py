@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
@@ -12,7 +12,6 @@ from benchmarks import pages, results, table
 from benchmarks.builds import FOLDER
 from benchmarks.environment import environment
 from benchmarks.results import RowResult
-from benchmarks.row import Side
 from harness.repository import ROOT
 
 PAGE: Final = ROOT / "docs" / "internals" / "performance.md"
@@ -37,15 +36,14 @@ class Publication:
         self.results.update(new)
         results.save(self.progress_file, self._environment, self.results)
 
-    def missing_rows(self, sides: Sequence[Side]) -> list[str]:
+    def missing_rows(self) -> list[str]:
         """Returns the rows of the page that lack a round on some side."""
-        return [
-            row.key
-            for row in table.PAGE
-            if row.key not in self.results
-            or any(self.results[row.key].rounds.get(side.name, 0) < self._rounds for side in sides if side.runs(row))
-        ]
+        return [row.key for row in table.PAGE if not self._is_complete(row.key)]
 
     def write(self) -> None:
         """Writes the page, its chart and its samples. No row may be missing."""
         pages.write(self._page, self._environment, {row.key: self.results[row.key] for row in table.PAGE})
+
+    def _is_complete(self, key: str) -> bool:
+        rounds = self.results[key].rounds if key in self.results else {}
+        return all(rounds.get(side, 0) >= self._rounds for side in pages.sides_of(key))

@@ -10,15 +10,8 @@ from benchmarks import pages, publication, results
 from benchmarks.__main__ import parse_arguments
 from benchmarks.publication import PAGE, Publication
 from benchmarks.results import BEFORE, COMPILED_KLAMM, KAFKA, KLAMM, SYNCING_KAFKA, RowResult
-from benchmarks.row import Side
 from benchmarks.table import SETS
 
-SIDES = (
-    Side(KLAMM, Path("python")),
-    Side(COMPILED_KLAMM, Path("python"), rows=SETS["comparison"]),
-    Side(SYNCING_KAFKA),
-    Side(KAFKA),
-)
 SAMPLES = {KLAMM: [4.0, 6.0, 9.0], COMPILED_KLAMM: [5.0] * 3, SYNCING_KAFKA: [12.0] * 3, KAFKA: [3.0] * 3}
 MACHINE = dict.fromkeys(
     ("Klamm", "cores", "processor", "memory", "file system", "Python", "Apache Kafka", "confluent-kafka", "aiokafka"),
@@ -80,11 +73,12 @@ def test_the_page_waits_for_every_round_of_every_side(page: Path) -> None:
     measured = complete_results()
     memory = measured.pop("memory")
     measured["latency"].rounds[SYNCING_KAFKA] = 2
+    del measured["tools"].rounds[COMPILED_KLAMM]
     del measured["commits"].rounds[COMPILED_KLAMM]  # only the first table has this side
     Publication(page, 3, 1.0).save(measured)
-    assert Publication(page, 3, 1.0).missing_rows(SIDES) == ["memory", "latency"]
+    assert Publication(page, 3, 1.0).missing_rows() == ["memory", "tools", "latency"]
     Publication(page, 3, 1.0).save({"memory": memory})
-    assert Publication(page, 3, 1.0).missing_rows(SIDES) == ["latency"]
+    assert Publication(page, 3, 1.0).missing_rows() == ["tools", "latency"]
 
 
 def test_results_of_another_commit_or_scale_are_not_mixed_in(page: Path, monkeypatch: pytest.MonkeyPatch) -> None:
