@@ -71,6 +71,11 @@ class Side:
     syncs: bool | None = None
     """If a page says whether this side syncs its writes, each new cluster must confirm it."""
 
+    @property
+    def is_java(self) -> bool:
+        """True for Apache Kafka, which needs long warm-ups."""
+        return self.python is None
+
     def runs(self, row: Row) -> bool:
         """Returns True if this side takes part in the row."""
         if row.klamm_only and self.python is None:
@@ -173,7 +178,7 @@ class Work:
 
         :raises UnsettledError: the results were still falling after the last run.
         """
-        warm_up_runs = JAVA_WARM_UP_RUNS if self.side.python is None else 1
+        warm_up_runs = JAVA_WARM_UP_RUNS if self.side.is_java else 1
         results: list[float] = []
         while len(results) < RUNS_MAX:
             results.append(run())

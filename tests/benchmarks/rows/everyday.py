@@ -31,12 +31,12 @@ _EVENTS: Final = [
 
 def latency(work: Work) -> Iterator[Sample]:
     """One thread sends a record of 1 KB to a partition with three replicas, with acks=all and idempotence, and waits
-    until its consumer has it. A run has 4,000 records, and runs repeat until their median has settled. The percentiles
-    are those of the last two runs."""
+    until its consumer has it. A run has 3,500 records for Kafka, whose warm-up needs that many, and 1,500 for Klamm.
+    Runs repeat until their median has settled. The percentiles are those of the last two runs."""
     (partition,) = _started_partitions(work, 1, replication_factor=3)
     producer = _producer(work)
     value = bytes(KILOBYTE)
-    count = max(2, work.times(4000))
+    count = max(2, work.times(3500 if work.side.is_java else 1500))
     times_ms: list[float] = []
 
     def median_ms() -> float:
@@ -112,10 +112,10 @@ def monitoring(work: Work) -> Iterator[Sample]:
 
 
 def compaction(work: Work) -> Iterator[Sample]:
-    """A producer waits for one record at a time, in runs of 4,000 until their mean time has settled. It goes on while
-    the broker compacts 3 million records with 300,000 keys in another topic, in lz4 batches. The cleaner looks for work
-    every 200 ms, so that it begins at once."""
-    dirty_topic = _dirty_topic(work, work.count(3_000_000))
+    """A producer waits for one record at a time, in runs of 3,500 until their mean time has settled. It goes on while
+    the broker compacts 1.5 million records with 150,000 keys in another topic, in lz4 batches. The cleaner looks for
+    work every 200 ms, so that it begins at once."""
+    dirty_topic = _dirty_topic(work, work.count(1_500_000))
     topic = work.topic(1)
     producer = _producer(work)
     admin = loads.admin(work.servers)
@@ -128,7 +128,7 @@ def compaction(work: Work) -> Iterator[Sample]:
         return 1000 * (time.monotonic() - began) / count
 
     usage.wait_until_quiet(work.pids())
-    yield Sample("a write at rest", mean(work.settle(lambda: write_ms(work.times(4000)))), "ms")
+    yield Sample("a write at rest", mean(work.settle(lambda: write_ms(work.times(3500)))), "ms")
     beside: list[float] = []
     _configure(work, "topic", dirty_topic, "cleanup.policy", "compact")
     began = time.monotonic()
@@ -199,7 +199,7 @@ def _fill(work: Work, topic: str, count: int) -> None:
     """Sends records with random keys. The first key comes again at the end, so that compaction removes offset 0."""
     producer = _producer(work, {"compression.type": "lz4", "batch.size": 1 << 16, "linger.ms": 50})
     chance = random.Random(1)
-    key_count = work.count(300_000)
+    key_count = work.count(150_000)
     for number in range(count):
         key = b"%d" % chance.randrange(key_count) if 0 < number < count - 1 else b"first"
         producer.produce(topic, _EVENTS[number % len(_EVENTS)], key)
@@ -223,7 +223,7 @@ def _dirty_topic(work: Work, count: int) -> str:
 def _until_compacted(admin: AdminClient, topic: str, step: Callable[[], object]) -> None:
     """Repeats a step until the topic's first record is gone."""
     name = TopicPartition(topic, 0)
-    deadline = time.monotonic() + _WAIT_S
+    deadline = time.monotonic() + loads.CLIENT_SECONDS_MAX
     while time.monotonic() < deadline:
         step()
         if admin.list_offsets({name: OffsetSpec.for_timestamp(1)})[name].result().offset > 0:

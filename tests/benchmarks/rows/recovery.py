@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from typing import Final
 
 from benchmarks import loads, wire
@@ -54,9 +54,10 @@ def controller_failover(work: Work) -> Iterator[Sample]:
     """Three brokers with default settings. The active controller is killed with kill -9. From then on, each surviving
     broker gets a request every 100 ms to create another topic (1 partition, 1 replica). Each request has a plain socket
     of its own and waits for its response. The time runs from the kill to the first success. The active controller is
-    also a broker, but the others can create topics without it. Then the node starts again. This happens once in each
-    round."""
-    topic = work.topic(3, 3)
+    also a broker, but the others can create topics without it. The node stays down, because no row follows on this
+    cluster."""
+    topic = "controller-failover"
+    loads.create_topic(work.servers, topic, 3, 3)  # `work.topic` would delete it while the node is down
     _wait_until_recovered(work, topic)
     # The client's first request imports modules for half a second, which must not be measured.
     wire.create_any_topic(list(work.cluster.addresses.values()), f"{topic}-before")
@@ -64,23 +65,13 @@ def controller_failover(work: Work) -> Iterator[Sample]:
     survivors = [address for broker, address in work.cluster.addresses.items() if broker != active]
     began = time.monotonic()
     work.cluster.kill(active)
-    created = wire.create_any_topic(survivors, f"{topic}-after")
+    wire.create_any_topic(survivors, f"{topic}-after")
     yield Sample("kill to next created topic", time.monotonic() - began, "s")
-    work.cluster.start_node(active)
-    _wait_until_in_sync(work, [created], 1, 1)
-    _wait_until_recovered(work, topic)
 
 
 def _wait_until_recovered(work: Work, topic: str) -> None:
-    _wait_until_in_sync(work, [topic], 3, 3)
-    loads.wait_until(work.cluster.quorum_is_caught_up, what="all controllers")
-
-
-def _wait_until_in_sync(work: Work, names: Sequence[str], partitions: int, replication_factor: int) -> None:
     admin = loads.admin(work.servers)
     loads.wait_until(
-        lambda: loads.in_sync(admin, names, partitions, replication_factor),
-        what="all replicas to be in sync",
-        timeout_s=RECOVERY_SECONDS_MAX,
-        poll_s=loads.POLL_SECONDS * len(names),  # each response describes all partitions
+        lambda: loads.in_sync(admin, [topic], 3, 3), what="all replicas to be in sync", timeout_s=RECOVERY_SECONDS_MAX
     )
+    loads.wait_until(work.cluster.quorum_is_caught_up, what="all controllers")

@@ -28,7 +28,7 @@ P999: Final = "99.9th percentile"
 PERCENTILES: Final = (MEDIAN, P99, P999)
 
 RECORDS_PER_SECOND: Final = 2000
-SECONDS: Final = 9
+SECONDS: Final = 5
 LEAD_IN_SECONDS: Final = 1
 """The records of this time do not count (programs/fixed_rate_client.py)."""
 WARM_UP_RUN_SECONDS: Final = 2

@@ -20,19 +20,19 @@ def large_batches(work: Work) -> Iterator[Sample]:
 
 def tools(work: Work) -> Iterator[Sample]:
     """kafka-producer-perf-test sends 400,000 records as fast as it can. By default it is idempotent and has batches of
-    16 KB. It has sent 600,000 records before, so that Java has compiled the brokers' code for such requests. The
-    processor time is that of all processes of the cluster. Then kafka-consumer-perf-test reads all these records twice,
-    and the second run counts. Its rate is `fetch.nMsg.sec`, which leaves out the time to join the group. It must get
+    16 KB. Kafka first gets as many in another topic, so that Java compiles the brokers' code for such requests. The
+    processor time is that of all processes of the cluster. Then kafka-consumer-perf-test reads the records twice, and
+    the second run counts. Its rate is `fetch.nMsg.sec`, which leaves out the time to join the group. It must get
     exactly the records that were sent."""
-    topic = work.topic(PARTITIONS, 3)
-    warm_up = work.count(600_000)
     count = work.count(400_000)
-    perf_tools.produce(work.servers, topic, warm_up)
+    if work.side.is_java:
+        perf_tools.produce(work.servers, work.topic(PARTITIONS, 3), count)
+    topic = work.topic(PARTITIONS, 3)
     yield from _produce(work, topic, count)
-    loads.check_count(work.servers, topic, PARTITIONS, warm_up + count)
-    perf_tools.consume(work.servers, topic, warm_up + count)
+    loads.check_count(work.servers, topic, PARTITIONS, count)
+    perf_tools.consume(work.servers, topic, count)
     wait_until_quiet(work.pids())
-    yield Sample("consume", perf_tools.consume(work.servers, topic, warm_up + count), RATE)
+    yield Sample("consume", perf_tools.consume(work.servers, topic, count), RATE)
 
 
 def producer_cost(work: Work) -> Iterator[Sample]:
