@@ -20,8 +20,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
-from collections.abc import Iterable, Sequence
-from contextlib import suppress
+from collections.abc import Sequence
 from typing import Final, NamedTuple, Protocol
 
 from ...cluster.clock import Clock
@@ -32,13 +31,12 @@ from ...cluster.remote_log import following, starting_at
 from ...proto.bucket_pb2 import ObjectFooter, RemoteLogRecord, RemoteObject
 from ...proto.errors import ErrorCode, KafkaError, KafkaStorageError
 from ...proto.identifiers import Offset
-from ...proto.records.batch import Buffer, batches
+from ...proto.records.batch import Buffer
 from ..bucket.bucket import Bucket
 from ..bucket.downloading import Downloading
 from ..bucket.history import History
-from ..bucket.object_list import read_unlisted_footer
-from ..bucket.objects import BLOCK_BYTES, Block, Name, ObjectWriter, blocks_of, end_of, folder_of, records_bytes_of
-from ..bucket.store import BucketError, DamagedObjectError, Listed, UnreadableObjectError
+from ..bucket.objects import BLOCK_BYTES, Block, Name, ObjectWriter, blocks_of, end_of, records_bytes_of
+from ..bucket.store import BucketError, DamagedObjectError, UnreadableObjectError
 from ..log.copy_source import LogChangedError, bytes_from, position_of, producers_at
 from ..log.producers.producer_state import ProducerStates
 from ..log.retention import SegmentAge
@@ -46,6 +44,7 @@ from ..replication.leader_replica import LeaderReplica
 from ..replication.partition import Partition
 from .copying import encode_producers, fill_object
 from .rules import Backlog, is_upload_due, objects_to_merge, retained_from
+from .stored_objects import StoredObjects
 
 logger = logging.getLogger(__name__)
 
@@ -477,14 +476,12 @@ class Uploader:
     async def _recover(self, old: RemoteLogRecord) -> RemoteLogRecord:
         """Returns the first record after `klamm recover`. The bucket may be ahead of both `old` and the log."""
         log = self._log
-        bucket = self._host.bucket
         recovery_offset = self._host.recovery.offset
-        listing = bucket.list(folder_of(bucket.prefix, self.partition.topic_id_partition))
-        stored = [(name, listed) async for listed in listing if (name := Name.of(listed.key))]
-        stored.sort(key=_upload_order, reverse=True)
+        stored = StoredObjects(self._host.bucket, self.partition, self._check)
+        await stored.load()
 
         new, adopted = await self._adopt(old, stored)
-        swept_below = await self._swept_below(old, stored, max(new.end_offset, log.log_start_offset))
+        swept_below = await stored.swept_below(old, recovery_offset, max(new.end_offset, log.log_start_offset))
         self._check()
         if new.start_offset < swept_below:
             # The records on the disk stay, because the operator may have gone back in order to undo their deletion.
@@ -501,21 +498,6 @@ class Uploader:
             return await self._copy_again(new, [])
         return new
 
-    async def _swept_below(self, old: RemoteLogRecord, stored: list[tuple[Name, Listed]], end_offset: int) -> int:
-        """Returns where the last gap in the stored objects below `end_offset` ends, if a deletion explains it, or 0.
-
-        The recovered metadata may lack that deletion, but each later footer has its start offset.
-        """
-        before_recovery = [(name, listed) for name, listed in stored if name.generation < self._host.recovery.offset]
-        gap_end = _stored_from((name for name, _ in before_recovery), end_offset)
-        for name, listed in before_recovery:
-            if gap_end <= old.start_offset or name.generation <= old.generation:
-                break
-            with suppress(UnreadableObjectError):
-                footer = await read_unlisted_footer(self._host.bucket, listed)
-                return gap_end if gap_end <= footer.start_offset else 0
-        return 0
-
     def _may_lack_compacted_records(self, adopted: list[RemoteObject]) -> bool:
         """Returns True if compaction may have removed records from the adopted objects in favor of lost ones."""
         if self.partition.config.compacted:
@@ -524,9 +506,7 @@ class Uploader:
         objects = [entry for entry in adopted if entry.base_offset >= self._log.log_start_offset]
         return bool(objects) and sum(map(records_bytes_of, objects)) < self._bytes_on_disk(objects)
 
-    async def _adopt(
-        self, old: RemoteLogRecord, stored: list[tuple[Name, Listed]]
-    ) -> tuple[RemoteLogRecord, list[RemoteObject]]:
+    async def _adopt(self, old: RemoteLogRecord, stored: StoredObjects) -> tuple[RemoteLogRecord, list[RemoteObject]]:
         """Takes over objects that the metadata do not list. Returns the next record and the adopted objects.
 
         Recovered metadata may be older than the bucket. The list is then rebuilt from the footer of the newest object
@@ -535,7 +515,7 @@ class Uploader:
         partition = self.partition
         # Below this offset, only the bucket is sure to have a tiered partition's records.
         history_end = max(old.end_offset if old.is_tiered else 0, self._log.log_start_offset)
-        unlisted = await self._find_unlisted(old, stored, history_end)
+        unlisted = await stored.find_unlisted(old, history_end)
         if unlisted is None:
             return following(old), []
 
@@ -546,75 +526,18 @@ class Uploader:
                 "history back, or remote.log.delete.on.disable=true to give it up"
             )
         objects = list(footer.earlier)
-        if await self._matches_log(footer.entry, history_end):
+        if await stored.matches_log(footer.entry, history_end):
             objects.append(footer.entry)
-        elif _has_history_below(history_end, footer, old):
+        elif stored.has_history_below(history_end, footer, old):
             generation = max(generation, self._host.recovery.offset)
             objects.append(await self._copy_front(footer, history_end, generation))
-        elif not (footer.is_tiered and objects and await self._matches_log(objects[-1], history_end)):
+        elif not (footer.is_tiered and objects and await stored.matches_log(objects[-1], history_end)):
             return self._record(old, [], self._log.log_start_offset), []  # everything is uploaded again from the disk
         new = self._record(old, objects, max(old.start_offset, footer.start_offset))
         new.generation = generation
         new.is_tiered = partition.config.tiered and (old.is_tiered or footer.is_tiered)
         logger.warning("objects_adopted partition=%s from=%d to=%d", partition, old.end_offset, new.end_offset)
         return new, objects
-
-    async def _matches_log(self, entry: RemoteObject, history_end: int) -> bool:
-        """Returns True unless the log is known to lack the last batch of an object.
-
-        Nodes that start from older folders use the same leader epochs again, and may take records before they have seen
-        the bucket. So equal epochs are not enough, and the batches are compared.
-        """
-        log = self._log
-        *_, block = blocks_of(entry)
-        if not self.partition.bucket.log_continues(block.end_offset, block.leader_epoch):
-            return False
-        if block.end_offset <= history_end:
-            return True
-        try:
-            data = await self._host.bucket.get(block.key, block.position, block.position + block.size_bytes)
-            block.check(data)
-        except UnreadableObjectError:  # it is then listed, and repaired like any damaged object
-            return True
-        self._check()
-        last_offset = Offset(block.end_offset - 1)
-        if last_offset < log.log_start_offset or log.damage.at(last_offset):
-            return True
-        *_, (_, uploaded) = batches(data[: block.records_bytes])
-        on_disk = log.view(last_offset, max_bytes=1, end_offset=log.log_end_offset)
-        return any(header.crc == uploaded.crc for _, header in batches(on_disk))
-
-    async def _find_unlisted(
-        self, old: RemoteLogRecord, stored: list[tuple[Name, Listed]], history_end: int
-    ) -> tuple[int, ObjectFooter] | None:
-        """Returns the generation and the footer of the object to adopt, or None if there is none.
-
-        An object that a later one has replaced is never chosen, because a sweep deletes it. The later one is returned,
-        although it does not match the log, if it has records that the disk lacks, or has replaced objects of `old`.
-        """
-        bucket = self._host.bucket
-        passed_over: list[Name] = []  # objects that do not match the log, and that the disk can do without
-        replacing: list[tuple[int, ObjectFooter]] = []  # the others that do not match it
-        for name, listed in stored:
-            if name.generation <= old.generation or (old.is_tiered and name.end_offset < old.end_offset):
-                continue
-            if any(later.generation > name.generation and later.base_offset < name.end_offset for later in passed_over):
-                continue
-            if any(generation > name.generation for generation, _ in replacing):
-                break
-            try:
-                footer = await read_unlisted_footer(bucket, listed)
-            except UnreadableObjectError:
-                continue
-            if await self._matches_log(footer.entry, history_end):
-                return name.generation, footer
-            replaces_backup = not old.is_tiered and name.base_offset < old.end_offset
-            if replaces_backup or _has_history_below(history_end, footer, old):
-                replacing.append((name.generation, footer))
-            elif name.base_offset >= history_end or not (footer.is_tiered or old.is_tiered):
-                passed_over.append(name)
-        # Of several attempts at one generation, only that of the last leader can have been committed.
-        return max(replacing, key=_last_leader_epoch, default=None)
 
     async def _copy_front(self, footer: ObjectFooter, end_offset: int, generation: int) -> RemoteObject:
         """Uploads the batches of an object that begin below `end_offset` as a new object, and returns its entry."""
@@ -650,28 +573,3 @@ class Uploader:
         del new.newest[:]
         new.newest.extend(kept[-2:])
         return new
-
-
-def _has_history_below(offset: int, footer: ObjectFooter, old: RemoteLogRecord) -> bool:
-    """Returns True if a tiered object reaches across an offset, and has records below it that are not deleted."""
-    start = max(footer.entry.base_offset, footer.start_offset, old.start_offset)
-    return footer.is_tiered and start < offset < end_of(footer.entry)
-
-
-def _stored_from(names: Iterable[Name], end_offset: int) -> int:
-    """Returns the lowest offset from which these objects reach `end_offset` without a gap."""
-    offset = end_offset
-    for name in sorted(names, key=lambda name: name.end_offset, reverse=True):
-        if name.base_offset < offset <= name.end_offset:
-            offset = name.base_offset
-    return offset
-
-
-def _last_leader_epoch(candidate: tuple[int, ObjectFooter]) -> int:
-    _, footer = candidate
-    return footer.entry.blocks[-1].leader_epoch
-
-
-def _upload_order(candidate: tuple[Name, Listed]) -> tuple[int, int]:
-    name, _ = candidate
-    return name.generation, name.end_offset

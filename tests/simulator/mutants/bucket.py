@@ -10,6 +10,7 @@ from klamm.broker.bucket.objects import ObjectWriter
 from klamm.broker.log import log_retention
 from klamm.broker.replication.partition import Partition
 from klamm.broker.tiering import sweep, uploader
+from klamm.broker.tiering.stored_objects import StoredObjects
 from klamm.broker.tiering.tiering import Tiering
 from klamm.broker.tiering.uploader import Uploader
 from klamm.deploy.node.restoring import Machine
@@ -194,7 +195,7 @@ MUTANTS: Final = (
         "After a recovery, a leader passes over a merged object within which its log ends.",
         "The records that have left the disk are only in that object, because a sweep deletes those that it replaced.",
         "B15",
-        rewrite(uploader, "_has_history_below", ("footer.is_tiered and", "False and")),
+        rewrite(StoredObjects, "has_history_below", ("footer.is_tiered and", "False and")),
     ),
     _mutant(
         "rehearsal_copies_nothing",

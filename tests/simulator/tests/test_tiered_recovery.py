@@ -100,7 +100,7 @@ def test_a_sweep_spares_an_abandoned_upload_that_a_recovery_has_adopted(monkeypa
         _, listed = candidate
         return listed.key in abandoned
 
-    monkeypatch.setattr("klamm.broker.tiering.uploader._upload_order", abandoned_last)  # chance decides otherwise
+    monkeypatch.setattr("klamm.broker.tiering.stored_objects._upload_order", abandoned_last)  # chance decides otherwise
 
     async def scenario(it: Cluster) -> None:
         async def lose_first_response(key: str, data: Buffer) -> None:
