@@ -13,6 +13,7 @@ import hashlib
 import os
 import re
 import shutil
+import socket
 import subprocess
 import tempfile
 import zlib
@@ -64,7 +65,7 @@ NEED_THEIR_OWN_JVM = {"kafka-verifiable-producer"}
 
 # A tool lives for a second: optimizations for long runs would only slow its start.
 JAVA = ("java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xshare:auto", "-Xmx256m")
-TRAINING = ("--bootstrap-server", "127.0.0.1:9", "--topic", "none", "--timeout-ms", "300")
+TRAINING = ("--topic", "none", "--timeout-ms", "300")
 """A consumer that finds no broker and ends: it has loaded most of the classes that any tool needs."""
 
 
@@ -99,7 +100,10 @@ class KafkaTools:
         new = self._archive.with_suffix(f".{os.getpid()}")
         command = [*JAVA, f"-XX:ArchiveClassesAtExit={new}", "-cp", self.class_path, TOOLS["kafka-console-consumer"]]
         try:
-            subprocess.run([*command, *TRAINING], capture_output=True, timeout=60, check=True)
+            with socket.socket() as closed:  # it holds a port, and refuses connections
+                closed.bind(("127.0.0.1", 0))
+                command += ["--bootstrap-server", f"127.0.0.1:{closed.getsockname()[1]}", *TRAINING]
+                subprocess.run(command, capture_output=True, timeout=60, check=True)
             new.rename(self._archive)
         except (OSError, subprocess.SubprocessError):
             new.unlink(missing_ok=True)  # tools go without, and only start slower
