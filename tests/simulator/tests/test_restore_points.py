@@ -13,7 +13,7 @@ from klamm.broker.bucket.round_objects import restore_point_names
 from klamm.broker.bucket.store import BucketError
 from klamm.broker.tiering import cuts
 from klamm.broker.tiering.restore_points import RestorePoints
-from klamm.cli.archive import _parse_at
+from klamm.cli.arguments import parse_time
 from klamm.client import (
     AccessControlEntry,
     AsyncProducer,
@@ -575,7 +575,7 @@ def test_a_restore_names_the_last_whole_restore_point_which_outlasts_its_retenti
         machine = machine_of(empty_cluster(it.world, 9, range(9, 10)))
         _describe(await machine.restore(), machine, None)
         (advised_time,) = re.findall(r"--at=(\S+)", capsys.readouterr().out)
-        other = await it.restored(at_ms=_parse_at(advised_time))
+        other = await it.restored(at_ms=parse_time(advised_time, "--at"))
         assert await other.values() == numbered(range(30))
 
     run(scenario, retention_ms=retention_ms)
