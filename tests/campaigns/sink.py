@@ -224,9 +224,9 @@ class Campaign:
         """A key is used only for a while, so that later records do not hide a mistake."""
         version = self._version  # read once, because another thread changes it
         kinds = _VERSIONS[version]
-        fields = [
-            {"name": name, "type": kind, "default": "" if kind == "string" else 0} for name, kind in kinds.items()
-        ]
+        # Another default than null would fill an older record only if the sink reads it after the newer schema.
+        added = [{"name": name, "type": ["null", kind], "default": None} for name, kind in kinds.items() if name != "n"]
+        fields = [{"name": "n", "type": kinds["n"]}, *added]
         schema: Any = {"type": "record", "name": "Row", "fields": fields}
         found = self._registry.request("POST", f"/subjects/{topic}-value/versions", {"schema": dumps(schema)})
         for number in numbers:
