@@ -111,7 +111,8 @@ class BucketCheck:
         await self._step("read", bucket.read_marker())
         if self._went_back:
             raise BucketError(_WENT_BACK)
-        if not marker and not self._first_probe:  # before the listing, as SeaweedFS creates a bucket at its first put
+        is_new = not marker and not self._metadata.image.restore_point_number
+        if is_new and not self._first_probe:  # before the listing, as SeaweedFS creates a bucket at its first put
             self._first_probe = await self._put_probe()
         if bucket.refusal:
             await self.require_current(await self._list(bucket.prefix + RESTORE_POINTS))

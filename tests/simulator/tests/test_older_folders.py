@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import asyncio
 from random import Random
-from unittest.mock import AsyncMock, patch
+from unittest.mock import AsyncMock, PropertyMock, patch
 
 import pytest
 from klamm.broker.bucket.objects import Name
 from klamm.broker.bucket.store import BucketError
 from klamm.broker.tiering.inventory import Inventory
 from klamm.client import AsyncProducer, ConfigResource
+from klamm.cluster.image import MetadataImage
 from klamm.proto.errors import PolicyViolationError
 from klamm.proto.problems_pb2 import ProblemKind
 from simulator.damage.lost_quorum import folder_copies, recover_from_brokers, start_from_copies
@@ -78,6 +79,27 @@ def test_the_bucket_is_left_alone_until_the_recovery(lost_count: int) -> None:
         await recover(cluster)
         await write_slowly(cluster, range(2, 4))
         assert await cluster.values() == numbered(range(4))
+
+    run(scenario, retention_ms=1_000)
+
+
+@pytest.mark.rules("B6")
+@pytest.mark.job("recovery")
+def test_older_folders_without_a_marker_put_no_probe() -> None:
+    """A recovery can forget the marker."""
+
+    async def scenario(cluster: Cluster) -> None:
+        await cluster.create(QUIET)
+        await write_slowly(cluster, range(2))
+        copies = folder_copies(cluster.world)
+        await write_slowly(cluster, range(100, 102))
+        objects = dict(cluster.bucket.objects)
+
+        with patch.object(MetadataImage, "bucket_marker", PropertyMock(return_value="")):
+            start_from_copies(copies)
+            await wait_for_broker(cluster)
+            await cluster.world.until(lambda: bool(cluster.problems(ProblemKind.BUCKET_AHEAD)), "the status shows it")
+        assert cluster.bucket.objects == objects
 
     run(scenario, retention_ms=1_000)
 
