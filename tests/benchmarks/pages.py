@@ -171,14 +171,16 @@ def _markdown(table: Table, results: Results) -> str:
 
 def _conditions(used: Mapping[str, str], results: Results) -> str:
     sync_ms = number(median(results["disk"].figures["sync"][KLAMM]))
+    has_ranges = used["rounds"] != "1"
+    figures = f"the median (lowest..highest) of {used['rounds']} rounds" if has_ranges else "from a single round"
+    options = "--publish" if used["rounds"] == "3" else f'"--publish --rounds {used["rounds"]}"'
     sentences = [
-        f"All figures are from `make bench OPTIONS=--publish` at commit {used['Klamm']}, on {used['cores']} cores "
+        f"All figures are from `make bench OPTIONS={options}` at commit {used['Klamm']}, on {used['cores']} cores "
         f"({used['processor']}) with {used['memory']} of memory and {used['file system']}, where a sync takes "
         f"{sync_ms} ms.",
         f"The versions are Python {used['Python'].partition(',')[0]}, Apache Kafka {used['Apache Kafka']}, "
         f"confluent-kafka {used['confluent-kafka']} and aiokafka {used['aiokafka']}.",
-        f"Each figure is the median (lowest..highest) of {used['rounds']} rounds, and "
-        "[performance.json](performance.json) has all samples.",
+        f"Each figure is {figures}, and [performance.json](performance.json) has all samples.",
     ]
     if used["scale"] != "1":
         sentences.append(f"**This is a trial, with {used['scale']} of the work that the page describes.**")
