@@ -164,7 +164,11 @@ def reject(settings: dict[str, Any], queue: str, reasons: dict[str, str]) -> Non
         wait_for(lambda: admin.list_share_group_offsets(queue)[TopicPartition(queue, 0)].lag == 0)
 
 
-def test_a_learner_kills_a_leader_and_goes_back_in_time(page: Page) -> None:
+def test_a_learner_kills_a_leader_and_goes_back_in_time(page: Page, cluster: StandingCluster) -> None:
+    expect(page.get_by_role("button", name="Kill Node 1")).to_be_visible()
+    with Admin(bootstrap_servers=cluster.layout.bootstrap_servers) as admin:
+        admin.create_topics([NewTopic("before-the-kill", 1, 3)])  # an earlier moment, even if the demo's topic exists
+    expect(page.get_by_text("Topic before-the-kill was created").first).to_be_visible()
     page.get_by_role("link", name="Learn", exact=True).click()
     page.get_by_role("button", name="Start the experiment").click()
     expect(page.get_by_text(re.compile(r"[1-9]\d* records acknowledged"))).to_be_visible()
