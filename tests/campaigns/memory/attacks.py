@@ -507,7 +507,7 @@ def live_views(target: Target) -> None:
     """Returns when each export was refused or has sent its first record."""
     root, cookie = visits(1, target)
     request = (
-        f"GET {root}/topics/{OWN_TOPIC}/messages.json?start=oldest HTTP/1.1\r\nHost: localhost\r\nCookie: {cookie}"
+        f"GET {root}/topics/{OWN_TOPIC}/messages.jsonl?start=oldest HTTP/1.1\r\nHost: localhost\r\nCookie: {cookie}"
     )
     connections = [target.connect(target.console, has_tls=False) for _ in range(40)]
     for connection in connections:

@@ -62,7 +62,7 @@ def test_commands_console_and_metrics_show_the_bucket(klamm: Kit) -> None:
     assert json.loads(command("topics describe orders --json"))[0]["tiers"] == [{"partition": 0, **found._asdict()}]
     assert f"{found.bucket_bytes} B" in command("topics describe orders")
     assert klamm.bucket.url in command("status")
-    pages = console_pages(klamm, "/brokers", "/topics/orders", "/topics/orders/messages.json?start=oldest")
+    pages = console_pages(klamm, "/brokers", "/topics/orders", "/topics/orders/messages.jsonl?start=oldest")
     brokers, topic, messages = asyncio.run(pages)
     assert klamm.bucket.url in brokers and f"{found.bucket_bytes} B" in topic and "second" in messages
     [size] = [each for each in metric(klamm, "kafka_server_brokertopicmetrics_remotelogsizebytes") if "orders" in each]

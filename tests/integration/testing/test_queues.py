@@ -195,6 +195,7 @@ def test_jobs_that_are_deleted_before_they_are_done_are_counted_and_reported(kla
         lost = 'klamm_share_group_deleted_jobs_total{group="mails",topic="mails",partition="0"} 2'
         klamm.wait_until(lambda: metric(klamm, "klamm_share_group_deleted_jobs_total") == [lost])
         klamm.wait_until(lambda: "2 so far" in command(klamm, "klamm status"))
+        klamm.wait_until(lambda: "reached half" in command(klamm, "klamm status"))  # it may come a check later
         texts = commands(klamm, "klamm status\nklamm queues describe") + asyncio.run(
             console_pages(klamm, "/queues/mails")
         )
