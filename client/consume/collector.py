@@ -16,7 +16,7 @@ from typing import Final, TypeVar
 Result = TypeVar("Result")
 
 _NEW_OBJECTS_MAX: Final = 50_000
-"""More than two polls of 5,000 records make, with their lists of headers."""
+"""Two polls of 5,000 records create fewer objects than this, including their lists of headers."""
 _at_it: Final[set[object]] = set()
 _rests = False  # True if it was switched off here, and not by the user
 
