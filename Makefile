@@ -1,5 +1,7 @@
 # Start with `make cluster-up` and `make test`. `make help` lists all targets.
-PYTHON ?= python3
+# lz4 has no wheel for a newer Python than the one in .python-version, so prefer that one.
+PREFERRED_PYTHON := python$(shell cat .python-version)
+PYTHON ?= $(shell $(PREFERRED_PYTHON) -c '' 2>/dev/null && echo $(PREFERRED_PYTHON) || echo python3)
 VENV ?= .venv
 BIN := $(VENV)/bin
 
@@ -30,8 +32,8 @@ INSTALL := scripts/install $(VENV)
 
 # A half-made environment is removed: the next run would take it for a complete one.
 $(BIN)/python:
-	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || \
-	  { echo "Klamm needs Python 3.11 or newer. Choose one with: make PYTHON=python3.12 ..."; exit 1; }
+	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 14))' || \
+	  { echo "Klamm needs Python 3.14 or newer. Choose one with: make PYTHON=python3.14 ..."; exit 1; }
 	@echo "Creating $(VENV) with $$($(PYTHON) --version)"
 	@$(PYTHON) -m venv $(VENV) && pwd -P > $(VENV)/.made-in || { rm -rf $(VENV); exit 1; }
 

@@ -32,7 +32,7 @@ def limits_by_address(text: str) -> Mapping[str, int]:
     for host, limit in _limits(text).items():
         try:
             addresses = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
-        except (OSError, ValueError):
+        except OSError, ValueError:
             raise KafkaConfigurationError(f"{OVERRIDES}: the host {host} is not known; write its IP address") from None
         limits |= {normal_host(str(address[4][0])): limit for address in addresses}
     return limits

@@ -6,7 +6,7 @@ import re
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
-from typing import Annotated, Final, TypeVar
+from typing import Annotated, Final
 
 import typer
 
@@ -18,7 +18,6 @@ from .completion import complete_topic
 Topic = Annotated[str, typer.Argument(help="The name of the topic.", autocompletion=complete_topic)]
 
 _NAME: Final = re.compile(r"(?:([a-z]+)-)?(\d{1,9})")
-T = TypeVar("T")
 _COMBINED: Final = "node"
 
 
@@ -84,7 +83,7 @@ def parse_time(text: str, option: str = "--timestamp") -> int:
         return parse_time_ms(text, now_ms())
 
 
-def parse_each(parse: Callable[[list[str]], T], texts: list[str] | None, option: str, example: str) -> T:
+def parse_each[T](parse: Callable[[list[str]], T], texts: list[str] | None, option: str, example: str) -> T:
     """Parses an option. The parser's own error message is replaced, because it refers to pytest's configuration."""
     for text in texts or ():
         try:

@@ -46,7 +46,7 @@ def parse_duration(text: str) -> timedelta:
     """
     try:
         length = timedelta(milliseconds=parse_duration_ms(text))
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         length = timedelta()
     if not length:
         message = f"{text!r} must be more than zero and have a unit, such as 46s, 5m, 2h or 8d"

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Any, ClassVar, Final, Generic
-
-from typing_extensions import TypeVar
+from typing import Any, ClassVar, Final, Generic, TypeVar
 
 # The value comes first, so that `ConsumerRecord[Order]` is enough where the key has no type.
 V = TypeVar("V", default=Any)

@@ -33,7 +33,7 @@ def read(
     offset: str = ":end",
     partitions: Collection[int] | None = None,
     **arguments: Unpack[ConsumerArguments[V, K]],
-) -> Generator[ConsumerRecord[V, K], None, None]:
+) -> Generator[ConsumerRecord[V, K]]:
     """Returns an iterator over a range of a topic, by default over all records that it has now.
 
     A loop over it either gets every record of the range or raises an error. The records of each partition are in
@@ -81,7 +81,7 @@ async def async_read(
     offset: str = ":end",
     partitions: Collection[int] | None = None,
     **arguments: Unpack[ConsumerArguments[V, K]],
-) -> AsyncGenerator[ConsumerRecord[V, K], None]:
+) -> AsyncGenerator[ConsumerRecord[V, K]]:
     """Returns a range of a topic as `read` does, for `async for`. It raises the same errors.
 
     The range ends at the records that exist when the loop begins.
@@ -140,7 +140,7 @@ def _split_arguments(function: str, arguments: Mapping[str, Any]) -> tuple[Recor
 
 def _records(
     consumer: _RangeConsumer, polls: Iterator[list[ConsumerRecord]], deserializer: RecordDeserializer | None
-) -> Generator[ConsumerRecord, None, None]:
+) -> Generator[ConsumerRecord]:
     with consumer:
         for records in polls:
             if deserializer is None:

@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Final, Generic, TypeVar
+from typing import Final, TypeVar
 
 from .settings.node_config import parse_bool, parse_int
 
@@ -23,7 +23,7 @@ Value = TypeVar("Value", bound=ConfigValue)
 
 
 @dataclass(frozen=True, slots=True)
-class ValueType(Generic[Value]):
+class ValueType[Value: ConfigValue]:
     """The values that a key accepts. The fields become `type`, `parse` and `length_max` of its `ConfigKey`."""
 
     name: str
@@ -63,7 +63,7 @@ class ConfigKey:
         return text_of(understood)
 
 
-def config_key(
+def config_key[Value: ConfigValue](
     name: str, value_type: ValueType[Value], *, default: Value | None, broker_name: str = "", doc: str
 ) -> ConfigKey:
     """Returns the key for a setting.

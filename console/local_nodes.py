@@ -104,7 +104,7 @@ def _replicas_at(url: str, layout: ClusterLayout) -> Replicas:
     except HTTPError as error:
         error.close()  # it holds the connection
         return Replicas()
-    except (OSError, HTTPException):  # it is down, or was killed while it answered
+    except OSError, HTTPException:  # it is down, or was killed while it answered
         return Replicas()
     by_metric: dict[str, dict[tuple[str, int], int]] = {_LOG_END: {}, _LEADER: {}}
     for line in lines:

@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import wraps
 from pathlib import Path
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 from urllib.parse import quote, urlsplit
 
 from jinja2 import Environment, PackageLoader, StrictUndefined
@@ -41,8 +41,6 @@ from ..schemas.registry_client import RegistryError, RegistryUnavailableError
 from ..transport.http_limits import EXCHANGE
 from .shown_settings import description_parts, input_text, size_hint
 from .visitors import Notice, Visit
-
-Item = TypeVar("Item")
 
 STATIC: Final = Path(__file__).with_name("static")
 SECTIONS: Final = (
@@ -124,7 +122,7 @@ _RETRIABLE_REFUSALS: Final = (
 """After other retriable errors, such as a timeout, a change may have been made."""
 
 
-async def if_allowed(response: Awaitable[Item]) -> Item | None:
+async def if_allowed[Item](response: Awaitable[Item]) -> Item | None:
     """Awaits a part of a page. Returns None if the visitor may not see it, so that the rest of the page is shown."""
     try:
         return await response
@@ -158,7 +156,7 @@ ROWS_MAX: Final = 100
 
 
 @dataclass(frozen=True, slots=True)
-class Rows(Generic[Item]):
+class Rows[Item]:
     """A part of a long list. The addresses lead to the parts before and after it, if there are any."""
 
     items: Sequence[Item]
@@ -172,7 +170,7 @@ class Rows(Generic[Item]):
         return self.first + len(self.items) - 1
 
 
-def rows_of(request: Request, items: Sequence[Item], parameter: str = "page") -> Rows[Item]:
+def rows_of[Item](request: Request, items: Sequence[Item], parameter: str = "page") -> Rows[Item]:
     """Returns the part of a list that `?page=2` or the like asks for. A number past the end gives the last part.
 
     A second list on the same page needs another `parameter`.

@@ -393,7 +393,7 @@ class ActiveController:
     async def _commit_barrier(self) -> bool:
         try:
             await self._raft.propose(b"", timeout_ms=PROPOSE_TIMEOUT_MS_MAX)
-        except (NotRaftLeaderError, OutcomeUnknownError):
+        except NotRaftLeaderError, OutcomeUnknownError:
             return False
         return True
 

@@ -86,7 +86,7 @@ class Connection:
         """
         try:
             return kafka_call(self._socket, request, response, _RESPONSE_BYTES_MAX)
-        except (EOFError, ValueError):
+        except EOFError, ValueError:
             raise ConnectionError("no response of a broker; does security.protocol fit the listener?") from None
 
     def metadata(self, *, every_topic: bool) -> MetadataResponse:

@@ -166,7 +166,7 @@ class GroupCopy:
         self.refusals.pop(group, None)
         try:
             yield
-        except (NonEmptyGroupError, GroupSubscribedToTopicError):
+        except NonEmptyGroupError, GroupSubscribedToTopicError:
             pass  # it already runs on Klamm. A promotion checks that it is not behind
         except KafkaError as error:
             self.refusals[group] = f"{group.name}: {error}"

@@ -17,7 +17,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from hashlib import blake2b
 from itertools import count
-from typing import Final, Generic, NamedTuple, TypeVar
+from typing import Final, NamedTuple, TypeVar
 
 from ..client.structs import LATEST, OffsetAndMetadata
 from ..proto.copy_notes import NOTES
@@ -37,7 +37,7 @@ _OF_THE_PARTITION: Final = "offsets"
 _OF_THE_CLUSTER: Final = TopicPartition(OFFSETS_TOPIC, 0)
 
 
-class Differences(NamedTuple, Generic[K, V]):
+class Differences[K, V](NamedTuple):
     """`changes` are the values that Klamm should get, or None for a deletion. `kept` were changed on Klamm."""
 
     changes: dict[K, V | None]

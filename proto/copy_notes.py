@@ -41,7 +41,7 @@ class Note:
         note = cls()
         try:
             stored = json.loads(text)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return note
         for field in fields(cls) if isinstance(stored, dict) else ():
             value = stored.get(field.name)

@@ -5,12 +5,9 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable
 from operator import attrgetter, itemgetter
-from typing import TypeVar
-
-T = TypeVar("T")
 
 
-def in_turns(entries: Iterable[T], field: str, *inner_fields: str) -> list[T]:
+def in_turns[T](entries: Iterable[T], field: str, *inner_fields: str) -> list[T]:
     """Returns the first entry for each value of `field`, then the second one for each value, and so on.
 
     Entries with the same value take turns by `inner_fields` in the same way, and otherwise keep their order.

@@ -135,7 +135,7 @@ def _rule_set(body: Json) -> Json | None:
     rule_set: Json | None = _field(body, "ruleSet", dict, Code.INVALID_SCHEMA)
     try:
         rule_texts(rule_set)
-    except (TypeError, AttributeError):
+    except TypeError, AttributeError:
         raise RegistryError(Code.BAD_REQUEST, "'ruleSet' must have lists of rules, which are objects.") from None
     return rule_set
 

@@ -139,7 +139,7 @@ class Brokers:
         cluster = ClusterClient(admin_config(shared | login))
         try:
             return (await _ask(cluster, DescribeRightsRequest())).principal
-        except (UnsupportedSaslMechanismError, IllegalSaslStateError):
+        except UnsupportedSaslMechanismError, IllegalSaslStateError:
             raise LoginRefusedError(f"The brokers take no logins by {login['sasl_mechanism']}") from None
         except (SaslAuthenticationFailedError, KafkaConfigurationError, ValueError) as error:
             clear_frames(error.__traceback__)  # they refer to the error, and this cycle would keep the connections

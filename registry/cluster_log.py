@@ -260,7 +260,7 @@ class ClusterLog:
                 topic = await self._describe()
         except UnknownTopicOrPartitionError:  # not final: a broker that has just started may be wrong
             raise UnusableTopicError(f"The topic {self._topic} was deleted. {_RESCUE}") from None
-        except (KafkaError, TimeoutError):
+        except KafkaError, TimeoutError:
             return  # the caller reports the first error
         if topic.topic_id.hex != self._topic_id:
             self._loss = f"The topic {self._topic} was deleted and created again. {_RESCUE}"

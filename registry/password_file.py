@@ -45,7 +45,7 @@ class PasswordFile:
                 self.with_role.add(user)
             try:
                 self._checks[user] = _check_for(password)
-            except (ValueError, OSError, AttributeError):  # the last two: this system has no crypt
+            except ValueError, OSError, AttributeError:  # the last two: this system has no crypt
                 self.remarks.append(f"{user} cannot log in: this kind of password cannot be checked")
 
     def accepts(self, user: str, password: str) -> bool:

@@ -153,7 +153,7 @@ class Store:
             try:
                 async with asyncio.timeout(_RECENT_WAIT_S):
                     await self._sync(lease_until=now)
-            except (TimeoutError, UnusableTopicError):
+            except TimeoutError, UnusableTopicError:
                 self.is_reachable = False
         return self.state
 

@@ -83,7 +83,7 @@ def parse_export(text: str) -> Export:
                 checks += [isinstance(value, kind) for value in values.values()]
             if all(checks) and all(referenced_by(version) is not None for version in export.versions):
                 return export
-    except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
+    except ValueError, KeyError, TypeError, AttributeError, RecursionError:
         pass
     raise ValueError("it is not an export of schemas, or it is damaged")
 

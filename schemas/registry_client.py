@@ -267,7 +267,7 @@ class RegistryClient:
             raise RegistryUnavailableError(f"{name} does not answer ({reason})") from None
         try:
             document = json.loads(received) if received or status >= 300 else None
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             if status < 300:
                 raise RegistryError(f"{name} does not answer with JSON; is this the URL of a registry?") from None
             document = None

@@ -78,7 +78,7 @@ def _imports_of_descriptor(text: str) -> list[str]:
 
     try:
         return list(FileDescriptorProto.FromString(base64.b64decode(text)).dependency)
-    except (ValueError, DecodeError):
+    except ValueError, DecodeError:
         return []  # the registry will say what is wrong with it
 
 

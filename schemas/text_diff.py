@@ -29,7 +29,7 @@ def readable_text(schema_type: SchemaType, text: str) -> str:
     if schema_type is not SchemaType.PROTOBUF:
         try:
             return _laid_out(json.loads(text), 0)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             pass  # a registry keeps what an earlier parser has accepted
     return text.rstrip("\n")
 

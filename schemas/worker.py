@@ -83,7 +83,7 @@ class _Worker:
         except ModuleNotFoundError as error:
             advice = install_advice(f"klamm[{self._extra}]")
             return "", f"this needs the package {error.name}: {advice}"
-        except (MemoryError, RecursionError):
+        except MemoryError, RecursionError:
             self._codec.cache_clear()  # it may be what fills the memory
             return "", f"{subject} is too large or nested too deeply"
         except Exception as error:  # noqa: BLE001 - a library's message may quote the record, which may be secret

@@ -96,7 +96,7 @@ def _limit_memory() -> bool:
     try:
         resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
         resource.setrlimit(resource.RLIMIT_AS, (MEMORY_BYTES_MAX, MEMORY_BYTES_MAX))
-    except (ValueError, OSError):
+    except ValueError, OSError:
         return False
     return sys.platform != "darwin"
 

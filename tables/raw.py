@@ -29,7 +29,7 @@ RAW: Final = pa.schema({f"_{name}": arrow_type for name, arrow_type in OWN.items
 def from_lists(*columns: Sequence[Any]) -> pa.RecordBatch:
     """Builds a batch like `from_columns`, but from lists of Python values."""
     kinds = (pa.int32(), pa.int64(), pa.int64(), pa.binary(), HEADERS, pa.binary())
-    return from_columns(*map(pa.array, columns, kinds))
+    return from_columns(*map(pa.array, columns, kinds, strict=True))
 
 
 def from_columns(partitions: pa.Array, offsets: pa.Array, times: pa.Array, *contents: pa.Array) -> pa.RecordBatch:

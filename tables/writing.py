@@ -314,7 +314,7 @@ def _all_checked(slices: Iterable[_Encoded], limits: TopicLimits, spool: IO[byte
     sizes = []
     first = 0
     for rows in slices:
-        for row, refusal in enumerate(map(limits.refusal_of, *rows), first):
+        for row, refusal in enumerate(map(limits.refusal_of, *rows, strict=False), first):
             if refusal is not None:
                 refusal.add_note(f"Row {row} does not fit the topic.")
                 raise refusal

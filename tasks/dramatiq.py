@@ -150,7 +150,7 @@ class KlammBroker(dramatiq.Broker):
             next_messages = [options.get("pipe_target"), *(options.get("group_completion_callbacks") or ())]
             queues = {self.actors[name].queue_name for name in actor_names if name in self.actors}
             queues.update(fields["queue_name"] for fields in next_messages if fields is not None)
-        except (AttributeError, KeyError, TypeError):  # the writer chooses the types of all these values
+        except AttributeError, KeyError, TypeError:  # the writer chooses the types of all these values
             return False
         return queues <= {message.queue_name}
 

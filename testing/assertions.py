@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
-from typing import Any, TypeAlias, TypedDict, Unpack
+from typing import Any, TypedDict, Unpack
 
 from ..proto.identifiers import TopicPartition
 from ..proto.spelling import did_you_mean
@@ -15,9 +15,9 @@ from .record import Record
 from .topic import AsyncTopic, Topic, described
 from .waiting import wait_for
 
-Items: TypeAlias = str | Topic | AsyncTopic | Iterable[Any]
+type Items = str | Topic | AsyncTopic | Iterable[Any]
 """A topic or its name, or a list of anything, such as records or rows."""
-Reader: TypeAlias = Callable[[Any], Any]
+type Reader = Callable[[Any], Any]
 
 
 class Identities(TypedDict, total=False):
@@ -165,7 +165,7 @@ def _identity_or_self(identity: Reader, element: Any) -> Any:
     """
     try:
         return identity(element)
-    except (LookupError, ValueError, TypeError, AttributeError):
+    except LookupError, ValueError, TypeError, AttributeError:
         return repr(element)
 
 

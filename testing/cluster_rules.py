@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from ..client.admin.security import ClientQuota
 from ..client.structs import ConfigResource, ConfigResourceType
@@ -16,8 +16,6 @@ if TYPE_CHECKING:
     from ..deploy.local import LocalCluster
 
 _ALL_BROKERS: Final = ""
-T = TypeVar("T")
-Owner = TypeVar("Owner")
 Entity = tuple[tuple[str, str | None], ...]
 
 
@@ -105,7 +103,7 @@ def restore_rules(client: KitClient, wanted: Rules) -> None:
         client.await_metadata()
 
 
-def changes(
+def changes[Owner, T](
     present: Mapping[Owner, Mapping[str, T]], wanted: Mapping[Owner, Mapping[str, T]]
 ) -> dict[Owner, dict[str, T | None]]:
     """Returns the changes that turn the present values into the wanted ones. None removes a value."""

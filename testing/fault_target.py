@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Protocol, TypeVar
 
 from ..deploy.control.rule_check import check_selector
 from ..faults.fault_rule import Action, FaultRule, Selector
@@ -16,7 +16,7 @@ class _Add(Protocol[Added]):
     def __call__(self, rule: FaultRule, program: Program | None = None) -> Added: ...
 
 
-class FaultTarget(Generic[Added]):
+class FaultTarget[Added]:
     """What `Kit.on` returns. Each method adds a `Fault` and returns it. It is in force on all brokers by then.
 
     The methods raise ValueError for a fault that could never fire, or that Kafka never shows.

@@ -164,7 +164,7 @@ def _respond(request_descriptor: int, response_descriptor: int) -> None:
 def _pickled_error(error: Exception) -> bytes:
     try:
         return pickle.dumps((None, (type(error), error.args, vars(error))))
-    except (pickle.PicklingError, TypeError, AttributeError):
+    except pickle.PicklingError, TypeError, AttributeError:
         text = "".join(traceback.format_exception(error))
         return _pickled_error(ClusterStateError(f"the process that hosts the cluster has failed:\n{text}"))
 

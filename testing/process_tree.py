@@ -95,7 +95,7 @@ class ProcessTree:
     def _runs_in_session(self, process: psutil.Process) -> bool:
         try:
             return os.getpgid(process.pid) == self.pid and process.status() != psutil.STATUS_ZOMBIE
-        except (psutil.Error, OSError):
+        except psutil.Error, OSError:
             return False
 
     def _signal_session(self, number: int) -> None:

@@ -321,7 +321,7 @@ def _end_faults(kit: Kit) -> None:
 
 
 @pytest.hookimpl(hookwrapper=True)
-def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) -> Generator[None, Any, None]:
+def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) -> Generator[None, Any]:
     """Fails a test for what the kit has found, and adds what the cluster knows to the report of a failed one."""
     if call.excinfo is not None and KIT in item.stash:
         short_traceback.shorten(call.excinfo)

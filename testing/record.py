@@ -6,15 +6,15 @@ import json
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from datetime import datetime
-from typing import Any, Literal, NamedTuple, TypeAlias
+from typing import Any, Literal, NamedTuple
 
 from ..schemas.wire_format import unframe
 from .python_values import is_message, is_model, plain
 
-Headers: TypeAlias = Mapping[str, Any] | Iterable[tuple[str, Any]]
-Timestamp: TypeAlias = int | datetime
-Encode: TypeAlias = Callable[[Any], bytes]
-Decode: TypeAlias = Callable[["Record", Literal["key", "value"]], Any]
+type Headers = Mapping[str, Any] | Iterable[tuple[str, Any]]
+type Timestamp = int | datetime
+type Encode = Callable[[Any], bytes]
+type Decode = Callable[[Record, Literal["key", "value"]], Any]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Mapping
 from types import UnionType
-from typing import TYPE_CHECKING, Any, TypeAlias, cast
+from typing import TYPE_CHECKING, Any, cast
 
 from ..deploy.machine.registry_extra import check_registry_extra
 from ..schemas.formats import Codec, format_of
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from ..schemas.registry_client import RegistryClient
     from ..schemas.resolver import Resolver
 
-SchemaSource: TypeAlias = str | Mapping[str, Any] | list[Any] | os.PathLike[str] | type | UnionType
+type SchemaSource = str | Mapping[str, Any] | list[Any] | os.PathLike[str] | type | UnionType
 
 
 class RecordSchemas:

@@ -158,7 +158,7 @@ def _setting_of(key: bytes | None) -> Setting | None:
         fields = json.loads(key or b"")
         kind = fields["keytype"].lower()
         subject = fields.get("subject")
-    except (ValueError, KeyError, TypeError, AttributeError):  # a test has written it
+    except ValueError, KeyError, TypeError, AttributeError:  # a test has written it
         return None
     return (kind, *filter(None, [subject])) if kind in ("config", "mode") else None
 

@@ -13,12 +13,9 @@ import threading
 import traceback
 from collections.abc import Callable, Coroutine
 from functools import partial, wraps
-from typing import Any, Final, ParamSpec, TypeVar
+from typing import Any, Final
 
 from ..deploy.machine.errors import DeployError
-
-T = TypeVar("T")
-Arguments = ParamSpec("Arguments")
 
 _ACTIVE: Final[list[Watch]] = []
 """The last one gets all findings. There are several if a test opens a further kit."""
@@ -86,7 +83,7 @@ def expect_await(name: str) -> Callable[[], object]:
     return lambda: calls.pop(key, None)
 
 
-def must_await(
+def must_await[**Arguments, T](
     function: Callable[Arguments, Coroutine[Any, Any, T]],
 ) -> Callable[Arguments, Coroutine[Any, Any, T]]:
     """Makes the test fail if a call of this async function does not run to its end. Only a wait may be cancelled."""
@@ -120,8 +117,7 @@ def must_await(
         watch.calls[coroutine] = problem
         return coroutine
 
-    if sys.version_info >= (3, 12):
-        inspect.markcoroutinefunction(call)
+    inspect.markcoroutinefunction(call)
     return call
 
 

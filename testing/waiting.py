@@ -12,7 +12,7 @@ import threading
 from collections.abc import Callable, Coroutine
 from dataclasses import dataclass
 from functools import partial, wraps
-from typing import Any, Concatenate, Generic, ParamSpec, TypeVar
+from typing import Any, Concatenate, TypeVar
 
 from ..deploy.control.fault import WaitLimits
 from ..deploy.machine.polling import CANCELLED, WaitCancelled, monotonic, pause, pause_after
@@ -31,8 +31,6 @@ from .unnoticed import must_await
 __all__ = ["WAIT_SECONDS_MAX", "NotYet", "Twin", "Waits", "awaitable", "in_thread", "monotonic", "wait_for"]
 
 T = TypeVar("T")
-Blocking = TypeVar("Blocking")
-Arguments = ParamSpec("Arguments")
 Rest = Callable[[float], None]
 """Waits between two looks. It gets the usual seconds."""
 
@@ -45,7 +43,9 @@ class NotYet:
     """What the poll found instead, for the message of a timeout."""
 
 
-def wait_for(look: Callable[[], T | NotYet], what: str, timeout_s: float = WAIT_SECONDS_MAX, rest: Rest = pause) -> T:
+def wait_for[T](
+    look: Callable[[], T | NotYet], what: str, timeout_s: float = WAIT_SECONDS_MAX, rest: Rest = pause
+) -> T:
     """Calls `look` until it returns something other than `NotYet`, and returns that.
 
     A retriable error counts as `NotYet`. `what` completes the phrase "waiting for: ".
@@ -114,7 +114,7 @@ class Waits(WaitLimits):
             check()
 
 
-async def in_thread(work: Callable[[], T]) -> T:
+async def in_thread[T](work: Callable[[], T]) -> T:
     """Returns the result of blocking `work`. If the task is cancelled, the work ends at its next pause.
 
     `asyncio.to_thread` would go on, and keep the loop from closing until the timeout.
@@ -145,7 +145,7 @@ async def in_thread(work: Callable[[], T]) -> T:
         cancelled.set()
 
 
-class Twin(Generic[Blocking]):
+class Twin[Blocking]:
     """The base of a class whose methods are made by `awaitable`."""
 
     def __init__(self, blocking: Callable[[], Blocking]) -> None:
@@ -153,7 +153,7 @@ class Twin(Generic[Blocking]):
         self._blocking = blocking
 
 
-def awaitable(
+def awaitable[Blocking, **Arguments, T](
     method: Callable[Concatenate[Blocking, Arguments], T],
 ) -> Callable[Concatenate[Twin[Blocking], Arguments], Coroutine[Any, Any, T]]:
     """Returns the same method for a `Twin`, with its signature and documentation."""

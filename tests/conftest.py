@@ -117,7 +117,7 @@ if IS_COMPILED:
 
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> Generator[None, None, None]:
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> Generator[None]:
     """Skips what cannot run against compiled modules, and begins with long files: a worker that took one last would
     run on alone while the others have nothing left to do.
     """

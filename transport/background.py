@@ -12,15 +12,12 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import sys
 from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from contextlib import contextmanager
 from functools import partial
-from typing import Any, Final, TypeVar, overload
+from typing import Any, Final, overload
 
 from .backoff import Backoff
-
-T = TypeVar("T")
 
 logger = logging.getLogger(__name__)
 
@@ -34,7 +31,7 @@ Watcher = Callable[[str, Exception], None]
 _watchers: Final[dict[asyncio.AbstractEventLoop, Watcher]] = {}
 
 
-def start_task(
+def start_task[T](
     work: Coroutine[Any, Any, T],
     *,
     name: str,
@@ -69,9 +66,9 @@ def keep_running(
 
 
 @overload
-def start_awaited(work: Coroutine[Any, Any, T], *, name: str | None = None) -> asyncio.Task[T]: ...
+def start_awaited[T](work: Coroutine[Any, Any, T], *, name: str | None = None) -> asyncio.Task[T]: ...
 @overload
-def start_awaited(work: Awaitable[T]) -> asyncio.Future[T]: ...
+def start_awaited[T](work: Awaitable[T]) -> asyncio.Future[T]: ...
 def start_awaited(work: Any, *, name: str | None = None) -> asyncio.Future[Any]:
     """Starts work whose outcome the caller awaits or hands on. Nothing is logged here. A future is returned as it is.
 
@@ -141,8 +138,6 @@ async def _restart_after_errors(
         except Exception as error:  # the outermost loop of the task
             if stops_at_assertions and isinstance(error, AssertionError):
                 raise
-            if sys.version_info < (3, 13) and isinstance(error, ExceptionGroup):
-                task.uncancel()  # a failing TaskGroup cancels its own task, and these versions may not take that back
             report_failure(error, name=name, subject=subject)
         if task.cancelling():  # the error has taken the place of a cancellation; see cancellation.py
             return

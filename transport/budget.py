@@ -13,9 +13,8 @@ from __future__ import annotations
 import logging
 from collections import Counter
 from collections.abc import Callable, Mapping
-from typing import Any, Final, Generic, Literal, TypeVar
+from typing import Any, Final, Literal
 
-Holder = TypeVar("Holder")
 Action = Literal["paused", "refused", "closed"]
 
 ACTIONS: Final[tuple[Action, ...]] = ("paused", "refused", "closed")
@@ -43,7 +42,7 @@ logger = logging.getLogger(__name__)
 logger.addFilter(_Repetitions())
 
 
-class Budget(Generic[Holder]):
+class Budget[Holder]:
     """Counts bytes or things. Each holder, such as a connection, belongs to one user: a principal, or an address."""
 
     def __init__(

@@ -8,14 +8,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable
-from typing import Any, TypeVar
+from typing import Any
 
 from .background import start_awaited
 
-T = TypeVar("T")
 
-
-async def shielded(work: asyncio.Future[T]) -> T:
+async def shielded[T](work: asyncio.Future[T]) -> T:
     """Returns the result of `work`, or raises its error. If this call is cancelled, `work` goes on, and its error is
     only seen by those who still wait for it.
     """
@@ -37,7 +35,7 @@ def mark_as_seen(work: asyncio.Future[Any]) -> None:
         work.exception()
 
 
-async def to_the_end(work: Awaitable[T]) -> T:
+async def to_the_end[T](work: Awaitable[T]) -> T:
     """Returns the result of the work. Waits for it even if the caller is cancelled, because it may be in a thread."""
     future = start_awaited(work)
     try:

@@ -52,7 +52,7 @@ jobs:
           fetch-depth: 0 # for the version
       - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
         with:
-          python-version: "3.13"
+          python-version: "3.14"
       - name: Build the sdist and the pure wheel
         run: |
           python -m pip install --require-hashes -r deploy/release/tool-requirements.txt
@@ -95,7 +95,7 @@ jobs:
         run: test "$(cd dist && sh -c "$DIGEST")" = "$EXPECTED"
       - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
         with:
-          python-version: "3.13"
+          python-version: "3.14"
       - name: Compile the wheels, as pyproject.toml says
         env:
           CIBW_BEFORE_BUILD: python -m pip install --require-hashes -r {package}/deploy/image/compile-requirements.txt
@@ -116,7 +116,7 @@ jobs:
     needs: build-wheels
     strategy:
       matrix:
-        python: ["3.11", "3.12", "3.13", "3.14", "3.15"]
+        python: ["3.14", "3.15"]
         wheel:
           - { system: linux-amd64, runner: ubuntu-24.04, build: compiled }
           - { system: linux-arm64, runner: ubuntu-24.04-arm, build: compiled }
@@ -270,7 +270,7 @@ jobs:
           fetch-depth: 0 # for the version
       - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
         with:
-          python-version: "3.13"
+          python-version: "3.14"
       - name: Build the site
         run: |
           python -m venv .venv
@@ -295,7 +295,7 @@ jobs:
           fetch-depth: 0 # for the version
       - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
         with:
-          python-version: "3.13"
+          python-version: "3.14"
       # Unlike in .ci/run, this fails if there are no advisories to read.
       - run: make dev && .venv/bin/python tests/packaging/dependencies/audit.py
 

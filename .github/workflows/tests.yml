@@ -63,9 +63,6 @@ jobs:
           python-version: |
             3.15
             3.14
-            3.13
-            3.12
-            3.11
       - name: Install micromamba, with which jobs get S3 servers, PostgreSQL, Helm and actionlint
         run: |
           "$CONDA/bin/conda" create --quiet --yes --prefix "$RUNNER_TEMP/tools" --override-channels --channel conda-forge micromamba
@@ -78,7 +75,7 @@ jobs:
           "$CONDA/bin/conda" create --quiet --yes --prefix "$RUNNER_TEMP/kind" --override-channels --channel conda-forge \
             kubernetes-kind=0.30.0 kubernetes-client=1.34.3 kubernetes-helm=4.2.0
           export PATH="$RUNNER_TEMP/kind/bin:$PATH"
-          make dev PYTHON=python3.11
+          make dev PYTHON=python3.14
           .venv/bin/python tests/packaging/containers/run.py --save "$RUNNER_TEMP/klamm.tar"
           kind create cluster --wait 5m
           kind load image-archive "$RUNNER_TEMP/klamm.tar"
@@ -89,7 +86,7 @@ jobs:
       - name: Run the job
         run: |
           sudo git config --system --add safe.directory "$GITHUB_WORKSPACE"
-          sudo env "PATH=$PATH:$RUNNER_TEMP/tools/bin" PYTHON=python3.11 \
+          sudo env "PATH=$PATH:$RUNNER_TEMP/tools/bin" PYTHON=python3.14 \
             KLAMM_TEST_ENGINE=unix:///var/run/docker.sock "KLAMM_TEST_KUBECONFIG=$KLAMM_TEST_KUBECONFIG" .ci/run "$JOB"
 
   first-commands:
@@ -98,7 +95,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        python: ["3.11", "3.12", "3.13", "3.14", "3.15"]
+        python: ["3.14", "3.15"]
     env: # the README's commands must need no compiler
       CC: "false"
       CXX: "false"
@@ -123,7 +120,7 @@ jobs:
           fetch-depth: 0 # for the version
       - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
         with:
-          python-version: "3.13"
+          python-version-file: .python-version
       - run: make dev && .venv/bin/python tests/packaging/imitation/macos/run.py --native
 
   windows:
@@ -136,7 +133,7 @@ jobs:
           fetch-depth: 0 # for the version
       - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
         with:
-          python-version: "3.13"
+          python-version-file: .python-version
       - run: python -m pip install --editable ".[dev]"
       # No broker runs on Windows, so these tests talk to fake ones. Those left out need a broker's log, uvloop or fork.
       - name: Test the SDK

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from ...cluster.delay_topics import route_of, target_of
 from ...cluster.security.acls import Operation, ResourceType
@@ -61,8 +61,6 @@ _REFUSED_ID: Final = ProduceOutcome(_ID, _ID.message)
 _NO_TRANSACTIONAL_ID: Final = ProduceOutcome(_ID, "the batch is transactional, but the request has no transactional id")
 _FORGED_COPY: Final = ProduceOutcome(ErrorCode.INVALID_RECORD, f"Only brokers set the batch attribute {RETRY_FLAG:#x}")
 NOT_READABLE: Final = FetchOutcome(_TOPIC, _TOPIC.message)
-
-_Outcome = TypeVar("_Outcome")
 
 
 class ClientPartitions:
@@ -356,7 +354,7 @@ def limit_wait(wait_ms: int) -> int:
     return max(0, min(wait_ms, WAIT_MS_MAX))
 
 
-def with_refused(outcomes: Sequence[_Outcome], refused: Mapping[int, _Outcome]) -> list[_Outcome]:
+def with_refused[Outcome](outcomes: Sequence[Outcome], refused: Mapping[int, Outcome]) -> list[Outcome]:
     """Merges the refused partitions back into the outcomes, in the order of the request.
 
     :param refused: the outcomes of the refused partitions, by their index in the request

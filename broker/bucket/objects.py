@@ -152,7 +152,7 @@ class _Abort(NamedTuple):
 
 def _aborts_of(block: Block, data: Buffer) -> Iterator[_Abort]:
     aborts = BlockAborts.FromString(bytes(data[block.records_bytes :]))
-    return map(_Abort, aborts.first_offsets, aborts.producer_ids, aborts.marker_offsets)
+    return map(_Abort, aborts.first_offsets, aborts.producer_ids, aborts.marker_offsets, strict=True)
 
 
 class ObjectWriter:

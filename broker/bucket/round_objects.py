@@ -17,7 +17,7 @@ import gzip
 import re
 import zlib
 from collections.abc import Iterable
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from crc32c import crc32c
 
@@ -40,8 +40,6 @@ _RESTORE_POINT: Final = re.compile(
 )
 _TAIL: Final = re.compile(rf"[^/]+/{RESTORE_POINTS}tail-(?P<number>\d+)-[0-9a-f]+")
 _GZIP_FORMAT: Final = 16 + zlib.MAX_WBITS
-
-Stored = TypeVar("Stored", Round, RestorePlan)
 
 
 class RestorePointName(NamedTuple):
@@ -100,7 +98,7 @@ def encode(message: Round | RestorePlan) -> bytes:
     return gzip.compress(message.SerializeToString(), compresslevel=1, mtime=0)
 
 
-def decode(kind: type[Stored], key: str, data: Buffer) -> Stored:
+def decode[Stored: (Round, RestorePlan)](kind: type[Stored], key: str, data: Buffer) -> Stored:
     """Decodes a stored object.
 
     :raises DamagedObjectError: it is cut short, or fails its checksum.

@@ -15,7 +15,7 @@ import logging
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from ...cluster.clock import Clock
 from ...cluster.image import MetadataImage, TopicImage
@@ -32,10 +32,8 @@ from .state_topic import StateTopic, StateTopicConfig, Submit
 
 logger = logging.getLogger(__name__)
 
-S = TypeVar("S", bound=Shard[Any])
 
-
-class Coordinator(ABC, Generic[S]):
+class Coordinator[S: Shard[Any]](ABC):
     """Lives on the broker's event loop. It is made before the first metadata; `shutdown` comes after the last request.
 
     With each change of the metadata call `resign` first, then let the replica manager act on the change, then call

@@ -2,20 +2,18 @@
 
 from __future__ import annotations
 
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 
 from ...proto.identifiers import Offset
 from ..replication.purgatory import Waiting
 from .effects import StateMachine
 
-M = TypeVar("M", bound=StateMachine)
 
-
-class _Shard(Protocol[M]):
+class _Shard[M: StateMachine](Protocol):
     def tick(self, entry: Entry[M]) -> None: ...
 
 
-class Entry(Waiting, Generic[M]):
+class Entry[M: StateMachine](Waiting):
     """One key of a shard. In the timer it stands for the next deadline of its state machine."""
 
     __slots__ = ("account", "deadline_ms", "key", "last_end_offset", "machine", "shard", "user")

@@ -15,7 +15,6 @@ from hashlib import blake2b
 from itertools import chain
 from typing import Final
 
-from ...cluster.freezable_dict import FreezableDict
 from ...proto.identifiers import ProducerId
 from ...proto.records.transaction_marker import TransactionMarker
 from ...transport.budget import Budget
@@ -109,7 +108,7 @@ class Ledger:
         self._value_factor = value_factor
         self._is_open = False
         self._totals: Counter[str] = Counter()  # by account
-        self._charges: dict[bytes, Charge] = FreezableDict()
+        self._charges: dict[bytes, Charge] = {}
         # A record in a transaction is charged beside the one that it may replace, until the transaction ends.
         self._in_transactions: dict[ProducerId, dict[bytes, Charge]] = {}
         self._waiting: WaitingCommits[bytes, Charge] = WaitingCommits()

@@ -168,7 +168,7 @@ class ReplicaStateLog:
     async def flush(self) -> ErrorCode:
         try:
             await self._led_replica().log.flush(is_awaited=True)
-        except (NotCoordinatingError, KafkaStorageError):
+        except NotCoordinatingError, KafkaStorageError:
             return ErrorCode.NOT_LEADER_OR_FOLLOWER
         return ErrorCode.NONE if self.leads() else ErrorCode.NOT_LEADER_OR_FOLLOWER
 
@@ -178,7 +178,7 @@ class ReplicaStateLog:
 
     # --- reading ---
 
-    def read(self, slice_bytes: int) -> AsyncGenerator[list[LogRecord] | TransactionMarker, None]:
+    def read(self, slice_bytes: int) -> AsyncGenerator[list[LogRecord] | TransactionMarker]:
         return read_replica(self._led_replica, slice_bytes)
 
 

@@ -18,7 +18,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass, field
 from enum import Enum
-from typing import Any, Final, Generic, TypeVar, cast
+from typing import Any, Final, TypeVar, cast
 
 from ...cluster.clock import Clock
 from ...proto.errors import ErrorCode
@@ -36,7 +36,6 @@ from .waiters import Waiters
 logger = logging.getLogger(__name__)
 
 A = TypeVar("A")
-M = TypeVar("M", bound=StateMachine)
 
 _LOADED_AT_ONCE: Final = 2
 """How many shards read their logs at once. Each takes time from the event loop, but with only one at a time, a long log
@@ -64,7 +63,7 @@ class ShardContext:
     loading: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(_LOADED_AT_ONCE))
 
 
-class Shard(ABC, Generic[M]):
+class Shard[M: StateMachine](ABC):
     """Keeps the state machines of one partition and carries out their effects. Use it on one event loop only."""
 
     refusal = ErrorCode.NONE

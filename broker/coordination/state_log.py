@@ -96,7 +96,7 @@ class StateLog(Protocol):
     async def still_leads(self) -> bool:
         """Returns True if no other broker, nor another epoch of this one, had begun to lead when this was called."""
 
-    def read(self, slice_bytes: int) -> AsyncGenerator[list[LogRecord] | TransactionMarker, None]:
+    def read(self, slice_bytes: int) -> AsyncGenerator[list[LogRecord] | TransactionMarker]:
         """Yields the log up to its end, in pieces, and lets other tasks run in between.
 
         It reads at least one batch at a time, and about `slice_bytes`. Markers that end nothing may be left out.

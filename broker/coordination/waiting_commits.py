@@ -12,18 +12,15 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Collection, Hashable, Iterator
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from ...proto.identifiers import ProducerId
-
-K = TypeVar("K", bound=Hashable)
-V = TypeVar("V")
 
 LOG_END: Final = sys.maxsize
 """A position behind all others."""
 
 
-class WaitingCommits(Generic[K, V]):
+class WaitingCommits[K: Hashable, V]:
     """The last commit of each producer and key. A position is any number that grows from batch to batch."""
 
     def __init__(self) -> None:

@@ -199,7 +199,7 @@ class BrokerHeartbeats:
             heartbeat = self._make_heartbeat(is_first)
             try:
                 await call.write(heartbeat)
-            except (grpc.RpcError, grpc.aio.BaseError, asyncio.InvalidStateError):
+            except grpc.RpcError, grpc.aio.BaseError, asyncio.InvalidStateError:
                 return  # the stream has ended, and `_run_stream` handles that
             is_first = False
             self.last_sent = SentHeartbeat(epoch, sent_ms, self._interval_ms)

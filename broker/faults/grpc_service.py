@@ -12,7 +12,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import aclosing
 from dataclasses import replace
 from functools import partial
-from typing import Any, Final, NoReturn, TypeAlias, cast
+from typing import Any, Final, NoReturn, cast
 
 import grpc
 
@@ -37,7 +37,7 @@ from .grpc_context import DetachedContext, EndedCall
 from .grpc_messages import APIS, GrpcApi
 from .plain_calls import AcknowledgeCall, WholeCall
 
-_Call: TypeAlias = UnaryCall | ProduceCall | WholeCall | AcknowledgeCall
+type _Call = UnaryCall | ProduceCall | WholeCall | AcknowledgeCall
 _CUT: Final[Outcomes] = (ProduceOutcome(ErrorCode.NETWORK_EXCEPTION),)
 _CUT_RESPONSE: Final = broker_pb2.ProduceResponse()
 """These two stand for `ConnectionCutError`, so that it waits in line behind the responses of a produce stream."""
@@ -131,7 +131,7 @@ class ServiceWithFaults(BrokerService):
     async def ProduceStream(
         self, requests: AsyncIterator[broker_pb2.ProduceRequest], context: Context
     ) -> AsyncIterator[broker_pb2.ProduceResponse]:
-        responses = cast(AsyncGenerator[broker_pb2.ProduceResponse, None], super().ProduceStream(requests, context))
+        responses = cast(AsyncGenerator[broker_pb2.ProduceResponse], super().ProduceStream(requests, context))
         async with aclosing(responses):
             async for response in responses:
                 yield await cut(context) if response is _CUT_RESPONSE else response

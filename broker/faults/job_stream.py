@@ -23,7 +23,7 @@ from .plain_calls import AcknowledgeCall, Place, Results, WholeCall, seen_record
 
 Serve = Callable[..., asyncio.Future[Any]]
 """Takes a `Stream`, the name of an API, a call, and further fields of `SeenRequest`."""
-RealService = Callable[[AsyncIterator[pb.TakeJobsRequest]], AsyncGenerator[pb.TakeJobsResponse, None]]
+RealService = Callable[[AsyncIterator[pb.TakeJobsRequest]], AsyncGenerator[pb.TakeJobsResponse]]
 
 _RETURN_SECONDS_MAX: Final = 5.0
 
@@ -47,7 +47,7 @@ class JobStream:
         self._last_jobs: asyncio.Future[Any] | None = None
         self._has_ended = False
 
-    async def responses(self, requests: AsyncIterator[pb.TakeJobsRequest]) -> AsyncGenerator[pb.TakeJobsResponse, None]:
+    async def responses(self, requests: AsyncIterator[pb.TakeJobsRequest]) -> AsyncGenerator[pb.TakeJobsResponse]:
         """Yields the responses for the client.
 
         :raises ConnectionCutError, EndedCall: a fault or the real service has ended the stream

@@ -64,7 +64,7 @@ class RecordsWithFaults(RecordsService):
         serve = partial(self._faults.serve, client=self._broker.parts.seen_by(context), context=detached)
         try:
             async with read(self._with_logins(requests, context)) as arriving:
-                responses: AsyncGenerator[pb.TakeJobsResponse, None] = (
+                responses: AsyncGenerator[pb.TakeJobsResponse] = (
                     real(arriving)
                     if self._faults.ignores(context)
                     else JobStream(self._agent, serve, real).responses(arriving)

@@ -59,7 +59,7 @@ def _hashes(batch: bytes, header: RecordBatchHeader) -> tuple[tuple[int, ...], t
             records.append(_hash(b"%d:%b" % (header.base_timestamp + timestamp_delta, data[key_at:end]), 6))
             if key is not None:
                 keys[_hash(key, 2) << 32 | zlib.crc32(key)] = None
-    except (KafkaError, IndexError):
+    except KafkaError, IndexError:
         return (), ()
     return tuple(records), tuple(keys)
 

@@ -128,7 +128,7 @@ class JobStream:
 
     async def serve(
         self, first: TakeJobsRequest, requests: AsyncIterator[TakeJobsRequest]
-    ) -> AsyncGenerator[TakeJobsResponse, None]:
+    ) -> AsyncGenerator[TakeJobsResponse]:
         """Serves the stream, and yields its responses.
 
         Acknowledgements that were read get their results before an error ends the stream.
@@ -293,7 +293,7 @@ class JobStream:
             return
         try:
             self._check_client()
-        except (KafkaError, LoginError):
+        except KafkaError, LoginError:
             source.give_back(jobs)
             raise
         if any(self._source_of(job.record.topic, job.record.partition) is not source for job in jobs):

@@ -44,7 +44,7 @@ class JobStreams:
         requests: AsyncIterator[TakeJobsRequest],
         when_done: Callable[[Callable[[Any], None]], None],
         timed: Timed,
-    ) -> AsyncGenerator[TakeJobsResponse, None]:
+    ) -> AsyncGenerator[TakeJobsResponse]:
         """Serves one stream; see `JobStream.serve`.
 
         `when_done` takes a function to call when the call has ended: gRPC does not close a generator whose client has

@@ -195,7 +195,7 @@ def read_clean_shutdown(file_system: FileSystem, folder: str) -> BrokerEpoch | N
         return BrokerEpoch(int(content["brokerEpoch"]))
     except FileNotFoundError:
         return None
-    except (CorruptFileError, ValueError, KeyError, TypeError, OverflowError):
+    except CorruptFileError, ValueError, KeyError, TypeError, OverflowError:
         return None
 
 

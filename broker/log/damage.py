@@ -438,7 +438,7 @@ class _IndexedOffsets:
             return None
         try:
             return index.between(position, position + 1).get(position)
-        except (CorruptFileError, OSError):
+        except CorruptFileError, OSError:
             self._is_unreadable = True
             return None
 

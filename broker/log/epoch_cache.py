@@ -31,7 +31,7 @@ class EpochCache:
 
     @property
     def entries(self) -> tuple[EpochEntry, ...]:
-        return tuple(map(EpochEntry, self._epochs, self._starts))
+        return tuple(map(EpochEntry, self._epochs, self._starts, strict=True))
 
     @property
     def latest_epoch(self) -> LeaderEpoch | None:

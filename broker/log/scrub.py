@@ -82,9 +82,7 @@ async def scrub_log(
     return tuple(ranges)
 
 
-async def scrub_steps(
-    log: PartitionLog, offset: int = 0, end_offset: int | None = None
-) -> AsyncGenerator[ScrubStep, None]:
+async def scrub_steps(log: PartitionLog, offset: int = 0, end_offset: int | None = None) -> AsyncGenerator[ScrubStep]:
     """Checks the log from `offset` up to `end_offset`, or to where it ends now. The caller may pause between the steps.
 
     :raises KafkaStorageError: as `scrub_log`.
@@ -106,7 +104,7 @@ async def scrub_steps(
             raise log.storage.error("the log cannot be checked", error) from error
 
 
-async def _steps_in(log: PartitionLog, segment: Segment, offset: int) -> AsyncGenerator[ScrubStep, None]:
+async def _steps_in(log: PartitionLog, segment: Segment, offset: int) -> AsyncGenerator[ScrubStep]:
     """Checks one segment from `offset` on. Ends early if the segment has changed."""
     log.damage.check_identity(segment)
     truncations = log.truncations

@@ -13,7 +13,7 @@ from collections.abc import Callable, Collection, Hashable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import cached_property
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final, TypeVar
 
 from ...cluster.config_key import ConfigKey
 from ...cluster.dynamic_keys import is_dynamic, scope_error, split_key
@@ -369,7 +369,7 @@ class ConfigDescriber:
         return ",".join(f"{name}://{endpoint}" for name, endpoint in sorted(endpoints.items()))
 
 
-class ConfigDescriptions(Generic[Entry]):
+class ConfigDescriptions[Entry]:
     """Describes the resources of one request, all from the same image. Topics with equal settings are described once.
 
     `convert` gives a setting the form that the protocol sends.

@@ -15,7 +15,7 @@ import logging
 import struct
 import zlib
 from collections.abc import Iterable
-from typing import Final, TypeVar
+from typing import Final
 
 from google.protobuf.message import DecodeError
 
@@ -42,8 +42,6 @@ _COPY_WAIT_S: Final = 2.0
 _POSITION_BYTES: Final = 128
 """Always the same size, so that one write replaces it."""
 _HEAD: Final = struct.Struct("<II")  # length, CRC-32
-
-Stored = TypeVar("Stored", MetadataPosition, MetadataCopy)
 
 
 class MetadataStore:
@@ -206,7 +204,9 @@ def _encode(message: MetadataPosition | MetadataCopy) -> bytes:
     return _HEAD.pack(len(body), zlib.crc32(body)) + body
 
 
-def _read(file_system: FileSystem, path: str, kind: type[Stored]) -> Stored | None:
+def _read[Stored: (MetadataPosition, MetadataCopy)](
+    file_system: FileSystem, path: str, kind: type[Stored]
+) -> Stored | None:
     try:
         data = read_file(file_system, path)
         length, crc = _HEAD.unpack_from(data)

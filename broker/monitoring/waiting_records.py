@@ -125,7 +125,7 @@ def first_record(log: PartitionLog, offset: int, end_offset: Offset) -> tuple[in
             if not headers:
                 break
             transactions = log.aborted_transactions(Offset(offset), Offset(headers[-1][1].next_offset))
-        except (KafkaError, LargeBatchError):
+        except KafkaError, LargeBatchError:
             return offset, True  # consumers wait at damaged records too
         aborted = AbortedBatches((transaction.first_offset, transaction.producer_id) for transaction in transactions)
         for position, header in headers:

@@ -65,7 +65,7 @@ def frames_of(messages: Iterable[bytes]) -> Iterator[ForwardingFrame]:
         yield ForwardingFrame(messages=gathered)
 
 
-async def read_messages(stream: Any) -> AsyncGenerator[bytes, None]:
+async def read_messages(stream: Any) -> AsyncGenerator[bytes]:
     """Yields the messages of a stream, until it ends.
 
     :raises NetworkError: one is larger than any broker sends.

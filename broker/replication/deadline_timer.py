@@ -4,12 +4,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from ...cluster.clock import Clock
 from .purgatory import Deadlines, Waiting
-
-W = TypeVar("W", bound=Waiting)
 
 EXPIRED_AT_ONCE_MAX: Final = 50
 """After this many deadlines, other tasks get to run. A coordinator writes to its log for each, and after a long stop of
@@ -17,7 +15,7 @@ the cluster there may be thousands.
 """
 
 
-class DeadlineTimer(Generic[W]):
+class DeadlineTimer[W: Waiting]:
     """Calls `expire` for each waiting request when its time is up, unless it was discarded before."""
 
     def __init__(self, clock: Clock, expire: Callable[[W], None]) -> None:

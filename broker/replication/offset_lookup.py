@@ -33,7 +33,6 @@ _STILL_DOWNLOADING: Final = "the bucket is slow, or downloads have used up this 
 _NO_SEARCH: Final = BatchSearch()
 KNOWN_OFFSETS_PER_STEP: Final = 64
 """So many offsets that need no search fit into a time slice, and reading the clock for each would be wasteful."""
-_NO_ERROR: Final = ErrorCode.NONE  # looking up the member of an enum is slow before Python 3.12
 _NOTHING: Final = ListOffsetOutcome(ErrorCode.NONE)
 
 
@@ -130,7 +129,7 @@ def _list_offset(
     leader = partition.leader
     if timestamp == LATEST_TIMESTAMP and leader is not None and end_offset >= leader.state.leader_epoch_start_offset:
         # Monitoring asks this of every partition. The log has the same epoch, but in memory that is seldom cached.
-        return ListOffsetOutcome(_NO_ERROR, "", None, end_offset, partition.leader_epoch)
+        return ListOffsetOutcome(ErrorCode.NONE, "", None, end_offset, partition.leader_epoch)
     unsure = committed_only and leader is not None and high_watermark < leader.state.leader_epoch_start_offset
     if timestamp == LATEST_TIMESTAMP:
         return _not_available(partition) if unsure else _outcome(partition, None, end_offset)
@@ -202,7 +201,7 @@ def _outcome(partition: Partition, timestamp: int | None, offset: Offset) -> Lis
     epoch = partition.log.epoch_cache.epoch_for_offset(offset)
     if epoch is None and partition.bucket.history is not None:
         epoch = partition.bucket.history.epoch_for_offset(offset)
-    return ListOffsetOutcome(_NO_ERROR, "", timestamp, offset, partition.leader_epoch if epoch is None else epoch)
+    return ListOffsetOutcome(ErrorCode.NONE, "", timestamp, offset, partition.leader_epoch if epoch is None else epoch)
 
 
 def _not_available(partition: Partition) -> ListOffsetOutcome:

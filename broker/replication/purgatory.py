@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from heapq import heapify, heappop, heappush
 from itertools import islice
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import Offset
@@ -30,10 +30,7 @@ class Waiting:
         self.done = False
 
 
-W = TypeVar("W", bound=Waiting)
-
-
-class Deadlines(Generic[W]):
+class Deadlines[W: Waiting]:
     """Requests sorted by deadline. Adding, discarding and expiring one takes constant time, except for new buckets."""
 
     def __init__(self) -> None:

@@ -45,7 +45,7 @@ def has_more_entries(data: bytes, kind: Any, entries_max: int) -> bool:
         return False
     try:
         return _has_more(data, kind, entries_max)
-    except (IndexError, ValueError):
+    except IndexError, ValueError:
         return True
 
 

@@ -97,7 +97,7 @@ class RecordsService(records_pb2_grpc.RecordsServicer):
 
     async def _with_logins(
         self, requests: AsyncIterator[records_pb2.TakeJobsRequest], context: Context
-    ) -> AsyncGenerator[records_pb2.TakeJobsRequest, None]:
+    ) -> AsyncGenerator[records_pb2.TakeJobsRequest]:
         """Passes the requests on, and accepts the logins among them.
 
         A stream of jobs can go on with a later login, because a new stream would not have its locks.

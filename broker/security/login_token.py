@@ -85,7 +85,7 @@ class LoginTokens:
             text = data[_SIGNATURE_BYTES:]
             number, expires_ms = _HEAD.unpack_from(text)
             user = text[_HEAD.size :].decode()
-        except (binascii.Error, struct.error, ValueError):
+        except binascii.Error, struct.error, ValueError:
             raise LoginError("a token that no broker has issued") from None
         if number != _FORMAT and not (number == _OF_PROVIDER and self._has_provider):
             raise LoginError("a token of another version, or of an identity provider that is not accepted here")

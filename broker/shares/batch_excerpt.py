@@ -73,7 +73,7 @@ class BatchExcerpts:
             self._find_up_to(last + 1)
             start, end = self._positions[first], self._positions[last + 1]
             is_intact = self._delta_of(first) == first and self._delta_of(last) == last and end <= len(records)
-        except (IndexError, OverflowError, KafkaError):
+        except IndexError, OverflowError, KafkaError:
             return self.batch
         if not is_intact or end - start >= header.batch_length:
             return self.batch

@@ -179,7 +179,7 @@ class DeadLetterWriter:
 
     # --- dead letters ----------------------------------------------------------------------------------------
 
-    async def _dead_letters(self, core: SharePartition) -> AsyncGenerator[DeadLetter, None]:
+    async def _dead_letters(self, core: SharePartition) -> AsyncGenerator[DeadLetter]:
         settings = self._settings()
         requester = requester_for(settings.errors_deadletterqueue_copy_record_enable_author)
         wants_copies = settings.errors_deadletterqueue_copy_record_enable
@@ -229,7 +229,7 @@ class DeadLetterWriter:
         batch = await self._authors.admit(author, build_batch(builder, 0), bytes_max)
         try:
             await self._forwarder.append(target, batch, self._timeout_ms)
-        except (MessageSizeTooLargeError, RecordListTooLargeError):
+        except MessageSizeTooLargeError, RecordListTooLargeError:
             if len(offsets) > 1 or not self._settings().errors_deadletterqueue_copy_record_enable:
                 raise
             self._too_large[offsets[0]] = len(batch)

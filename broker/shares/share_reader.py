@@ -161,7 +161,7 @@ class ShareReader:
                 large_bytes_max=0,
                 reads=DeferredReads(),
             )
-        except (KafkaError, LargeBatchError, ReadDeferred):
+        except KafkaError, LargeBatchError, ReadDeferred:
             return enough_bytes  # `read` deals with it
         return enough_bytes if data and end_of(data) < end_offset else len(data)
 

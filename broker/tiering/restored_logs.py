@@ -10,7 +10,7 @@ from collections import deque
 from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
 from contextlib import aclosing, contextmanager, suppress
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from ...cluster.image import MetadataImage
 from ...cluster.topic_names import OFFSETS_TOPIC
@@ -36,8 +36,6 @@ from ..transactions.records import transaction_record
 from ..transactions.replay import TransactionReplay
 from .restored_groups import RestoredGroups
 from .rules import still_mergeable
-
-T = TypeVar("T")
 
 _DOWNLOADS: Final = 8
 _FENCING_EPOCH: Final = ProducerEpoch(PRODUCER_EPOCH_MAX)
@@ -206,7 +204,7 @@ async def copy_mergeable_objects(store: RehearsalStore, image: MetadataImage) ->
         pass
 
 
-async def _in_order(calls: Iterable[Callable[[], Coroutine[Any, Any, T]]]) -> AsyncGenerator[T, None]:
+async def _in_order[T](calls: Iterable[Callable[[], Coroutine[Any, Any, T]]]) -> AsyncGenerator[T]:
     """Runs a few of the calls at a time, and yields their results."""
     running: deque[asyncio.Task[T]] = deque()
     try:

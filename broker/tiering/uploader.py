@@ -189,7 +189,7 @@ class Uploader:
             return Offset(0)
         try:
             objects = self.history.object_list().objects
-        except (Downloading, BucketError):  # `run` reports an error
+        except Downloading, BucketError:  # `run` reports an error
             return Offset(0)
         start = retained_from(
             partition.config,

@@ -108,7 +108,7 @@ class VerificationClient:
                 if coordinator == self._broker_id:
                     return await self._coordinator(question)
                 return await self._peers.check_partitions(coordinator, question, timeout_ms)
-        except (NetworkError, TimeoutError):
+        except NetworkError, TimeoutError:
             return [ErrorCode.NETWORK_EXCEPTION] * len(question.partitions)
 
     def _coordinator_of(self, transactional_id: str) -> BrokerId | None:

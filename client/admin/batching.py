@@ -4,15 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from itertools import islice
-from typing import Final, TypeVar
-
-Name = TypeVar("Name")
-Result = TypeVar("Result")
+from typing import Final
 
 BATCH_SIZE: Final = 100
 
 
-async def ask_in_batches(
+async def ask_in_batches[Name, Result](
     names: Iterable[Name], ask: Callable[[Name, Sequence[Name]], Awaitable[Mapping[Name, Result]]]
 ) -> dict[Name, Result]:
     """Returns the result for each name, in their order.

@@ -70,7 +70,7 @@ class AsyncQueueAdmin(AsyncDelayAdmin):
             if not (name := settings.get(DEAD_LETTER_TOPIC)) or not (topic := await find_topic(self, name)):
                 return 0
             sent = await self.list_consumer_group_offsets(PROGRESS_PREFIX + group_id)
-        except (GroupAuthorizationFailedError, TopicAuthorizationFailedError):
+        except GroupAuthorizationFailedError, TopicAuthorizationFailedError:
             return None
         names = [TopicPartition(name, info.partition) for info in topic.partitions]
         firsts = await self.list_offsets(dict.fromkeys(names, EARLIEST), within_ms=COUNT_MS_MAX)

@@ -10,7 +10,7 @@ import hashlib
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from itertools import islice
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from ...proto import broker_pb2 as pb
 from ...proto import command_pb2 as cmd
@@ -25,8 +25,6 @@ _DIGESTS: Final = {"SCRAM-SHA-256": "sha256", "SCRAM-SHA-512": "sha512"}
 SCRAM_ITERATIONS: Final = 4096
 _ITERATIONS_MAX: Final = 16384
 _ITEMS_PER_REQUEST: Final = 1000
-
-Item = TypeVar("Item")
 
 
 class UserScramCredential(NamedTuple):
@@ -335,7 +333,7 @@ class AsyncSecurityAdmin:
         _raise_first(response.result.users)
 
 
-def _batches(items: Iterable[Item]) -> Iterator[list[Item]]:
+def _batches[Item](items: Iterable[Item]) -> Iterator[list[Item]]:
     """Splits the items into groups that each fit into one request."""
     left = iter(items)
     while some := list(islice(left, _ITEMS_PER_REQUEST)):

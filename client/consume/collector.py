@@ -11,9 +11,7 @@ import gc
 import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Final, TypeVar
-
-Result = TypeVar("Result")
+from typing import Final
 
 _NEW_OBJECTS_MAX: Final = 50_000
 """Two polls of 5,000 records create fewer objects than this, including their lists of headers."""
@@ -21,7 +19,7 @@ _at_it: Final[set[object]] = set()
 _rests = False  # True if it was switched off here, and not by the user
 
 
-def without_collector(work: Callable[[], Result]) -> Result:
+def without_collector[Result](work: Callable[[], Result]) -> Result:
     """Returns the result of `work`. If the collector was already off, it stays off."""
     global _rests
     # This does not use a lock, because Ctrl-C can strike between any two steps and would leave it locked.

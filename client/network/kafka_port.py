@@ -12,7 +12,7 @@ import socket
 import struct
 from collections.abc import Iterator
 from contextlib import suppress
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 from kio.schema.api_versions.v0.request import ApiVersionsRequest
 from kio.schema.api_versions.v0.response import ApiVersionsResponse
@@ -28,8 +28,6 @@ from ...proto.errors import NodeNotReadyError
 from ...proto.identifiers import GRPC_LISTENER, GRPC_LISTENERS
 from ..config import LOOPBACK_HOSTS, parse_bootstrap_servers
 from ..structs import BrokerAddress
-
-Response = TypeVar("Response")
 
 _CLIENT_ID: Final = "klamm-cli"
 _SECONDS_MAX: Final = 2.0
@@ -131,7 +129,7 @@ def _addresses(values: dict[str, str | None], wanted_name: str) -> Iterator[Brok
                 yield from parse_bootstrap_servers(address)
 
 
-def kafka_call(
+def kafka_call[Response](
     connection: socket.socket, request: Any, response: type[Response], bytes_max: int = _RESPONSE_BYTES_MAX
 ) -> Response:
     """Sends a request of kio, and reads the response to it.

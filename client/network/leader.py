@@ -4,17 +4,14 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 from ...proto.errors import ErrorCode, KafkaError, error_for
 from ...proto.identifiers import TopicPartition
 from .backoff import client_backoff
 from .cluster_client import ClusterClient
 
-Result = TypeVar("Result")
 
-
-async def with_leader(
+async def with_leader[Result](
     cluster: ClusterClient, partition: TopicPartition, attempt: Callable[[int], Awaitable[Result]], timeout_ms: float
 ) -> Result:
     """Calls `attempt` with the id of the leader, and again after each retriable error until the timeout."""

@@ -9,12 +9,10 @@ from __future__ import annotations
 
 import sys
 import threading
-from typing import Any, TypeVar, cast
-
-AnyLock = TypeVar("AnyLock", bound="threading.Lock | threading.RLock")
+from typing import Any, cast
 
 
-def interrupt_safe(lock: AnyLock) -> AnyLock:
+def interrupt_safe[AnyLock: "threading.Lock | threading.RLock"](lock: AnyLock) -> AnyLock:
     """Returns the lock itself, or with Python 3.14 a wrapper that `with` always releases."""
     if sys.version_info[:2] == (3, 14):
         return cast(AnyLock, _InterruptSafeLock(lock))

@@ -53,7 +53,7 @@ class LoopThread:
         while True:
             try:
                 self.loop.run_forever()
-            except (SystemExit, KeyboardInterrupt):  # raised by a user's callback; the other clients must continue
+            except SystemExit, KeyboardInterrupt:  # raised by a user's callback; the other clients must continue
                 logger.exception("exit_ignored_in_background_thread")
 
     def ends(self) -> None:

@@ -46,7 +46,7 @@ class ScramLogin:
             nonce = parts["r"]
             salt = base64.b64decode(parts["s"], validate=True)
             iterations = int(parts["i"])
-        except (KeyError, ValueError):
+        except KeyError, ValueError:
             raise SaslAuthenticationFailedError("the broker has sent an invalid answer during the login") from None
         if not nonce.startswith(self._nonce) or not _ITERATIONS_MIN <= iterations <= _ITERATIONS_MAX:
             raise SaslAuthenticationFailedError("the broker has sent an invalid answer during the login")

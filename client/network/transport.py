@@ -12,7 +12,7 @@ import os
 import re
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 # Must be set before grpc is imported. If a broker goes down, the client reports this itself, and gRPC should not print
 # it on the user's terminal. A value that the user has set is kept.
@@ -56,8 +56,6 @@ from .green_threads import refuse_green_threads
 from .login import ClientLogin, LoggedInStub
 from .paced_call import PacedMethod
 from .poller_errors import ignore_harmless_poller_errors
-
-Response = TypeVar("Response")
 
 _PACED_STREAMS: Final = {
     "/klamm.v1.Broker/ProduceStream": ProduceResponse,
@@ -213,7 +211,7 @@ class _Transfers:
         return self._now_s() - self._progress_at_s < _TRANSFER_PAUSE_S_MAX
 
 
-async def call(method: Callable[..., Awaitable[Response]], request: Any, timeout_ms: float) -> Response:
+async def call[Response](method: Callable[..., Awaitable[Response]], request: Any, timeout_ms: float) -> Response:
     """Makes a unary call.
 
     :raises KafkaError: the translated error
@@ -250,7 +248,7 @@ async def keep_open(method: Callable[..., Any], heartbeat: Callable[[], Any], in
         await end_tasks(response)
 
 
-async def _response(stream: Awaitable[Response]) -> Response:
+async def _response[Response](stream: Awaitable[Response]) -> Response:
     return await stream
 
 

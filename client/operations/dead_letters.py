@@ -361,7 +361,7 @@ def origin_of(headers: Collection[tuple[str, bytes | str | None]]) -> Origin | N
         offset = int(texts[names.OFFSET])
         count = int(texts.get(names.DELIVERY_COUNT, 0))
         origin = Origin(texts[names.GROUP], texts[names.TOPIC], partition, offset, count, texts.get(names.MESSAGE, ""))
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         return None
     return origin if 0 <= partition < 2**31 and 0 <= offset < 2**63 else None
 

@@ -157,7 +157,7 @@ def _from_text(text: object, name: str) -> bytes | None:
 def _from_base64(text: Any, name: str) -> bytes:
     try:
         return base64.b64decode(text, validate=True)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         raise ValueError(f"the {name} is not valid base64") from None
 
 

@@ -67,7 +67,7 @@ def _refuse_if_ambiguous(text: str, moment: datetime) -> None:
     """Kafka's tools read a time without a zone as UTC, and most other programs as local time."""
     try:
         local = moment.astimezone()
-    except (ValueError, OverflowError, OSError):  # the system knows no zone for such a year
+    except ValueError, OverflowError, OSError:  # the system knows no zone for such a year
         raise ValueError(f"{text!r} has no time zone; write {moment.isoformat()}Z for UTC") from None
     if local.utcoffset():
         raise ValueError(

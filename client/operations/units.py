@@ -156,7 +156,7 @@ def timestamp_text(timestamp_ms: int) -> str:
     """Formats the time of a record as 2026-01-31T12:00:00.000+00:00, or as a number if no calendar has it."""
     try:
         return datetime.fromtimestamp(timestamp_ms / 1000, UTC).isoformat(timespec="milliseconds")
-    except (ValueError, OverflowError, OSError):  # producers can say any time, for example one in microseconds
+    except ValueError, OverflowError, OSError:  # producers can say any time, for example one in microseconds
         return str(timestamp_ms)
 
 

@@ -7,16 +7,14 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-import sys
 from collections.abc import Callable, Coroutine
 from contextvars import ContextVar
 from functools import wraps
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 from ...proto.errors import IllegalStateError
 
 _Send = Coroutine[Any, Any, Any]
-_Method = TypeVar("_Method", bound=Callable[..., _Send])
 
 
 class _HandlerCall:
@@ -43,7 +41,7 @@ class _HandlerCall:
 _current_call: Final[ContextVar[_HandlerCall | None]] = ContextVar("klamm_handler_call", default=None)
 
 
-def must_be_awaited(method: _Method) -> _Method:
+def must_be_awaited[Method: Callable[..., _Send]](method: Method) -> Method:
     """Lets a `WatchedHandler` see the calls of a producer's async method."""
 
     @wraps(method)
@@ -55,11 +53,8 @@ def must_be_awaited(method: _Method) -> _Method:
         return send
 
     # unittest.mock must still make an AsyncMock of it.
-    if sys.version_info >= (3, 12):
-        inspect.markcoroutinefunction(noting)
-    else:
-        vars(noting)["_is_coroutine"] = vars(asyncio.coroutines)["_is_coroutine"]
-    return cast("_Method", noting)
+    inspect.markcoroutinefunction(noting)
+    return cast("Method", noting)
 
 
 class WatchedHandler:
@@ -80,7 +75,6 @@ class WatchedHandler:
         token = _current_call.set(call)
         task = asyncio.current_task()
         assert task is not None
-        real_cancellations = task.cancelling()
         try:
             result = self._function(record)
             if inspect.isawaitable(result):
@@ -90,18 +84,12 @@ class WatchedHandler:
                 result = await result
         except asyncio.CancelledError as error:
             if task.cancelling():
-                real_cancellations = task.cancelling()
                 raise
             # Passing it on would end the service in silence, as if the program had cancelled it.
             raise RuntimeError("the handler has awaited something that was cancelled") from error
         finally:
             call.has_ended = True
             _current_call.reset(token)
-            if sys.version_info < (3, 13):
-                # A failing TaskGroup cancels its own task, and these versions may not take that back. A later timeout
-                # in the service would then look like a cancellation, and end it.
-                while task.cancelling() > real_cancellations:
-                    task.uncancel()
         call.has_succeeded = True
         for producer, send in call.sends:
             if inspect.getcoroutinestate(send) != inspect.CORO_CLOSED:

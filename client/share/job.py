@@ -221,7 +221,7 @@ class Receipt:
             raise KafkaTimeoutError(f"the outcome of the job {self._delivery} was not stored within {timeout} s")
         self._check()
 
-    def __await__(self) -> Generator[Any, None, None]:
+    def __await__(self) -> Generator[Any]:
         done = asyncio.Event()
         if self._runtime.notify_when_done(self._delivery, setter_of(done)):
             yield from done.wait().__await__()

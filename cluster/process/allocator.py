@@ -57,6 +57,6 @@ async def return_freed_memory(interval_s: float = RETURN_SECONDS) -> None:
 def _function(name: str) -> Callable[..., int] | None:
     try:
         function: Callable[..., int] = getattr(ctypes.CDLL(None), name)
-    except (OSError, AttributeError):
+    except OSError, AttributeError:
         return None
     return function

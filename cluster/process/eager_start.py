@@ -1,6 +1,7 @@
 """Runs a coroutine up to its first wait at once, so that one that never waits needs no task.
 
-A task, and the two turns of the event loop around it, cost more than most requests. Python's own eager tasks need 3.12.
+A task, and the two turns of the event loop around it, cost more than most requests. Python's own eager start still
+creates a task for each call.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from typing import Any, TypeVar
 T = TypeVar("T")
 
 
-def start_eagerly(work: Coroutine[Any, Any, T]) -> T | Started[T]:
+def start_eagerly[T](work: Coroutine[Any, Any, T]) -> T | Started[T]:
     """Returns the result of `work`, or raises its exception. If it waits, the caller must run the rest in a task.
 
     Before its first wait, `work` has no task of its own. So it must not use `asyncio.timeout` there.

@@ -7,7 +7,6 @@ large and has quadrupled since it last did so.
 
 Reference counts still free a frozen object, unless it is part of a cycle. **An object that is part of a cycle must
 therefore break it when it is closed.** tests/integration/operations/test_frozen_garbage.py finds those that do not.
-A large table of plain tuples must be a `FreezableDict`.
 """
 
 from __future__ import annotations

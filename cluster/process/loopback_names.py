@@ -51,7 +51,7 @@ async def _loopback_address(name: str) -> str | None:
     """Returns the address of a name that has only loopback addresses, and otherwise None."""
     try:
         entries = await asyncio.get_running_loop().getaddrinfo(name, None, type=socket.SOCK_STREAM)
-    except (OSError, UnicodeError):  # opening the listener reports that
+    except OSError, UnicodeError:  # opening the listener reports that
         return None
     hosts = [str(socket_address[0]) for *_, socket_address in entries]
     return hosts[0] if hosts and all(ip_address(host).is_loopback for host in hosts) else None

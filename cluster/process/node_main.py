@@ -129,7 +129,7 @@ def argument_parser(description: str) -> argparse.ArgumentParser:
     return parser
 
 
-def run_process(
+def run_process[Config: NodeConfig](
     role: str,
     given: argparse.Namespace,
     load: Callable[[Path], Config],

@@ -27,7 +27,7 @@ _DEBT_TURNS_MAX: Final = 10
 """A queue pays back at most this many turns, because an overrun can also come from a stall of the whole process."""
 _LOOP_ATTRIBUTE: Final = "_klamm_scheduler"
 """Only its loop refers to a scheduler. A global reference would keep a closed loop and its unfinished tasks until the
-interpreter has unloaded asyncio, and Python 3.11 can crash when it finalizes them then."""
+interpreter has unloaded asyncio, when finalizing them is no longer safe."""
 
 _Work = Callable[[], None] | asyncio.Future[None]
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
 from functools import cached_property
-from typing import Final, TypeVar
+from typing import Final
 
 from .acls import (
     ANYTHING,
@@ -23,8 +23,6 @@ from .acls import (
     is_in_network,
     normal_host,
 )
-
-K = TypeVar("K")
 
 _INCLUDED: Final = {
     Operation.DESCRIBE: frozenset(
@@ -176,7 +174,7 @@ class AccessRules:
         return (entry for entry in shortest if chosen.matches(entry))
 
 
-def _grouped(
+def _grouped[K](
     entries: Iterable[AccessControlEntry], key: Callable[[AccessControlEntry], K]
 ) -> dict[K, list[AccessControlEntry]]:
     groups: dict[K, list[AccessControlEntry]] = {}

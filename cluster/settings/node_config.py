@@ -14,7 +14,7 @@ import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from enum import Enum
-from typing import Any, Final, Generic, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar
 
 from ...proto.errors import KafkaConfigurationError
 from ..secret_settings import is_secret
@@ -61,7 +61,7 @@ class Address(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class NodeConfigKey(Generic[T]):
+class NodeConfigKey[T]:
     """One key: its parser, its default and its description."""
 
     name: str
@@ -142,7 +142,7 @@ class ConfigDefinition:
             raise KafkaConfigurationError(f"unknown keys: {with_nearest_names(unknown, self.keys)}")
 
 
-def _read(key: NodeConfigKey[T], text: str | None) -> T:
+def _read[T](key: NodeConfigKey[T], text: str | None) -> T:
     if text is None:
         if isinstance(key.default, Required):
             raise KafkaConfigurationError(f"{key.name} is required. {key.documentation}")

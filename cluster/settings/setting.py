@@ -15,12 +15,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from dataclasses import MISSING, Field, field, fields
-from typing import Any, Final, TypeVar, cast, overload
+from typing import Any, Final, cast, overload
 
 from .node_config import REQUIRED, ConfigValues, NodeConfigKey, Required
-
-T = TypeVar("T")
-Converted = TypeVar("Converted")
 
 # The names of the entries in a field's metadata.
 _KEY: Final = "key"
@@ -31,11 +28,11 @@ _IS_ALIAS: Final = "is_alias"
 
 
 @overload
-def setting(
+def setting[T](
     name: str, default: T | Required, parse: Callable[[str], T], documentation: str, *, is_sensitive: bool = False
 ) -> T: ...
 @overload
-def setting(
+def setting[T, Converted](
     name: str, default: T, parse: Callable[[str], T], documentation: str, *, convert: Callable[[T], Converted]
 ) -> Converted: ...
 def setting(
@@ -57,7 +54,7 @@ def setting(
     return field(default_factory=factory, repr=not is_sensitive, metadata={_KEY: key, _CONVERT: convert})
 
 
-def section(config: type[T]) -> T:
+def section[T](config: type[T]) -> T:
     """Returns a field that holds another class of settings."""
     return field(default_factory=config, metadata={_SECTION: config, _SOURCE: config})
 
@@ -101,7 +98,7 @@ def values_of(instance: Any) -> dict[str, Any]:
     return values
 
 
-def build(config: type[T], values: ConfigValues, **computed: Any) -> T:
+def build[T](config: type[T], values: ConfigValues, **computed: Any) -> T:
     """Returns an instance with the settings and sections in `values`.
 
     `computed` has other fields, and takes precedence.
@@ -119,7 +116,7 @@ def build(config: type[T], values: ConfigValues, **computed: Any) -> T:
     return config(**arguments)
 
 
-def view(config: type[T], values: ConfigValues) -> T:
+def view[T](config: type[T], values: ConfigValues) -> T:
     """Stands in for an instance while a file is checked. It has the settings and sections, and nothing else.
 
     Reading an invalid setting raises `AlreadyReportedError`. So a check is skipped only if it needs that setting, and

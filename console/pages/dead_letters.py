@@ -9,7 +9,7 @@ import threading
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Final, TypeVar
+from typing import Final
 from uuid import UUID
 from weakref import WeakValueDictionary
 
@@ -37,8 +37,6 @@ from ..records.contents import ShownRecord
 from ..search import Query, Scanned, search
 from ..site import REFUSALS, admit_reader, change, if_allowed, in_steps, render, text_of, visit_of
 from .messages import unreadable_partitions
-
-Result = TypeVar("Result")
 
 DEAD_LETTERS_MAX: Final = 20
 SECONDS_MAX: Final = 60
@@ -75,7 +73,7 @@ async def newest_dead_letters(request: Request, group_id: str, topic: str) -> Ne
     return NewestDeadLetters(topic, records[::-1], sent_until, scanned.limit is not None)
 
 
-async def _with_dead_letters(request: Request, work: Callable[[DeadLetters], Result]) -> Result:
+async def _with_dead_letters[Result](request: Request, work: Callable[[DeadLetters], Result]) -> Result:
     """Runs blocking work with clients that have the visitor's permissions."""
     admit_reader(request)
     settings = visit_of(request).workspace.settings

@@ -145,7 +145,7 @@ class Contents:
         masks = (mask_of_record(topic, record.headers, self._settings.masks) for record in records)
         keys = await self._decode(topic, records, "key", schemas.key)
         values = await self._decode(topic, records, "value", schemas.value)
-        return list(map(_shown_record, records, masks, keys, values))
+        return list(map(_shown_record, records, masks, keys, values, strict=True))
 
     async def encode(self, topic: str, part: Part, text: str, message: str = "") -> tuple[bytes, str]:
         """Returns the bytes for a typed key or value, and the name of the schema that has made them, if there is one.

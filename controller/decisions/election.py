@@ -23,7 +23,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field, replace
 from enum import Enum
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 from ...cluster.image import LeaderRecoveryState, MetadataImage, PartitionImage, TopicImage
 from ...cluster.partition import NO_EVIDENCE, NO_LEADER_EPOCH, ElectionEvidence, broker_ids
@@ -436,12 +436,9 @@ class _Named(Protocol):
     def partition(self) -> int: ...
 
 
-_Entry = TypeVar("_Entry", bound=_Named)
-
-
-def named_partitions(
-    image: MetadataImage, entries: Iterable[_Entry]
-) -> Iterator[tuple[TopicImage, PartitionImage, _Entry]]:
+def named_partitions[Entry: _Named](
+    image: MetadataImage, entries: Iterable[Entry]
+) -> Iterator[tuple[TopicImage, PartitionImage, Entry]]:
     """Yields each existing partition that the entries of a command name, with its first entry."""
     topics: dict[bytes, TopicImage | None] = {}
     seen: set[tuple[bytes, int]] = set()

@@ -95,7 +95,7 @@ class RemoteControl(ControlServer):
                 line = responses.readline()
         except TimeoutError:
             raise WaitTimeoutError(f"the control process has not answered within {timeout_s:g} s") from None
-        except (FileNotFoundError, ConnectionError):
+        except FileNotFoundError, ConnectionError:
             line = b""
         if not line.endswith(b"\n"):
             raise ClusterStateError(f"the test cluster is not running; start it with `klamm up{self._folder_option}`")

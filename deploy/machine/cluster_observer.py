@@ -8,7 +8,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable, Iterable, Sequence
 from types import TracebackType
-from typing import Final, TypeVar
+from typing import Final
 
 import grpc
 
@@ -33,8 +33,6 @@ from .layout import CONTROLLER, ClusterLayout, NodeSpec
 
 CALL_SECONDS: Final = 2.0
 LATEST_TIMESTAMP: Final = -1
-T = TypeVar("T")
-Request = TypeVar("Request")
 
 
 def newest_cluster(responses: Iterable[DescribeClusterResponse]) -> DescribeClusterResponse | None:
@@ -170,7 +168,9 @@ class ClusterObserver:
         return self._channels[spec.name]
 
 
-def _response(method: grpc.UnaryUnaryMultiCallable[Request, T], request: Request, timeout_s: float) -> T | None:
+def _response[Request, T](
+    method: grpc.UnaryUnaryMultiCallable[Request, T], request: Request, timeout_s: float
+) -> T | None:
     try:
         if not is_wall_time_faked():
             return method(request, timeout=timeout_s)
@@ -187,5 +187,5 @@ def _response(method: grpc.UnaryUnaryMultiCallable[Request, T], request: Request
         return None  # the connection was closed because its node went down
 
 
-def _present(responses: Iterable[T | None]) -> list[T]:
+def _present[T](responses: Iterable[T | None]) -> list[T]:
     return [response for response in responses if response is not None]

@@ -42,7 +42,7 @@ def inherited_state(environment: Mapping[str, str]) -> object | None:
         namespaces = [os.readlink(f"{own}/ns/{name}") for name in sorted(os.listdir(f"{own}/ns"))]
         scheduling = os.sched_getscheduler(0), os.getpriority(os.PRIO_PROCESS, 0)
         root = os.readlink(f"{own}/root")
-    except (OSError, AttributeError):
+    except OSError, AttributeError:
         return None
     return lines, files, namespaces, scheduling, root, variables_that_matter(environment)
 

@@ -12,7 +12,7 @@ import threading
 import time
 from collections.abc import Callable
 from contextvars import ContextVar
-from typing import Final, TypeVar
+from typing import Final
 
 from ...transport.real_time import monotonic_ns
 
@@ -24,8 +24,6 @@ PAUSE_PER_SECOND_ASKED: Final = 4.0
 CANCELLED: Final[ContextVar[threading.Event | None]] = ContextVar("cancelled", default=None)
 """The event that is set when a task is cancelled. It exists only in a thread that waits on behalf of that task."""
 
-T = TypeVar("T")
-
 
 class WaitCancelled(BaseException):
     """Ends a thread whose task was cancelled. Nobody sees it."""
@@ -36,7 +34,7 @@ def monotonic() -> float:
     return monotonic_ns() / 1e9
 
 
-def poll(condition: Callable[[], T], *, deadline: float, quick_rounds: int = 0) -> T:
+def poll[T](condition: Callable[[], T], *, deadline: float, quick_rounds: int = 0) -> T:
     """Returns the first true result, or the last false one once the deadline (by `monotonic`) has passed.
 
     The first `quick_rounds` are followed by a short pause, for an answer that is expected at any moment.

@@ -187,7 +187,7 @@ def _open_pidfd(pid: int) -> int | None:
     if sys.platform == "linux":
         try:
             return os.pidfd_open(pid)
-        except (OSError, AttributeError):
+        except OSError, AttributeError:
             pass  # the process has ended, the system is too old, or a sandbox forbids it
     return None
 
@@ -210,13 +210,13 @@ def _has_token(pid: int, token: str) -> bool:
         return False  # it belongs to another user, or has just ended
 
 
-def _ask_psutil(pid: int, question: Callable[[psutil.Process], T]) -> T | None:
+def _ask_psutil[T](pid: int, question: Callable[[psutil.Process], T]) -> T | None:
     """Returns None if the process has ended, or belongs to another user."""
     import psutil
 
     try:
         return question(psutil.Process(pid))
-    except (psutil.Error, OSError):
+    except psutil.Error, OSError:
         return None
 
 

@@ -13,7 +13,7 @@ import threading
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
-from typing import TYPE_CHECKING, Any, ClassVar, Final, Generic, TypeAlias, TypeVar, cast
+from typing import TYPE_CHECKING, Any, ClassVar, Final, TypeVar, cast
 
 from .errors import WaitTimeoutError
 from .polling import monotonic, pause_after, poll
@@ -26,14 +26,14 @@ _LAST_CHECK_SECONDS: Final = 1.0
 """How long an async function may go on after the timeout."""
 
 T = TypeVar("T")
-Condition: TypeAlias = Callable[[], Awaitable[T | None] | T | None]
-Check: TypeAlias = Callable[[], Awaitable[T] | T]
+type Condition[T] = Callable[[], Awaitable[T | None] | T | None]
+type Check[T] = Callable[[], Awaitable[T] | T]
 
 _SHORT: Final = reprlib.Repr()
 _SHORT.maxstring = _SHORT.maxother = 300
 
 
-def wait_until(condition: Condition[T], *, timeout_s: float = WAIT_SECONDS_MAX, what: str = "") -> T:
+def wait_until[T](condition: Condition[T], *, timeout_s: float = WAIT_SECONDS_MAX, what: str = "") -> T:
     """Calls `condition` until its result is true, and returns that result. The condition may be async.
 
     Any exception ends the wait, even a failed assertion. To wait for assertions, use `eventually`.
@@ -57,7 +57,7 @@ def wait_until(condition: Condition[T], *, timeout_s: float = WAIT_SECONDS_MAX, 
     return ConditionWait[T](condition, timeout_s, what).run()
 
 
-def eventually(check: Check[T], *, timeout_s: float = WAIT_SECONDS_MAX, what: str = "") -> T:
+def eventually[T](check: Check[T], *, timeout_s: float = WAIT_SECONDS_MAX, what: str = "") -> T:
     """Calls `check` until none of its assertions fails, and returns its result. The check may be async.
 
     Any other exception ends the wait.
@@ -85,7 +85,7 @@ def blocked_loop_hint() -> str:
     return "\nThis call blocked the event loop and all its tasks. In async code, use `await klamm.aio...` instead."
 
 
-class _Wait(ABC, Generic[T]):
+class _Wait[T](ABC):
     """One wait. Subclasses decide which outcome of a call ends it."""
 
     _NAME: ClassVar[str]

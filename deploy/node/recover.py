@@ -155,6 +155,6 @@ def _require_stopped(controllers: Sequence[ControllerConfig]) -> None:
 def _is_confirmed() -> bool:
     try:
         return input("Recover the cluster like this? [y/N] ").strip().lower() in ("y", "yes")
-    except (EOFError, KeyboardInterrupt):
+    except EOFError, KeyboardInterrupt:
         print()
         return False

@@ -44,7 +44,7 @@ def show_arguments(arguments: Sequence[str], environment: Mapping[str, str]) -> 
         sbrk = libc.sbrk
         with open("/proc/self/stat", encoding="utf-8", errors="replace") as stat:
             fields = [0, 0, 0, *map(_number, stat.read().rpartition(")")[2].split())]  # numbered as in proc(5)
-    except (OSError, AttributeError):
+    except OSError, AttributeError:
         return False
     prctl.argtypes = [ctypes.c_int, *[ctypes.c_ulong] * 4]
     sbrk.restype = ctypes.c_void_p

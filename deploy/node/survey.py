@@ -180,7 +180,7 @@ def read_report(path: Path) -> Survey:
             survey.MergeFromString(decompressor.decompress(packed, REPORT_BYTES_MAX // len(parts)))
             if not decompressor.eof:  # its checksum is at the end
                 raise ValueError("it is cut off")
-    except (ValueError, zlib.error, DecodeError):
+    except ValueError, zlib.error, DecodeError:
         message = f"{path} is no report, or is damaged; create it again with `klamm recover --save-report`"
         raise RecoveryError(message) from None
     return survey

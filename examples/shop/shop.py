@@ -64,7 +64,7 @@ class Shop:
         try:
             order = json.loads(message.value())
             return {"id": int(order["id"]), "customer": str(order["customer"]), "cents": int(order["cents"])}
-        except (ValueError, TypeError, KeyError):
+        except ValueError, TypeError, KeyError:
             print(f"skipped offset {message.offset()}, which is no order: {message.value()!r}")
             return None
 

@@ -8,9 +8,9 @@ epoch and sequence, which are known only when a batch is sent, and may change be
 from __future__ import annotations
 
 import struct
-import sys
 import zlib
 from collections.abc import Callable, Iterator, Mapping
+from compression.zstd import ZstdError
 from itertools import chain
 from typing import Any, Final, Protocol
 
@@ -31,11 +31,6 @@ from .batch import (
     RecordBatchHeader,
 )
 from .compression import lz4_library
-
-if sys.version_info >= (3, 14):  # the codec then reads zstd with the standard library
-    from compression.zstd import ZstdError
-else:
-    ZstdError = cramjam.DecompressionError
 
 _LENGTH: Final = struct.Struct(">i")
 _CRC: Final = struct.Struct(">I")

@@ -107,7 +107,7 @@ def read_marker(batch: Buffer, header: RecordBatchHeader) -> TransactionMarker |
         type_offset, epoch_offset = (_TYPE_OFFSET, _EPOCH_OFFSET) if is_usual else _find_fields(batch)
         (kind,) = _TYPE.unpack_from(batch, type_offset)
         (epoch,) = _EPOCH.unpack_from(batch, epoch_offset)
-    except (CorruptRecordError, IndexError, struct.error):
+    except CorruptRecordError, IndexError, struct.error:
         return None
     if kind not in (_ABORT, _COMMIT):
         return None

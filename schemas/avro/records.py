@@ -199,7 +199,7 @@ def _encoded_scalar(value: Any, schema: Type, path: str, form: _Form) -> bytes:
         )
         encoder = BinaryEncoder(stream)  # type: ignore[no-untyped-call]
         getattr(encoder, f"write_{_method(schema)}")(*([] if schema.kind == "null" else [raw]))
-    except (ValueError, ArithmeticError):
+    except ValueError, ArithmeticError:
         raise InvalidRecordError(f"{path} must be {expectation(schema, is_python=form == 'python')}") from None
     return stream.getvalue()
 

@@ -39,7 +39,7 @@ def can_read(reader: Type, writer: Type) -> bool:
             yield reader.kind in PROMOTIONS.get(writer.kind, ())
         else:
             yield names_match(reader, writer) and reader.size == writer.size and not unreadable_symbols(reader, writer)
-            yield from map(judge, reader.members, writer.members)
+            yield from map(judge, reader.members, writer.members, strict=False)
             for field in reader.fields.values():
                 candidates = sources(field, writer)
                 yield (

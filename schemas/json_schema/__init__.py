@@ -60,7 +60,7 @@ def compare(new: Schema, old: Schema, direction: Direction, *, lenient: bool = F
         if all(finding.is_by_rule for finding in refused):
             hazards = _hazards(writer, reader, versions, length)
             refused = refused if hazards else [finding.as_harmless() for finding in refused]
-    except (TooComplexError, RecursionError):
+    except TooComplexError, RecursionError:
         refused = [*refused, _TOO_COMPLEX]
     name = documents[0].name
     differences = (

@@ -151,7 +151,7 @@ class _Loader:
         try:
             # The name of a reference is the `$ref` as it is written, whatever `$id` is around it.
             target = self._by_name.get(reference.partition("#")[0], resolver).lookup(reference)
-        except (Unresolvable, ValueError, TypeError, AttributeError, LookupError):  # the others: a pointer into a value
+        except Unresolvable, ValueError, TypeError, AttributeError, LookupError:  # the others: a pointer into a value
             if "#/$defs/" in str(reference):  # Confluent's registry finds it under the older keyword, too
                 with suppress(InvalidSchemaError):
                     return self._follow(reference.replace("#/$defs/", "#/definitions/"), resolver, following)

@@ -54,12 +54,12 @@ class JsonCodec:
             value = parse_json(data.decode())
         except json.JSONDecodeError as error:
             raise InvalidRecordError(f"{self._name} is not valid JSON, from character {error.pos + 1}") from None
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             raise InvalidRecordError(f"{self._name} {_UNREADABLE}") from None
         self._budget.steps = _STEPS + _STEPS_PER_BYTE * len(data)
         try:
             mistake = next(self._validation.errors(self._root, value), None)
-        except (TooComplexError, RecursionError):
+        except TooComplexError, RecursionError:
             raise InvalidRecordError(f"{self._name} has too many levels or alternatives to be validated") from None
         if mistake is not None:
             raise InvalidRecordError(self._name + _describe(mistake))
@@ -72,7 +72,7 @@ class JsonCodec:
         """
         try:
             data = exact_json.dump_json(value, compact=True, allow_nan=False).encode()
-        except (ValueError, TypeError):
+        except ValueError, TypeError:
             raise InvalidRecordError(f"{self._name} has a value that JSON cannot express") from None
         self.decode_python(data)
         return data

@@ -76,6 +76,6 @@ def built_in_file(name: str) -> FileDescriptorProto | str | None:
             return FileDescriptorProto.FromString(importlib.import_module(_MODULES[name]).DESCRIPTOR.serialized_pb)
         if name in _SOURCES:
             return resources.files("grpc_tools").joinpath(_SOURCES[name]).read_text(encoding="utf-8")
-    except (ModuleNotFoundError, FileNotFoundError):
+    except ModuleNotFoundError, FileNotFoundError:
         return None
     return None

@@ -168,7 +168,7 @@ def _parse_descriptor(text: str) -> FileDescriptorProto:
         raise InvalidSchemaError("the schema is empty")
     try:
         file = FileDescriptorProto.FromString(base64.b64decode(text))
-    except (ValueError, DecodeError):
+    except ValueError, DecodeError:
         raise InvalidSchemaError("the schema is neither Protobuf source text nor a descriptor in Base64") from None
     if not all(0 <= index < len(file.dependency) for index in (*file.public_dependency, *file.weak_dependency)):
         raise InvalidSchemaError("the descriptor marks an import as public or weak that it does not have")

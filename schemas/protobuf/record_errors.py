@@ -38,7 +38,7 @@ def why_unreadable(descriptor: Any, data: bytes, path: str, depth: int = 0) -> s
     for number, field_bytes, content in split_fields(data):
         try:
             new_message(descriptor).MergeFromString(field_bytes)
-        except (DecodeError, UnicodeError):
+        except DecodeError, UnicodeError:
             field = descriptor.fields_by_number.get(number)
             if field is None:
                 break

@@ -28,7 +28,7 @@ class MessageCodec:
         message = record_errors.new_message(self._descriptor)
         try:
             message.MergeFromString(data)
-        except (DecodeError, UnicodeError):
+        except DecodeError, UnicodeError:
             raise InvalidRecordError(record_errors.why_unreadable(self._descriptor, data, self._name)) from None
         record_errors.check_message(message, self._name)
         try:

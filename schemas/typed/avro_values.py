@@ -153,7 +153,7 @@ class Conversions:
             value = deepcopy(default_of(field, with_names=self._with_names))
             if convert is not None:
                 value = convert(value)
-        except (ValueError, ArithmeticError):
+        except ValueError, ArithmeticError:
             return _refusal(f"{path} has a default that is not valid for its logical type")
         if isinstance(value, list | dict | tuple):
             return lambda _raw: deepcopy(value)  # a consumer may change what it gets

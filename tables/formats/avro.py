@@ -151,7 +151,7 @@ class _Column(NamedTuple):
             return _ENCODERS.get(self.kind, _encode_scalars)(self, values)
         except InvalidRecordError:
             raise
-        except (ValueError, ArithmeticError, pa.ArrowException, RecursionError):  # their messages quote values
+        except ValueError, ArithmeticError, pa.ArrowException, RecursionError:  # their messages quote values
             wanted = "JSON text" if self.kind == "json" else expectation(self.schema, is_python=True)
             raise InvalidRecordError(f"{self.path} must be {wanted}, and this {values.type} is not") from None
 
@@ -278,7 +278,7 @@ def _array(column: _Column, node: Node, data: pa.Buffer) -> pa.Array:
         if not arrays:
             return _validated(_scalar_array(column, notes, data))
         offsets = pa.concat_arrays([pa.array([0]), notes]).cast(pa.int32())
-    except (ValueError, IndexError, OverflowError):
+    except ValueError, IndexError, OverflowError:
         raise InvalidRecordError(f"{column.path} is not a valid {notation(column.schema) or column.kind}") from None
     lists = pa.ListArray.from_arrays(offsets, arrays[0])
     if column.kind == "array":

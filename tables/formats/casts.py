@@ -134,7 +134,7 @@ def cast(values: pa.Array, kind: pa.DataType, path: str) -> pa.Array:
         if is_day or pa.types.is_floating(kind) or pa.types.is_floating(values.type):  # Arrow's safe cast rounds these
             is_changed = pc.not_equal(_nearest(result, values.type), values)
             require(not pc.and_(is_changed, pc.equal(values, values)).true_count, path)  # NaN differs from itself
-    except (pa.ArrowException, InvalidRecordError):
+    except pa.ArrowException, InvalidRecordError:
         raise InvalidRecordError(f"{path} has a value that would change as {kind}") from None
     return result
 

@@ -47,7 +47,7 @@ def head_of(record: bytes) -> bytes | None:
         return None
     try:
         schema, schema_end = json.JSONDecoder().raw_decode(text, start.end())
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     between = _BETWEEN.match(text, schema_end)
     is_schema = isinstance(schema, dict) and schema.get("type") in _TYPES

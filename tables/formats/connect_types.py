@@ -62,7 +62,7 @@ class LogicalType(NamedTuple):
             column = self.from_wire(values)
             if not pa.types.is_time(self.type):  # see times_of_day.py
                 column.validate(full=True)
-        except (ValueError, ArithmeticError, TypeError):
+        except ValueError, ArithmeticError, TypeError:
             raise InvalidRecordError(f"{path} is not a valid value for the type {self.type}") from None
         return column
 
@@ -174,7 +174,7 @@ def _decimal(parameters: Mapping[str, Any]) -> LogicalType | None:
     try:
         scale = int(parameters["scale"])
         precision = int(parameters.get("connect.decimal.precision", _DIGITS_MAX))
-    except (KeyError, ValueError, TypeError, ArithmeticError):
+    except KeyError, ValueError, TypeError, ArithmeticError:
         return None
     if precision <= 0 or abs(scale) > _SCALE_MAX:
         return None

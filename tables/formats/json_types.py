@@ -136,7 +136,7 @@ def _part(alternatives: Alternatives, path: str, outer: tuple[set[Node], ...], d
         cases = [case for nodes in dict.fromkeys(alternatives) for case in Cases(own_budget, Unions()).of(nodes)]
         not_null = [case for case in cases if case.type != "null"]
         members = _members(not_null, own_budget)
-    except (TooComplexError, RecursionError):
+    except TooComplexError, RecursionError:
         return Part(path, is_nullable=False, has_rules=True)
     kinds = {case.type for case in not_null}
     if "number" in kinds:

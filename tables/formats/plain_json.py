@@ -65,7 +65,7 @@ def _objects_in(data: pa.BinaryArray) -> Iterator[dict[str, Any]]:
     for text in data.to_pylist():
         try:
             record = parse(text)
-        except (InvalidRecordError, RecursionError):
+        except InvalidRecordError, RecursionError:
             continue
         if isinstance(record, dict):
             yield record

@@ -236,7 +236,7 @@ def _json(message: Any, path: str) -> Conversion:
     def from_text(text: str) -> bytes:
         try:
             return codec.encode(json.loads(text))
-        except (json.JSONDecodeError, RecursionError):
+        except json.JSONDecodeError, RecursionError:
             raise InvalidRecordError(f"{path} must be JSON text") from None
 
     return Conversion(

@@ -69,7 +69,7 @@ class KlammBackend(BaseTaskBackend):
         return bool(apps.is_installed(RESULTS_APP))
 
     @property
-    def results(self) -> "type[StoredResult] | None":
+    def results(self) -> type[StoredResult] | None:
         """The model of the results, which can be imported only if their app is installed."""
         return apps.get_model("klamm_results.StoredResult") if self.supports_get_result else None
 
@@ -133,7 +133,7 @@ class KlammBackend(BaseTaskBackend):
         row.copy_to(result)
         return result
 
-    def retry(self, row: "StoredResult") -> bool:
+    def retry(self, row: StoredResult) -> bool:
         """Enqueues a stored task again, with all its attempts. Returns False unless it has failed or was cancelled."""
         if not row.reset():
             return False
@@ -224,7 +224,7 @@ class KlammBackend(BaseTaskBackend):
                 hint = 'Give one of them its own "prefix" in OPTIONS, or other QUEUES.'
                 yield checks.Error(message, hint=hint, id="klamm.E004")
 
-    def _shares_a_queue_with(self, other: "KlammBackend") -> bool:
+    def _shares_a_queue_with(self, other: KlammBackend) -> bool:
         servers = self.options.get("bootstrap_servers")
         other_servers = other.options.get("bootstrap_servers")
         if servers and other_servers and servers != other_servers:  # the environment could name either cluster
@@ -236,11 +236,11 @@ class KlammBackend(BaseTaskBackend):
         topics = {prefix + queue for queue in self.queues}
         return any(other_prefix + queue in topics for queue in other.queues)
 
-    def _store_and_send(self, results: "type[StoredResult]", result: TaskResult, trace_context: TraceContext) -> None:
+    def _store_and_send(self, results: type[StoredResult], result: TaskResult, trace_context: TraceContext) -> None:
         row = results.add(result, trace_context)
         after_commit([results.database()], partial(self._send_row_and_announce, row, result))
 
-    def _send_row_and_announce(self, row: "StoredResult", result: TaskResult) -> None:
+    def _send_row_and_announce(self, row: StoredResult, result: TaskResult) -> None:
         row.try_to_send(self.send)
         signals.task_enqueued.send(type(self), task_result=result)
 

@@ -20,7 +20,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from multiprocessing.connection import Connection
 from multiprocessing.process import BaseProcess
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 import django
 from django.db import close_old_connections
@@ -33,7 +33,7 @@ from .runner import STORE_SECONDS_MAX, Action, Outcome, Runner
 from .stop_signals import handling_stop_signals
 from .template import ForkedProcess
 
-Process: TypeAlias = BaseProcess | ForkedProcess
+type Process = BaseProcess | ForkedProcess
 
 _CHECK_SECONDS: Final = 0.2
 _EXIT_SECONDS_MAX: Final = 10

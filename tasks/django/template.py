@@ -59,7 +59,7 @@ class Template:
                 self._socket.close()
                 _exit_after(partial(_serve_requests, templates_end, serve, reason_not_to_fork))
 
-    def fork(self, descriptors: Sequence[int]) -> "ForkedProcess":
+    def fork(self, descriptors: Sequence[int]) -> ForkedProcess:
         """Starts a child, which gets copies of these descriptors.
 
         :raises TemplateError: the template has died, or must not fork

@@ -104,7 +104,7 @@ def suppressed() -> Iterator[None]:
 
 
 @contextmanager
-def _attached(new_context: "Context") -> Iterator[None]:
+def _attached(new_context: Context) -> Iterator[None]:
     from opentelemetry import context
 
     token = context.attach(new_context)

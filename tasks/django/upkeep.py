@@ -42,7 +42,7 @@ class Upkeep:
     def __init__(
         self,
         backend: KlammBackend,
-        results: "type[StoredResult]",
+        results: type[StoredResult],
         queues: Collection[str],
         running_ids: Callable[[], set[str]],
     ) -> None:

@@ -94,14 +94,14 @@ class _ItemRunner:
         return replace(run, seconds=monotonic() - began, details=reports)
 
     @pytest.hookimpl(hookwrapper=True)
-    def pytest_fixture_setup(self, fixturedef: Any) -> Generator[None, Any, None]:
+    def pytest_fixture_setup(self, fixturedef: Any) -> Generator[None, Any]:
         """Adds the faults before any fixture that uses the kit can start a program."""
         outcome = yield
         if fixturedef.argname == "_klamm_kit" and outcome.excinfo is None:
             self._kit_run.begin(outcome.get_result())
 
     @pytest.hookimpl(hookwrapper=True, tryfirst=True)
-    def pytest_runtest_makereport(self, call: pytest.CallInfo[None]) -> Generator[None, Any, None]:
+    def pytest_runtest_makereport(self, call: pytest.CallInfo[None]) -> Generator[None, Any]:
         """Notes the errors. The faults end with the test's body, so that its fixtures can clean up."""
         report: pytest.TestReport = (yield).get_result()
         if call.excinfo is not None and call.excinfo.errisinstance(pytest.skip.Exception):

@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Collection
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Final, Generic, TypeVar
+from typing import Final, TypeVar
 
 from campaigns.cluster.cluster import Cluster
 from campaigns.history.history import Fault
@@ -66,20 +66,20 @@ class Workload(ABC):
     def start(self) -> None:
         """Creates the topics and starts the clients."""
 
-    def note_fault(self, fault: Fault) -> None:  # noqa: B027
+    def note_fault(self, fault: Fault) -> None:
         """Is called when a fault begins, and again when it ends."""
 
-    def finish(self) -> None:  # noqa: B027
+    def finish(self) -> None:
         """Lets the clients complete their work. All faults have ended by now."""
 
-    def close(self) -> None:  # noqa: B027
+    def close(self) -> None:
         """Kills whatever still runs. It is always called, even if `start` failed."""
 
 
 W = TypeVar("W", bound=Workload)
 
 
-class Checker(Generic[W]):
+class Checker[W: Workload]:
     """Judges a run. A method adds to the report's problems if the run can continue, and raises if it cannot."""
 
     def __init__(self, workload: W) -> None:

@@ -114,7 +114,7 @@ class HoldingProxy:
                     self.held_count += 1
                     break
                 broker.write(frame)
-        except (asyncio.IncompleteReadError, ConnectionError):
+        except asyncio.IncompleteReadError, ConnectionError:
             broker.close()
         self._clients.discard(client)
         client.transport.abort()

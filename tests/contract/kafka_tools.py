@@ -105,7 +105,7 @@ class KafkaTools:
                 command += ["--bootstrap-server", f"127.0.0.1:{closed.getsockname()[1]}", *TRAINING]
                 subprocess.run(command, capture_output=True, timeout=60, check=True)
             new.rename(self._archive)
-        except (OSError, subprocess.SubprocessError):
+        except OSError, subprocess.SubprocessError:
             new.unlink(missing_ok=True)  # tools go without, and only start slower
 
     @property

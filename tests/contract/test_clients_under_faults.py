@@ -15,7 +15,7 @@ from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
 from contextlib import closing, suppress
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import aiokafka
 import kafka
@@ -25,8 +25,6 @@ from klamm.testing import Kit
 
 PAGE = Path(__file__).parents[2] / "docs" / "reference" / "known-problems.md"
 ORDERS = aiokafka.TopicPartition("orders", 0)
-
-T = TypeVar("T")
 
 
 def expect_bug(letter: str, library: str, seen: object, buggy: object) -> None:
@@ -40,11 +38,11 @@ def expect_bug(letter: str, library: str, seen: object, buggy: object) -> None:
     assert seen == buggy, f"the kit no longer reproduces bug {letter} of {library} {installed}"
 
 
-def run(program: Coroutine[Any, Any, T]) -> T:
+def run[T](program: Coroutine[Any, Any, T]) -> T:
     return asyncio.run(asyncio.wait_for(program, WAIT_S))
 
 
-def run_blocking(program: Callable[[], T]) -> T:
+def run_blocking[T](program: Callable[[], T]) -> T:
     result: Future[T] = Future()
 
     def work() -> None:

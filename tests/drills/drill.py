@@ -10,7 +10,7 @@ from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from types import TracebackType
-from typing import Any, Final, Self, TypeVar
+from typing import Any, Final, Self
 
 from drills.prometheus import Alert, Prometheus, Target
 from harness.alert_rules import RULES
@@ -27,8 +27,6 @@ from klamm.deploy.machine.node_process import Command, node_command
 from klamm.deploy.machine.properties import properties_text
 from klamm.deploy.machine.settings import as_texts
 from klamm.testing import Kit
-
-T = TypeVar("T")
 
 _PAUSE_S: Final = 1
 _SMALL_TOPICS: Final = {"offsets.topic.num.partitions": 1, "transaction.state.log.num.partitions": 1}
@@ -176,7 +174,7 @@ class Drill:
         return self._command(spec, new_quorum=new_quorum)
 
 
-def _eventually(check: Callable[[], T]) -> T:
+def _eventually[T](check: Callable[[], T]) -> T:
     """Repeats a check until it passes. It pauses longer than other waits, because a check starts promtool."""
     deadline = time.monotonic() + WAIT_S
     while time.monotonic() < deadline:

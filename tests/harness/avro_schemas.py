@@ -109,7 +109,7 @@ def is_read_rightly(written: Any, read: Any) -> bool:
         are_keys_kept = not any(key.startswith("k") for key in written.keys() ^ read.keys())
         return are_keys_kept and all(is_read_rightly(written[key], read[key]) for key in written.keys() & read.keys())
     if isinstance(written, list) and isinstance(read, list):
-        return len(written) == len(read) and all(map(is_read_rightly, written, read))
+        return len(written) == len(read) and all(map(is_read_rightly, written, read, strict=True))
     if isinstance(written, str) and isinstance(read, bytes):
         return written.encode() == read
     return written == read or (read == "OTHER" and written in ("A", "B", "C")) or repr(written) == repr(read) == "nan"

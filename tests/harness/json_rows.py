@@ -74,5 +74,5 @@ def same_json(first: Any, second: Any) -> bool:
     if isinstance(first, dict) and isinstance(second, dict):
         return first.keys() == second.keys() and all(same_json(first[name], second[name]) for name in first)
     if isinstance(first, list) and isinstance(second, list):
-        return len(first) == len(second) and all(map(same_json, first, second))
+        return len(first) == len(second) and all(map(same_json, first, second, strict=True))
     return bool(first == second and isinstance(first, bool) == isinstance(second, bool))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Coroutine, Sequence
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 from uuid import UUID
 
 from harness.fake_clock import FakeClock
@@ -32,7 +32,6 @@ COMPACTED = LogConfig(
 
 _ATTRIBUTES = 22  # the position of their lower byte in a batch
 
-T = TypeVar("T")
 Pair = tuple[bytes | None, bytes | None]
 
 
@@ -98,7 +97,7 @@ def table(log: PartitionLog) -> dict[bytes | None, bytes | None]:
     return {key: value for key, value in last.items() if value is not None}
 
 
-def run_in_line(work: Coroutine[Any, Any, T]) -> T:
+def run_in_line[T](work: Coroutine[Any, Any, T]) -> T:
     """Runs a coroutine without threads, even if it would use them."""
     loop = VirtualLoop()
     try:

@@ -364,7 +364,7 @@ class FakeStateLog:
         except TimeoutError:
             return ErrorCode.REQUEST_TIMED_OUT
 
-    async def read(self, slice_bytes: int) -> AsyncGenerator[list[LogRecord] | TransactionMarker, None]:
+    async def read(self, slice_bytes: int) -> AsyncGenerator[list[LogRecord] | TransactionMarker]:
         position = 0
         while True:
             if not self.leads():

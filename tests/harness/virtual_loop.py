@@ -138,7 +138,7 @@ class VirtualLoop(asyncio.SelectorEventLoop):
                 continue
             try:
                 context.run(callback, *arguments)
-            except (SystemExit, KeyboardInterrupt):
+            except SystemExit, KeyboardInterrupt:
                 raise
             except BaseException as error:  # noqa: BLE001 - as asyncio's handles do
                 self.call_exception_handler({"message": f"Exception in callback {callback!r}", "exception": error})
@@ -190,7 +190,7 @@ class VirtualClock:
         return self.monotonic_ms() + self.wall_offset_ms
 
 
-def run_virtual(make: Callable[[VirtualLoop], Coroutine[Any, Any, T]]) -> T:
+def run_virtual[T](make: Callable[[VirtualLoop], Coroutine[Any, Any, T]]) -> T:
     """Runs a coroutine to its end on a new virtual loop.
 
     :raises AssertionError: a background task has failed

@@ -4,11 +4,8 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from typing import TypeVar
 
 from klamm.deploy.machine.polling import poll
-
-T = TypeVar("T")
 
 WAIT_S = 120
 """The limit for any wait that only guards against a hang. It is generous, because a passing test never reaches it.
@@ -28,7 +25,7 @@ COMMAND_TIMEOUT_S = 280
 """The limit for a command or program that has many waits of its own. It is just below pytest's `timeout`."""
 
 
-def wait_for(condition: Callable[[], T], *, timeout_s: float = WAIT_S) -> T:
+def wait_for[T](condition: Callable[[], T], *, timeout_s: float = WAIT_S) -> T:
     """Calls the condition repeatedly until its result is true, and returns that result."""
     response = poll(condition, deadline=time.monotonic() + timeout_s)
     assert response, f"waited {timeout_s:g} s in vain"

@@ -182,14 +182,6 @@ def test_asyncio_marks_a_future_that_is_awaited() -> None:
     asyncio.run(check())
 
 
-def test_asyncio_accepts_its_mark_of_a_coroutine_function() -> None:
-    def send() -> None: ...
-
-    if sys.version_info < (3, 12):  # later versions have a public function for this
-        vars(send)["_is_coroutine"] = vars(asyncio.coroutines)["_is_coroutine"]
-        assert asyncio.iscoroutinefunction(send)
-
-
 def test_the_handler_of_asyncio_for_ctrl_c_is_recognized() -> None:
     async def installed_handler() -> object:
         return signal.getsignal(signal.SIGINT)

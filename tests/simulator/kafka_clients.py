@@ -12,7 +12,7 @@ import time
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from contextlib import asynccontextmanager
 from random import Random
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, ConsumerRebalanceListener, TopicPartition
 from aiokafka.coordinator.assignors.range import RangePartitionAssignor
@@ -34,9 +34,6 @@ class _Client(Protocol):
     async def start(self) -> None: ...
 
     async def stop(self) -> None: ...
-
-
-ClientT = TypeVar("ClientT", bound=_Client)
 
 
 class KafkaProducer(AIOKafkaProducer):  # type: ignore[misc]
@@ -180,7 +177,7 @@ async def _commit(
     began_s = world.loop.time()
     try:
         await consumer.commit({TopicPartition(*place): offset for place, offset in offsets.items()})
-    except (KafkaError, IllegalStateError):
+    except KafkaError, IllegalStateError:
         return  # removed from the group, or the outcome is unknown
     world.ledger.committed(group, name, offsets, began_s)
 
@@ -228,7 +225,9 @@ async def _poll(
 
 
 @asynccontextmanager
-async def running_client(make: Callable[[], ClientT], stop: asyncio.Event) -> AsyncIterator[ClientT | None]:
+async def running_client[ClientT: _Client](
+    make: Callable[[], ClientT], stop: asyncio.Event
+) -> AsyncIterator[ClientT | None]:
     """Starts a client that has found the cluster; yields None if `stop` came first."""
     client: ClientT | None = None
     while client is None and not stop.is_set():

@@ -247,7 +247,7 @@ class _Leader:
     async def _connect(self, address: tuple[str, int]) -> None:
         try:
             self._connections[address] = await self._connected(address, REQUEST_TIMEOUT_MS)
-        except (KafkaError, OSError, TimeoutError):
+        except KafkaError, OSError, TimeoutError:
             pass
         finally:
             del self._connecting[address]
@@ -287,7 +287,7 @@ class _Leader:
         try:
             connection = await self._connected((host, KAFKA_PORT), _ASK_TIMEOUT_MS)
             return await connection.send(request)
-        except (KafkaError, OSError, TimeoutError):
+        except KafkaError, OSError, TimeoutError:
             return None
         finally:
             if connection is not None:

@@ -155,7 +155,7 @@ async def _kafka_transact(writer: Writer, producer: KafkaProducer) -> bool:
             transaction.offsets[Place("t", 0)] = offset.offset
         ledger.asks(transaction, commits=commits)
         await (producer.commit_transaction() if commits else producer.abort_transaction())
-    except (ForeignError, IllegalOperation, AssertionError):  # an error has come in between
+    except ForeignError, IllegalOperation, AssertionError:  # an error has come in between
         return False
     transaction.confirmed = commits
     return True

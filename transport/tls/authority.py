@@ -6,7 +6,7 @@ import ipaddress
 import re
 from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final
 
 from ...proto.errors import KafkaConfigurationError
 from .pem import read_key_store
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePrivateKey
     from cryptography.hazmat.primitives.asymmetric.rsa import RSAPrivateKey
 
-    IssuerKey: TypeAlias = EllipticCurvePrivateKey | RSAPrivateKey
+    type IssuerKey = EllipticCurvePrivateKey | RSAPrivateKey
 
 AUTHORITY_DAYS: Final = 3_650
 CERTIFICATE_DAYS: Final = 365

@@ -16,7 +16,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from ...proto.errors import KafkaConfigurationError
 
@@ -30,7 +30,6 @@ WARNING_BEFORE_S: Final = 30 * 86_400
 _WARN_EVERY_S: Final = 86_400
 _FILE_BYTES_MAX: Final = 1024 * 1024
 
-Store = TypeVar("Store")
 Source = Path | str
 """A file in PEM, JKS or PKCS#12, or PEM text itself."""
 
@@ -281,7 +280,7 @@ class Certificates:
         return (self._check and self._check(stores)) or stores
 
 
-def _named(sources: Sequence[Source], read: Callable[[], Store]) -> Store | None:
+def _named[Store](sources: Sequence[Source], read: Callable[[], Store]) -> Store | None:
     """Reads one store, if there are files for it. An error begins with their names."""
     if not sources:
         return None

@@ -172,7 +172,7 @@ def _load_key(text: bytes, password: str | None) -> PrivateKeyTypes:
         raise KafkaConfigurationError("the private key is encrypted; set ssl.key.password")
     try:
         return load_pem_private_key(text, password.encode() if is_encrypted and password else None)
-    except (ValueError, TypeError, UnsupportedAlgorithm):  # its text may quote the key
+    except ValueError, TypeError, UnsupportedAlgorithm:  # its text may quote the key
         reason = "ssl.key.password is wrong, or the key is damaged" if is_encrypted else "the private key is damaged"
         raise KafkaConfigurationError(reason) from None
 

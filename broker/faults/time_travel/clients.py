@@ -5,13 +5,11 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterable
 from dataclasses import replace
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from ....faults.seen_request import SeenRequest
 from ....transport.local_sockets import connected_tcp_ports
 from .advances import MemberKey
-
-K = TypeVar("K")
 
 REMEMBERED_MAX: Final = 2_000
 _MEMBER_APIS: Final = frozenset(
@@ -113,7 +111,7 @@ def _blocks(held: SeenRequest, last: SeenRequest) -> bool:
     return held.version is not None and last.version is not None and held.connection == last.connection
 
 
-def _remember(lasts: dict[K, _Last], key: K, request: SeenRequest) -> None:
+def _remember[K](lasts: dict[K, _Last], key: K, request: SeenRequest) -> None:
     before = lasts.pop(key, _Last(request, 0))
     is_heard = request.outcome == "answered" and request.error not in _SENT_AWAY
     heard_s = request.answered if is_heard and request.answered is not None else before.heard_s

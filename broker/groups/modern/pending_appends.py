@@ -7,19 +7,17 @@ waits for the last append that is still on its way.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from ....proto.errors import ErrorCode
 from ...coordination.append_errors import error_of_append
 from ...coordination.effects import Append, Effects, Reply, StateMachine, StateRecord, Ticket, Token
 
-Change = TypeVar("Change")
-
 Refuse = Callable[[ErrorCode], Any]
 """Makes the response to a request whose append failed."""
 
 
-class PendingAppends(Generic[Change]):
+class PendingAppends[Change]:
     """Each append has a `Change`: what the group needs to take it up when it is in the log. False if there are none."""
 
     def __init__(self) -> None:

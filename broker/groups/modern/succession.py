@@ -16,11 +16,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Container
 from dataclasses import dataclass, replace
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from ...coordination.effects import Ticket
-
-Request = TypeVar("Request")
 
 RECONNECT_MS: Final = 2_000
 """How much later than expected a heartbeat may come if its connection must be made first."""
@@ -30,7 +28,7 @@ IsConnected = Callable[[int], bool]
 
 
 @dataclass(frozen=True)
-class Successor(Generic[Request]):
+class Successor[Request]:
     """A join that waits until it is known whether the member is dead whose place it wants."""
 
     request: Request
@@ -38,7 +36,7 @@ class Successor(Generic[Request]):
     known_ms: int
 
 
-class Succession(Generic[Request]):
+class Succession[Request]:
     """The static members of one group, and who waits for their places. Times are the clock's monotonic time in ms."""
 
     def __init__(self, is_connected: IsConnected) -> None:

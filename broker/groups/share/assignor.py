@@ -10,14 +10,10 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from typing import TypeVar
 
 from ....proto.identifiers import TopicId
 from ..group_request import Partitions
 from ..modern.topics_view import TopicsView
-
-Item = TypeVar("Item")
-Holder = TypeVar("Holder")
 
 
 def assign(
@@ -57,7 +53,7 @@ def _assign_topic(
     return {member_id: (number,) for number, members in spread.items() for member_id in members}
 
 
-def _spread(
+def _spread[Item, Holder](
     items: Iterable[Item], held: Mapping[Holder, Sequence[Item]], surplus: Counter[Holder]
 ) -> dict[Holder, list[Item]]:
     """Gives each item to one holder. `surplus` counts who got one more than others, so that the topics even out."""

@@ -130,7 +130,7 @@ async def _response(
     permissions = context.permissions
     if not permissions.is_free and request.include_topic_authorized_operations:
         operations = [operations_of(permissions, ResourceType.TOPIC, topic.name) for topic in existing]
-        topics = list(map(encoded.with_operations, topics, operations))
+        topics = list(map(encoded.with_operations, topics, operations, strict=True))
     time_slice = TimeSlice()
     for name in names:
         if name not in image.topics:

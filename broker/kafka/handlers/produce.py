@@ -153,7 +153,7 @@ def _read_one_batch(frame: bytearray, position: int, version: int) -> OneBatch |
                 position += 1
             size |= frame[position] << shift
             position += 1
-    except (struct.error, IndexError, ValueError):
+    except struct.error, IndexError, ValueError:
         return None
     end = position + size - 1
     if size < 1 or frame[end : end + 3] != _NO_TAGS_AT_ALL:

@@ -9,7 +9,7 @@ Unlike in Kafka, the age of a dirty segment counts too, so timestamps in the fut
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from ..log_config import LogConfig
 from ..retention import newest_ms
@@ -77,10 +77,7 @@ def find_cleanable(
     return Cleanable(first_dirty_offset, end_offset, clean_bytes, dirty_bytes, overdue)
 
 
-T = TypeVar("T")
-
-
-def group_segments(segments: Sequence[tuple[SegmentFacts, T]], config: LogConfig) -> list[list[T]]:
+def group_segments[T](segments: Sequence[tuple[SegmentFacts, T]], config: LogConfig) -> list[list[T]]:
     """Groups segments that will become one: as many as certainly fit into a segment."""
     groups: list[list[T]] = []
     size = index_bytes = first_offset = 0

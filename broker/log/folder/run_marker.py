@@ -76,7 +76,7 @@ class RunMarker:
                 logger.warning("data_folder_is_a_copy path=%s", self._path)
                 return MarkedRun(kept_power=kept_power, may_be_unsynced=kept_power)
             return MarkedRun(BrokerEpoch(int(content["brokerEpoch"])), kept_power, may_be_unsynced=not is_synced)
-        except (FileNotFoundError, CorruptFileError, ValueError, KeyError, TypeError, AttributeError, OverflowError):
+        except FileNotFoundError, CorruptFileError, ValueError, KeyError, TypeError, AttributeError, OverflowError:
             return MarkedRun(is_missing=True)
 
     def take(self, *, is_synced: bool) -> None:

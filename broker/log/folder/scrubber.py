@@ -104,7 +104,7 @@ class LogScrubber:
         try:
             topic, partition, offset = read_file(self._file_system, self._path).decode("ascii").split()
             return topic, int(partition), int(offset)
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return _BEGINNING
 
     async def _write_place(self, place: _Place) -> None:

@@ -158,7 +158,7 @@ class SetAsideFolders:
             content = json.loads(self._pread(f"{path}/{DESCRIPTION}", _DESCRIPTION_BYTES_MAX, 0))
             first, end, time_ms = (int(content[key]) % 2**63 for key in ("first_offset", "end_offset", "time_ms"))
             reason = SetAsideReason(content["reason"])
-        except (OSError, ValueError, KeyError, TypeError, OverflowError, RecursionError):
+        except OSError, ValueError, KeyError, TypeError, OverflowError, RecursionError:
             return entry  # the records matter, and a stray is never dropped for space
         return replace(entry, reason=reason, first_offset=first, end_offset=end, time_ms=time_ms)
 
@@ -275,7 +275,7 @@ class SetAsideFolders:
                 await asyncio.to_thread(sync_file, file_system, target)
             await asyncio.to_thread(self._complete, path, entry)
             file_system.replace(path, f"{self._folder}/{entry.name}")
-        except (OSError, KafkaStorageError):
+        except OSError, KafkaStorageError:
             with suppress(OSError):  # then the next start removes it
                 await asyncio.to_thread(file_system.remove_tree, path)
             raise
@@ -363,7 +363,7 @@ def _parts(log: PartitionLog, first: Offset, end: Offset) -> list[_Part]:
     head, *rest = log.segments.from_offset(first)
     try:
         begin, base_offset = head.locate(first, log.state.has_gaps) or (head.size, first)
-    except (OSError, CorruptFileError):  # too much is better than too little
+    except OSError, CorruptFileError:  # too much is better than too little
         begin = 0
         base_offset = head.base_offset
     parts = [_Part(head, base_offset, begin, head.size)]

@@ -47,7 +47,7 @@ def survey_logs(file_system: FileSystem, folder: str) -> Iterator[LogSurvey]:
         try:
             topic_id = read_topic_id(file_system, directory)
             files = sorted(file_system.list_folder(directory))
-        except (FileNotFoundError, CorruptFileError):
+        except FileNotFoundError, CorruptFileError:
             continue
         if topic_id is not None:
             checkpoint = _checkpoint(file_system, directory)

@@ -497,7 +497,7 @@ class Segment:
         while offset - step >= self.base_offset:
             try:
                 indexed_last, position = self.offset_index.lookup(offset - step)
-            except (CorruptFileError, OSError):
+            except CorruptFileError, OSError:
                 break
             if indexed_last is None:
                 break
@@ -514,7 +514,7 @@ class Segment:
         """Returns the last offsets by position that the index has for about `span_bytes` from `position` on."""
         try:
             return self.offset_index.between(position, position + span_bytes + 4 * self._interval + HEADER_SIZE)
-        except (CorruptFileError, OSError):
+        except CorruptFileError, OSError:
             return {}
 
     def is_indexed(self, records: bytes, position: int) -> bool:
@@ -527,7 +527,7 @@ class Segment:
                     return False
                 if self.time_index.lookup(newest) > header.last_offset:
                     return False
-        except (CorruptFileError, OSError):
+        except CorruptFileError, OSError:
             return False
         return not indexed
 

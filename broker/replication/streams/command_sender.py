@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable, Hashable, Sequence
 from functools import partial
 from itertools import islice
 from random import Random
-from typing import Final, Generic, Protocol, TypeVar
+from typing import Final, Protocol, TypeVar
 
 from ....proto.command_pb2 import Command, CommandResponse
 from ....proto.errors import ErrorCode
@@ -41,7 +41,7 @@ class CommandKind(Protocol[T]):
         """Applies the answer; returns those that must ask again."""
 
 
-class CommandSender(Generic[T]):
+class CommandSender[T: Hashable]:
     """One for each kind of command."""
 
     def __init__(

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias, cast
+from typing import TYPE_CHECKING, Final, NamedTuple, cast
 
 from ....proto.command_pb2 import Command, CommandResponse, ReplicaFailedCommand
 from ....proto.errors import ErrorCode
@@ -41,7 +41,7 @@ class MissingReplica(NamedTuple):
         return self.name
 
 
-FailingReplica: TypeAlias = "Partition | MissingReplica"
+type FailingReplica = Partition | MissingReplica
 
 
 class _Asked(NamedTuple):

@@ -153,7 +153,7 @@ def has_signature_of(key: Json, token: SignedToken) -> bool:
     try:
         public = jwt.PyJWK(_public_members(key, algorithm), algorithm)
         return bool(public.Algorithm.verify(token.signed, public.key, token.signature))
-    except (jwt.PyJWTError, KeyError, OverflowError, TypeError, ValueError):
+    except jwt.PyJWTError, KeyError, OverflowError, TypeError, ValueError:
         return False
 
 
@@ -185,14 +185,14 @@ def _bytes(text: str) -> bytes:
     """Decodes base64 as tokens have it: for URLs, and without padding."""
     try:
         return base64.b64decode(text.encode("ascii") + b"=" * (-len(text) % 4), b"-_", validate=True)
-    except (binascii.Error, UnicodeEncodeError):
+    except binascii.Error, UnicodeEncodeError:
         raise LoginError("the token is not valid Base64") from None
 
 
 def _json(text: str) -> Json:
     try:
         decoded = json.loads(_bytes(text))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise LoginError("the token has no valid JSON") from None
     if not isinstance(decoded, dict):
         raise LoginError("the token has no JSON object")

@@ -52,7 +52,7 @@ class InUserCode:
     arguments: tuple[Any, ...]
 
 
-Steps = Generator[OnLoop | InUserCode, Any, None]
+Steps = Generator[OnLoop | InUserCode, Any]
 
 
 class Rebalance:

@@ -278,7 +278,7 @@ class Archive:
             ]
         except FileNotFoundError:
             return []
-        except (ValueError, KeyError, TypeError, OverflowError, RecursionError, OSError):
+        except ValueError, KeyError, TypeError, OverflowError, RecursionError, OSError:
             raise KafkaConfigurationError(f"{path} has no credentials of klamm") from None  # and shows none of them
 
     def write_credentials(self, credentials: Iterable[StoredCredential]) -> None:
@@ -589,7 +589,7 @@ def _read_manifest(path: Path) -> tuple[Manifest | None, bool]:
         manifest = Manifest(topics=topics, groups=groups, share_groups=shares, **content)
         _check_values(manifest)
         return manifest, is_intact
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None, False
     except KafkaConfigurationError:
         raise

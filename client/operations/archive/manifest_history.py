@@ -5,14 +5,12 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from dataclasses import replace
 from itertools import chain, count
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from ...structs import TopicInfo
 from .archive import ArchivedTopic, Manifest
 from .cut import Logs
 from .share_groups import ShareRow
-
-Row = TypeVar("Row", bound=tuple[Any, ...])
 
 _STEM_MAX: Final = 200
 """Names of topics have at most 249 characters, and those of files 255."""
@@ -125,7 +123,7 @@ def with_offsets(
     )
 
 
-def _with_earlier_rows(
+def _with_earlier_rows[Row: tuple[Any, ...]](
     before: Mapping[str, list[Row]], now: Mapping[str, list[Row]], renewed: Collection[str]
 ) -> dict[str, list[Row]]:
     """Returns the rows that groups have stored. Each row begins with its topic."""

@@ -38,6 +38,6 @@ def without_lost_races(records: list[DecodedRecord], topic: ArchivedTopic) -> li
 def _fields(key: bytes | None) -> dict[str, Any]:
     try:
         fields = json.loads(key or b"")
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return {}
     return fields if isinstance(fields, dict) else {}

@@ -116,7 +116,7 @@ class TopicCopier:
     async def _exists(self, topic: TopicInfo) -> bool:
         try:
             await check_exists(self._reader.admin, topic)
-        except (UnknownTopicOrPartitionError, TopicAuthorizationFailedError):
+        except UnknownTopicOrPartitionError, TopicAuthorizationFailedError:
             return False
         return True
 

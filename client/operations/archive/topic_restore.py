@@ -142,7 +142,7 @@ class TopicRestore:
             end_offsets = [await self._end_offset(partition, target.topic_id) for partition in self._saved.offsets]
             if self._state is TargetState.EMPTY and any(end_offsets):
                 raise refusal(self._saved, "and has just got records from a producer")
-        except (KafkaConfigurationError, ClusterAuthorizationFailedError):
+        except KafkaConfigurationError, ClusterAuthorizationFailedError:
             if self._state is not TargetState.INTERRUPTED:
                 await self._alter({COPY_OF: None})  # nothing was restored, so producers must not stay locked out
             raise

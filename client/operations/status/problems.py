@@ -154,5 +154,5 @@ def _some_of(subjects: Sequence[str]) -> str:
 def _time(event: Problem) -> str:
     try:
         return f"{datetime.fromtimestamp(event.time_ms // 1000, UTC):%Y-%m-%d %H:%M:%S} UTC"
-    except (OverflowError, OSError, ValueError):  # the node's clock can be anything
+    except OverflowError, OSError, ValueError:  # the node's clock can be anything
         return "at an unknown time"

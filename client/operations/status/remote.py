@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Iterable, Sequence
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from ....proto.broker_pb2 import DescribeClusterRequest, DescribeClusterResponse, MetadataRequest
 from ....proto.errors import KafkaError
@@ -45,8 +45,6 @@ RESPONSE_MS: Final = 3000
 CONTROLLER_RESPONSE_MS: Final = 1000
 KAFKA_LISTENER: Final = "KAFKA"
 _LOOPBACK: Final = "127.0.0.1"
-
-Response = TypeVar("Response")
 
 
 def remote_status(bootstrap_servers: str) -> ClusterStatus:
@@ -206,7 +204,7 @@ def _kafka_address(broker: BrokerDescription) -> str | None:
     return None
 
 
-async def _response(response: Awaitable[Response]) -> Response | None:
+async def _response[Response](response: Awaitable[Response]) -> Response | None:
     """Returns None if the node does not respond."""
     try:
         return await response

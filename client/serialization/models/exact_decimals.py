@@ -24,7 +24,7 @@ def with_exact_decimals(data: bytes, root: Place) -> Any:
     try:
         content = json.loads(data)
         texts = json.loads(data, parse_float=str)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None  # pydantic says what is wrong
     replaced: list[Decimal] = []
 

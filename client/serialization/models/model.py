@@ -27,13 +27,13 @@ class Model(ABC):
         self.places = [Place(self.name)]
         """What each part of a value can hold. The first place is that of the whole value."""
 
-    def check_json(self) -> None:  # noqa: B027  # most types have nothing to check
+    def check_json(self) -> None:  # most types have nothing to check
         """Refuses a type that needs its records to name their classes, which JSON does not do.
 
         :raises TypeError: a union has no tag
         """
 
-    def check_writable(self, *, with_json_schema: bool = False) -> None:  # noqa: B027  # most types have nothing to check
+    def check_writable(self, *, with_json_schema: bool = False) -> None:  # most types have nothing to check
         """Refuses a type whose values would not be read back as they were.
 
         :param with_json_schema: also refuse one whose records would not match its own JSON Schema

@@ -118,7 +118,7 @@ class HttpListener:
                     connection.deadline.reschedule(asyncio.get_running_loop().time() + RESPONSE_SECONDS_MAX)
                     writer.transport.set_write_buffer_limits(0)  # nothing is left to send when the response ends
                     await self._respond(head.decode("latin-1"), writer)
-        except (TimeoutError, OSError, EOFError, asyncio.LimitOverrunError):
+        except TimeoutError, OSError, EOFError, asyncio.LimitOverrunError:
             pass  # the client is gone, slow, or speaks something else
         except Exception:
             logger.exception("http_request_failed")

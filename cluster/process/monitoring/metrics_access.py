@@ -34,7 +34,7 @@ class MetricsAccess:
             return True
         try:
             return bool(token) and hmac.compare_digest(token, self._read_token())
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return False
 
     def why_unreadable(self) -> str | None:

@@ -136,6 +136,6 @@ def _disk_bytes() -> tuple[int, int] | None:
     read_counters = getattr(psutil.Process(), "io_counters", None)  # macOS has none
     try:
         counters = None if read_counters is None else read_counters()
-    except (psutil.Error, OSError):  # containers may forbid it
+    except psutil.Error, OSError:  # containers may forbid it
         return None
     return None if counters is None else (counters.read_bytes, counters.write_bytes)

@@ -105,5 +105,5 @@ def _password_request(user: str, mechanism: str, text: str | None) -> scram.Alte
 def _limit(key: str, text: str | None) -> quota.OpData:
     try:
         return quota.OpData(key=key, value=f64(float("0" if text is None else text)), remove=text is None)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         raise KafkaConfigurationError(f"{key}: must be a quota with a number, or {' or '.join(_MECHANISMS)}") from None

@@ -227,7 +227,7 @@ def _repeat(fault: Change, work: Callable[[], Any]) -> None:
     def is_done() -> bool:
         try:
             work()
-        except (KafkaError, KafkaPythonError, WaitTimeoutError):
+        except KafkaError, KafkaPythonError, WaitTimeoutError:
             return False
         return True
 

@@ -40,7 +40,7 @@ class LoginObserver(ClusterObserver):
         request = DescribeAclsRequest(filter=AccessControlFilter().to_message())
         try:
             response = BrokerStub(self._channel(spec)).DescribeAcls(request, timeout=CALL_SECONDS)
-        except (grpc.RpcError, ValueError):  # ValueError: the channel was closed because its node went down
+        except grpc.RpcError, ValueError:  # ValueError: the channel was closed because its node went down
             return None
         return frozenset(map(AccessControlEntry.from_message, response.entries))
 

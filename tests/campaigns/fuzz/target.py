@@ -12,7 +12,7 @@ from collections import Counter, deque
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager
 from datetime import timedelta
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from unittest.mock import patch
 from uuid import UUID
 
@@ -37,8 +37,6 @@ from campaigns.fuzz.logins import PASSWORD, SALT, USER, credential, predictable_
 from campaigns.fuzz.plan import Visit, Who
 from campaigns.fuzz.requests import Vocabulary
 from campaigns.fuzz.visitor import REFUSED, Visitor, expected_responses
-
-T = TypeVar("T")
 
 NEIGHBOUR: Final = "neighbour"
 """A well-behaved user, and its topic."""
@@ -291,7 +289,7 @@ def _watched(target: Target) -> Iterator[None]:
         logger.propagate = propagate
 
 
-def under_attack(seed: int, attack: Callable[[Target], Coroutine[Any, Any, T]]) -> T:
+def under_attack[T](seed: int, attack: Callable[[Target], Coroutine[Any, Any, T]]) -> T:
     """Starts a cluster, and runs `attack` in the broker's process."""
 
     async def run(target: Target) -> T:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from enum import StrEnum
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 if TYPE_CHECKING:
     from campaigns.history.history import Outcome
@@ -94,7 +94,7 @@ class TransactionsLeft:
     """Partition, last stable offset, high watermark, and who has an open transaction there."""
 
 
-CopyEntry: TypeAlias = Transaction | CopiesRead | TransactionsLeft
+type CopyEntry = Transaction | CopiesRead | TransactionsLeft
 
 
 def group_of(transaction: str) -> str:

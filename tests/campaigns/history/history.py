@@ -30,7 +30,7 @@ from itertools import chain
 from pathlib import Path
 from threading import Lock
 from types import TracebackType
-from typing import Any, Literal, NamedTuple, TypeAlias, get_args
+from typing import Any, Literal, NamedTuple, get_args
 
 from campaigns.history import copying
 from campaigns.history.copying import CopiesRead, Transaction, TransactionsLeft
@@ -38,15 +38,15 @@ from campaigns.history.copying import CopiesRead, Transaction, TransactionsLeft
 FORMAT = "klamm-history"
 VERSION = 1
 
-Outcome: TypeAlias = Literal["ok", "failed", "unknown"]
-Kind: TypeAlias = Literal[
+type Outcome = Literal["ok", "failed", "unknown"]
+type Kind = Literal[
     "send", "poll", "assign", "subscribe", "commit", "committed", "crash", "final-poll", "final-committed"
 ]
 
-OUTCOMES: frozenset[str] = frozenset(get_args(Outcome))
+OUTCOMES: frozenset[str] = frozenset(get_args(Outcome.__value__))
 _REVOCATION_FIELDS = ("partitions", "asked_ns", "gone_ns", "gone_until_ns", "back_ns")
 _COMPACTED_FIELDS = ("topic", "partition", "high_watermark", "log_end_offset", "records", "committed")
-KINDS: frozenset[str] = frozenset(get_args(Kind))
+KINDS: frozenset[str] = frozenset(get_args(Kind.__value__))
 
 
 class HistoryError(Exception):
@@ -198,7 +198,7 @@ class CompactedLog:
     committed: tuple[CommittedOffset, ...] = ()  # the decoded records, for __consumer_offsets only
 
 
-Entry: TypeAlias = Operation | Fault | Revocation | ReplicaLog | CompactedLog | copying.CopyEntry
+type Entry = Operation | Fault | Revocation | ReplicaLog | CompactedLog | copying.CopyEntry
 
 
 class HistoryWriter:

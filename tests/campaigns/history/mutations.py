@@ -9,13 +9,13 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from random import Random
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from campaigns.history.findings import AnomalyName
 from campaigns.history.history import Entry, LogEntry, Operation, Polled, Position, Rebalance, ReplicaLog, Sent
 
-History: TypeAlias = list[Entry]
-Mutation: TypeAlias = Callable[[History, Random], History | None]
+type History = list[Entry]
+type Mutation = Callable[[History, Random], History | None]
 
 NEW_PROCESS = 1_000_000
 NEW_VALUE = 1_000_000_000

@@ -15,13 +15,12 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TypeAlias
 
 from campaigns.history.copying import COPIES, CopiesRead, Copy, CopyEntry, Transaction, TransactionsLeft, group_of
 from campaigns.history.findings import AnomalyName, Findings
 from campaigns.history.history import Operation
 
-Source: TypeAlias = tuple[str, int, int]
+type Source = tuple[str, int, int]
 """A record of the input as one group sees it: the group, partition and offset."""
 
 

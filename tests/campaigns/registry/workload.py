@@ -175,7 +175,7 @@ class RegistryWorkload(Workload):
         """Returns the response, or None if the outcome is not known."""
         try:
             response = self._http.request(method, url + path, json=body)
-        except (httpx.NetworkError, httpx.RemoteProtocolError):
+        except httpx.NetworkError, httpx.RemoteProtocolError:
             return None
         if response.is_success:
             return response.json()

@@ -63,7 +63,7 @@ class Watched:
             values = _read_proc(pid)
             self._read_census(now_s)
             _ask_for_census(pid)
-        except (FileNotFoundError, ProcessLookupError):
+        except FileNotFoundError, ProcessLookupError:
             return
         if not self.lives or self.lives[-1].pid != pid:
             self.lives.append(Life(pid))

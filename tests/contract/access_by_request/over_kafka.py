@@ -116,7 +116,7 @@ async def _read(client: KafkaClient, row: Row) -> str:
     """The errors in the next response, or what it shows without any."""
     try:
         _, api, version, body = await client.receive_body()
-    except (asyncio.IncompleteReadError, ConnectionError):
+    except asyncio.IncompleteReadError, ConnectionError:
         return CLOSED
     if api == "describe_transactions":
         response, errors = None, {_FIRST_TRANSACTION.unpack_from(body)[-1]} - {0}

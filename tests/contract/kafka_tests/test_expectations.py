@@ -30,7 +30,7 @@ def test_results_that_differ_from_the_list_are_reported(
 ) -> None:
     surprises = EXPECTATIONS.surprises(CLASS, passed, dict.fromkeys(failed, "AssertionError\n\tat JoinTest"))
     assert len(surprises) == len(reported)
-    assert all(map(str.startswith, surprises, reported))
+    assert all(map(str.startswith, surprises, reported, strict=False))
 
 
 def test_each_difference_links_to_its_documentation() -> None:

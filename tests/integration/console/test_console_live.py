@@ -6,7 +6,7 @@ import asyncio
 import re
 import subprocess
 from collections.abc import Callable, Iterator
-from typing import Any, TypeVar
+from typing import Any
 
 import httpx
 import pytest
@@ -22,8 +22,6 @@ from klamm.console.visitors import Visitors
 from klamm.console.watch.view import ClusterView
 from klamm.console.watch.watcher import Moment, Watcher
 from klamm.deploy.machine.standing_cluster import ClusterPlan, StandingCluster
-
-T = TypeVar("T")
 
 
 @pytest.fixture(scope="module")
@@ -50,7 +48,7 @@ async def act(client: httpx.AsyncClient, action: str, node: str) -> str:
     return str(response.json()["text"])
 
 
-async def until(watcher: Watcher, condition: Callable[[ClusterView], T | None]) -> T:
+async def until[T](watcher: Watcher, condition: Callable[[ClusterView], T | None]) -> T:
     """Looks at the cluster until the condition has a true result, and returns it."""
     async for _ in watcher.changes():
         if watcher.view is not None and (found := condition(watcher.view)):

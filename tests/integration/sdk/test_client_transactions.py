@@ -86,7 +86,7 @@ def test_each_record_is_processed_once_and_in_order_whatever_is_killed() -> None
                                 producer.send("invoices", record.value, partition=record.partition)
                         if random.random() < 0.2:
                             raise GiveUpError
-                except (GiveUpError, TransactionAbortedError):
+                except GiveUpError, TransactionAbortedError:
                     aborted += 1
                 else:
                     done += sum(map(len, polled.values())) if transaction.committed else 0

@@ -23,7 +23,7 @@ from pathlib import Path
 import httpx
 import psutil
 import pytest
-from harness.django_environment import NoPythonForDjangoError, create_django_environment
+from harness.django_environment import create_django_environment
 from harness.free_ports import free_range
 from harness.least_permissions import User, documented_permissions
 from harness.postgres import NoPostgresError, Postgres, postgres
@@ -42,10 +42,7 @@ needs_fork = pytest.mark.skipif(sys.platform != "linux", reason="workers fork on
 
 @pytest.fixture(scope="module")
 def environment(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    try:
-        return create_django_environment(tmp_path_factory.mktemp("django"))
-    except NoPythonForDjangoError as error:
-        pytest.skip(str(error))
+    return create_django_environment(tmp_path_factory.mktemp("django"))
 
 
 class Site:

@@ -27,7 +27,7 @@ def cluster() -> Iterator[LocalCluster]:
 def is_sent(connection: Connection) -> bool:
     try:
         connection.send("mails", b"job")
-    except (KafkaTimeoutError, NodeNotReadyError):
+    except KafkaTimeoutError, NodeNotReadyError:
         return False
     return True
 

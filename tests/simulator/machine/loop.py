@@ -185,7 +185,7 @@ class SimulatedLoop(VirtualLoop):
                 process.has_run = True
             try:
                 context.run(callback, *handle[2])
-            except (SystemExit, KeyboardInterrupt):
+            except SystemExit, KeyboardInterrupt:
                 raise
             except BaseException as error:  # noqa: BLE001 - as asyncio's handles do
                 self.call_exception_handler({"message": f"Exception in callback {callback!r}", "exception": error})

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 import pytest
 from klamm.broker.log.partition_log import PartitionLog
@@ -15,12 +14,11 @@ from klamm.proto.problems_pb2 import ProblemKind
 from simulator.topic_creation import create_topics
 from simulator.worlds.cluster import ClusterWorld, ControllerNode, Node, simulate
 
-T = TypeVar("T")
 HOUR_MS = 3_600_000
 WEEK_AND_A_DAY_MS = 8 * 24 * HOUR_MS
 
 
-async def as_client(world: ClusterWorld, work: Callable[[], Awaitable[T]]) -> T:
+async def as_client[T](world: ClusterWorld, work: Callable[[], Awaitable[T]]) -> T:
     async def run() -> T:
         return await work()
 

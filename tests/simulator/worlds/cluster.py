@@ -20,7 +20,7 @@ from collections.abc import Callable, Coroutine, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from pathlib import Path
 from random import Random
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from unittest.mock import MagicMock, patch
 
 import grpc.aio
@@ -50,8 +50,6 @@ from simulator.machine.ordered_set import aiokafka_in_order
 from simulator.machine.process import Process, current_process
 from simulator.machine.sockets import SocketModule
 from simulator.transcript import Transcript
-
-T = TypeVar("T")
 
 WALL_BEGIN_MS: Final = 1_700_000_000_000
 _CLOSE_ATTEMPTS: Final = 4  # a coroutine survives one attempt for each `async with` that waits at its end
@@ -418,7 +416,7 @@ class ClusterWorld:
         self.note_error(str(context.get("message")), error if error is not None else RuntimeError(str(context)))
 
 
-def simulate(seed: int, main: Callable[[ClusterWorld], Coroutine[Any, Any, T]], **shape: int) -> T:
+def simulate[T](seed: int, main: Callable[[ClusterWorld], Coroutine[Any, Any, T]], **shape: int) -> T:
     """Runs `main` in a world that nothing outside can influence.
 
     :raises AssertionError: a background task has failed
@@ -492,8 +490,7 @@ def _do_nothing(*_: Any, **__: Any) -> MagicMock:
 @contextmanager
 def _no_set_of_tasks() -> Iterator[None]:
     """Turns off asyncio's own set of tasks, whose weak references are not needed: the loop keeps a list."""
-    its_tasks = "_all_tasks" if sys.version_info < (3, 12) else "_scheduled_tasks"
-    with patch.object(getattr(asyncio.tasks, its_tasks), "add", lambda _: None):
+    with patch.object(asyncio.tasks._scheduled_tasks, "add", lambda _: None):
         yield
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from random import Random
-from typing import TYPE_CHECKING, Generic, TypeVar
+from typing import TYPE_CHECKING
 
 from klamm.cluster.broker import Endpoint
 from klamm.proto.errors import NetworkError
@@ -16,10 +16,8 @@ from klamm.transport.channels import WINDOW_BYTES
 if TYPE_CHECKING:
     from simulator.worlds.replicas import ReplicaWorld
 
-T = TypeVar("T", ReplicaFetchRequest, ReplicaFetchResponse)
 
-
-class _Pipe(Generic[T]):
+class _Pipe[T: (ReplicaFetchRequest, ReplicaFetchResponse)]:
     """One direction of a stream. Messages that a cut link holds up arrive in order when it is reconnected."""
 
     def __init__(self, stream: SimulatedStream, random: Random) -> None:

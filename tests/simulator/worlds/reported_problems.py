@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Coroutine
-from typing import Any, TypeVar
+from typing import Any
 
 from klamm.broker.replication.problems import ReplicaProblems
 from klamm.client import AsyncAdmin, AsyncProducer, NewTopic
@@ -13,10 +13,8 @@ from klamm.proto.records.batch import HEADER_SIZE, batches
 from simulator.topic_creation import create_topics
 from simulator.worlds.cluster import ClusterWorld
 
-T = TypeVar("T")
 
-
-async def as_client(world: ClusterWorld, work: Coroutine[Any, Any, T]) -> T:
+async def as_client[T](world: ClusterWorld, work: Coroutine[Any, Any, T]) -> T:
     """Runs the work on a client's machine, and returns its result."""
     task: asyncio.Task[T] = world.client("operator", 1).run(lambda: world.loop.create_task(work))
     await world.until(task.done, "the client is done", timeout_s=120)

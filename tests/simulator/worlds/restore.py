@@ -13,7 +13,7 @@ import time
 from collections.abc import Coroutine
 from contextlib import AbstractContextManager, ExitStack, nullcontext, suppress
 from random import Random
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from unittest.mock import patch
 
 from klamm.broker.bucket.object_list import ObjectList
@@ -31,8 +31,6 @@ from simulator.oracles.breach import Breach
 from simulator.oracles.restore_oracle import LATEST, PLAIN, WRITTEN, RestoreOracle
 from simulator.topic_creation import create_topics
 from simulator.worlds.cluster import BrokerNode, ClusterWorld, ControllerNode, simulate
-
-T = TypeVar("T")
 
 INTERVAL_MS: Final = 400
 SETTINGS: Final = {
@@ -67,7 +65,7 @@ def frequent_uploads(seed: int) -> AbstractContextManager[object]:
     return patch("klamm.broker.tiering.rules.WAIT_MS_MAX", 0) if seed % 3 == 2 else nullcontext()
 
 
-def as_client(world: ClusterWorld, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+def as_client[T](world: ClusterWorld, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
     task: asyncio.Task[T] = world.client("client", 1).run(world.loop.create_task, work)
     return task
 

@@ -39,7 +39,6 @@ from simulator.worlds.transaction_end import check_end
 from simulator.worlds.transaction_faults import STRIKES, clean
 
 A = TypeVar("A")
-W = TypeVar("W", bound="TransactionWorld")
 
 FAULTS: Final = (
     *("move", "move", "usurp", "usurp", "depose", "depose", "kill", "kill", "kill_all"),
@@ -412,7 +411,9 @@ def play(seed: int, *, faults: int = 4, appends: int = 60, **world: Any) -> Tran
     return play_in(new_world, seed, faults, appends)
 
 
-def play_in(new_world: Callable[[VirtualLoop, Random], W], seed: int, faults: int, appends: int) -> W:
+def play_in[W: "TransactionWorld"](
+    new_world: Callable[[VirtualLoop, Random], W], seed: int, faults: int, appends: int
+) -> W:
     """Like `play`, in this or a derived world."""
 
     async def main(loop: VirtualLoop) -> W:

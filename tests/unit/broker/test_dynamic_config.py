@@ -50,7 +50,7 @@ class Running:
         try:
             writer.write(request)
             return await reader.readexactly(int.from_bytes(await reader.readexactly(4)))
-        except (OSError, asyncio.IncompleteReadError):
+        except OSError, asyncio.IncompleteReadError:
             return b""
         finally:
             writer.transport.abort()

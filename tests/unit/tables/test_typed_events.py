@@ -322,7 +322,7 @@ class Comparison:
             try:
                 self.check([(column, None, json.loads(cell))], shape, value, path, record)
                 return
-            except (AssertionError, ValueError):
+            except AssertionError, ValueError:
                 pass  # strings of several formats, such as a UUID or a date, are plain strings
         match shape:
             case Either():

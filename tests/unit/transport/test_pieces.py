@@ -110,7 +110,7 @@ def test_both_sides_see_progress_on_a_narrow_link() -> None:
         await asyncio.gather(sender.pieces.write(message_of(1_000_000)), receiver.message())
         for end in (sender, receiver):
             times = end.progress_at_s
-            assert len(times) > 100 and max(map(float.__sub__, times[1:], times)) < 2
+            assert len(times) > 100 and max(map(float.__sub__, times[1:], times, strict=False)) < 2
         assert receiver.pace.response_bytes < 100_000
         receipts.cancel()
 

@@ -3,17 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import TypeVar
 
 from .....cluster.process.time_slice import TimeSlice
 from .....proto.errors import ErrorCode
 from .....proto.kafka_types import NO_TAGS, WireWriter
 from ...messages import encoded
 
-Group = TypeVar("Group")
 
-
-async def encode_each(
+async def encode_each[Group](
     groups: Sequence[Group],
     part_of: Callable[[Group], object],
     *,

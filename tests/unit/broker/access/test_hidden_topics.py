@@ -145,7 +145,7 @@ def test_no_kafka_api_tells_whether_a_hidden_topic_exists(name: str, tmp_path: P
                 if struct.unpack_from(">i", frame)[0] == last:
                     return frames
                 frames.append(frame[4:].replace(EXISTS.encode(), MISSING.encode()))
-        except (OSError, asyncio.IncompleteReadError):
+        except OSError, asyncio.IncompleteReadError:
             return [*frames, b"closed"]
 
     async def differences(served: Serving) -> list[Any]:

@@ -65,7 +65,7 @@ async def is_answered(served: Serving, name: str, version: int) -> bool:
         client.send_body(name, version, BODIES[name, version], flexible=False)
         try:
             await client.receive_frame()
-        except (OSError, asyncio.IncompleteReadError):
+        except OSError, asyncio.IncompleteReadError:
             return False
         return True
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Coroutine
 from functools import partial, wraps
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 from harness.fake_clock import FakeClock
@@ -25,8 +25,6 @@ from klamm.proto.identifiers import LeaderEpoch
 from klamm.proto.records.batch import batches
 from klamm.proto.records.codec import build_batch, new_builder
 from simulator.machine.bucket import SimulatedBucket
-
-T = TypeVar("T")
 
 
 class Stored:
@@ -59,7 +57,7 @@ def in_event_loop(test: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..
     return wraps(test)(lambda **fixtures: asyncio.run(test(**fixtures)))
 
 
-async def patiently(call: Callable[[], T]) -> T:
+async def patiently[T](call: Callable[[], T]) -> T:
     while True:
         try:
             return call()

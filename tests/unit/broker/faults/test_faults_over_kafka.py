@@ -76,7 +76,7 @@ async def is_cut(client: KafkaClient) -> bool:
     """True if the connection ends before the next response."""
     try:
         await client.receive()
-    except (asyncio.IncompleteReadError, ConnectionError):
+    except asyncio.IncompleteReadError, ConnectionError:
         return True
     return False
 

@@ -223,7 +223,7 @@ def test_two_partitions_are_loaded_at_a_time_and_those_that_are_unloaded_make_ro
     class SlowLog(FakeStateLog):
         number = 0
 
-        async def read(self, slice_bytes: int) -> AsyncGenerator[list[LogRecord] | TransactionMarker, None]:
+        async def read(self, slice_bytes: int) -> AsyncGenerator[list[LogRecord] | TransactionMarker]:
             reading.add(self.number)
             try:
                 await asyncio.sleep(1)

@@ -28,7 +28,7 @@ async def outcome(served: Serving, frame: bytes) -> None:
         try:
             async with asyncio.timeout(PATIENCE_SECONDS):
                 await client.reader.read(4)
-        except (TimeoutError, OSError):
+        except TimeoutError, OSError:
             pass
 
 

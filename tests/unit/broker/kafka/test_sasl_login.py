@@ -593,7 +593,7 @@ def test_hostile_bytes_in_a_login_harm_nobody(requests: Requests, caplog: pytest
                 client.send_frame(frame)
                 client.writer.write_eof()
                 assert await client.is_closed()
-            except (OSError, asyncio.IncompleteReadError):
+            except OSError, asyncio.IncompleteReadError:
                 pass
 
     async def test(served: Serving) -> None:

@@ -115,7 +115,7 @@ class Partition:
 class Producer:
     """A process that uses the id. It waits for one answer at a time, and sends its request again if none comes."""
 
-    steps: Generator[Callable[[], None], Any, None] | None = None  # None: it has ended
+    steps: Generator[Callable[[], None], Any] | None = None  # None: it has ended
     send: Callable[[], None] = lambda: None
     attempt: int = 0
     failed_with: ErrorCode | None = None  # it has given up
@@ -168,7 +168,7 @@ class World:
             producer.steps, producer.send = None, lambda: None
         producer.send()
 
-    def program(self, me: Producer) -> Generator[Callable[[], None], Any, None]:
+    def program(self, me: Producer) -> Generator[Callable[[], None], Any]:
         """Transactions one after the other, as clients of KIP-890 make them."""
         current = yield from self.until_decided(me, InitProducerIdRequest(NAME, TIMEOUT_MS))
         if current is None:

@@ -7,7 +7,7 @@ from dataclasses import dataclass, make_dataclass
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from enum import Enum
-from typing import Annotated, Any, Generic, Literal, NewType, TypeVar
+from typing import Annotated, Any, Literal, NewType, TypeAliasType
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
@@ -21,11 +21,9 @@ from klamm.client import AsyncConsumer, AsyncProducer, BadRecordError, ConsumerR
 from klamm.client.errors import ArgumentTypeError, IllegalArgumentError
 from klamm.client.produce.config import producer_config
 from pydantic import BaseModel, Field, SecretStr, create_model
-from typing_extensions import TypeAliasType
 
 NOON = datetime(2026, 1, 31, 12, 0, 0, 123456, UTC)
 VIENNA = ZoneInfo("Europe/Vienna")
-T = TypeVar("T")
 
 
 class Color(Enum):
@@ -52,12 +50,12 @@ class Closed(BaseModel):
     kind: Literal["closed"] = "closed"
 
 
-class Page(BaseModel, Generic[T]):
+class Page[T](BaseModel):
     entries: list[T]
 
 
 class Folder(BaseModel, defer_build=True):
-    folders: list["Folder"]
+    folders: list[Folder]
 
 
 @dataclass

@@ -536,7 +536,7 @@ async def _leader_of_many_commands(quorum: Quorum) -> tuple[RaftNode, int]:
         try:
             for number in range(50):
                 await leader.propose(b"c%d" % number, timeout_ms=5_000)
-        except (NotRaftLeaderError, OutcomeUnknownError):
+        except NotRaftLeaderError, OutcomeUnknownError:
             continue
         return leader, term
 

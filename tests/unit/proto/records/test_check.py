@@ -164,7 +164,7 @@ def test_what_is_damaged_is_read_alike_or_refused_alike(rows: list[Row], choice:
         count += choice.draw(st.integers(-1, 1))
     try:
         expected: Found | None = decode(bytes(data), max(count, 1))
-    except (ValueError, IndexError):
+    except ValueError, IndexError:
         expected = None
     try:
         found: Found | None = check(bytes(data), max(count, 1))

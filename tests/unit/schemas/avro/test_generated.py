@@ -59,7 +59,7 @@ def test_without_a_difference_avro_never_misreads() -> None:
     for pair in (pair for pair in some_pairs() if suits_avro(pair) and not pair.differences()):
         try:
             values = [(by_avro(data, pair.writer), by_avro(data, pair.writer, pair.reader)) for data in pair.records()]
-        except (avro.errors.SchemaResolutionException, avro.errors.InvalidDefaultException):
+        except avro.errors.SchemaResolutionException, avro.errors.InvalidDefaultException:
             refused += 1
         else:
             read += 1

@@ -93,7 +93,7 @@ def test_a_default_is_a_value_of_its_logical_type(
 def test_defaults_are_converted_inside_unions_and_recursive_records() -> None:
     class Paid(BaseModel):
         field: Decimal
-        earlier: list["Paid"]
+        earlier: list[Paid]
 
     class Refund(BaseModel):
         field: Decimal
