@@ -130,6 +130,7 @@ class Scheduler:
         self._turn_began = 0.0
         self._foreground_began = 0.0
         self._foreground_seconds = 0.0
+        self._discount_from: float | None = None  # since then, only requests without records were read
 
     def slice_seconds(self) -> float:
         """Returns how long the running task may work before it pauses."""
@@ -140,9 +141,22 @@ class Scheduler:
         """Returns True if the running work belongs to a turn of `requests`, and others wait in that queue."""
         return self._current is self.requests and len(self.requests) > 0
 
-    def discount(self, seconds: float) -> None:
-        """Takes work without records out of the foreground's time, so that a burst of requests earns no long turn."""
-        self._foreground_began += seconds
+    def begin_read(self, *, has_records: bool) -> None:
+        """Notes that a connection is about to be read. One without records must then call `end_read`."""
+        if has_records:
+            self._discount_from = None
+        elif self._discount_from is None:
+            self._discount_from = self.now()
+
+    def end_read(self) -> None:
+        """Takes that read out of the foreground's time, so that a burst of requests earns no long turn.
+
+        The event loop's own time since the previous read goes with it, unless that one had records.
+        """
+        if self._discount_from is not None:
+            now = self.now()
+            self._foreground_began += now - self._discount_from
+            self._discount_from = now
 
     def start(self) -> None:
         """Gives each queue a turn in every iteration of the event loop, until all are empty."""
@@ -178,6 +192,7 @@ class Scheduler:
 
     def _end_round(self) -> None:
         self._current = None
+        self._discount_from = None
         self._foreground_began = self._processor_seconds()
         if self._is_stopping:
             self._is_running = False

@@ -145,8 +145,8 @@ def test_a_connection_with_records_overtakes_the_waiting_requests_of_others(monk
 
 def test_only_the_reading_of_records_earns_the_queues_a_longer_turn(monkeypatch: pytest.MonkeyPatch) -> None:
     async def test(served: Serving) -> None:
-        discounted: list[float] = []
-        monkeypatch.setattr(scheduler.running_scheduler(), "discount", discounted.append, raising=False)
+        discounted: list[None] = []
+        monkeypatch.setattr(scheduler.running_scheduler(), "end_read", lambda: discounted.append(None))
         async with served.client() as member, served.client() as producer:
             producer.send("produce", 3, transactional_id=None, acks=0, timeout=_ZERO, topic_data=())
             await producer.call("heartbeat", 3, group_id="g", generation_id=1, member_id="now")

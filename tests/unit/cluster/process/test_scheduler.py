@@ -89,17 +89,35 @@ def test_records_wait_for_only_a_few_of_many_requests() -> None:
     run(test)
 
 
-@pytest.mark.parametrize("earlier_reads", [0, 100])
-def test_reading_a_burst_of_requests_earns_no_long_turn(earlier_reads: int) -> None:
+def read_burst(node: Node, *, has_records: bool) -> None:
+    """The event loop itself takes as long for each read as the connection does."""
+    for _ in range(2_000):
+        node.work("event loop", SLICE / 80)
+        node.scheduler.begin_read(has_records=has_records)
+        node.work("read", SLICE / 80)
+        node.scheduler.requests.call(node.commit)
+        if not has_records:
+            node.scheduler.end_read()
+
+
+def test_reading_a_burst_of_requests_earns_no_long_turn() -> None:
     async def test(node: Node) -> None:
-        node.scheduler.discount(earlier_reads * SLICE)
-        for _ in range(2_000):
-            node.scheduler.requests.call(node.commit)
-            node.work("read", SLICE / 40)
-            node.scheduler.discount(SLICE / 40)
         node.start_long_task("load")
+        await node.serve_records(SLICE / 10, 3)
+        read_burst(node, has_records=False)
         assert max(await node.serve_records(SLICE / 10, 10)) < 7 * SLICE
         assert sum(await node.serve_records(20 * SLICE, 5)) > 75 * SLICE, "the work on records still counts"
+
+    run(test)
+
+
+def test_records_that_are_read_between_other_requests_earn_a_long_turn() -> None:
+    async def test(node: Node) -> None:
+        node.start_long_task("load")
+        await node.serve_records(SLICE / 10, 3)
+        for has_records in (False, True, False):
+            read_burst(node, has_records=has_records)
+        assert max(await node.serve_records(SLICE / 10, 10)) > 40 * SLICE
 
     run(test)
 
