@@ -2,7 +2,7 @@
 date.
 
 The list of APIs comes from broker/kafka/table.py, which brokers also use to answer ApiVersions. The versions of Apache
-Kafka 4.4 are those of its message schemas: what the kio package has, and the newer ones of derived_schemas.py.
+Kafka 4.4 are those of its message schemas, which the kio package has.
 """
 
 from __future__ import annotations
@@ -16,7 +16,6 @@ from typing import Final
 
 from kio.schema.index import schema_name_map
 from klamm.broker.config import BROKER_DEFINITION
-from klamm.broker.kafka.derived_schemas import DERIVED
 from klamm.broker.kafka.table import APIS
 from klamm.cluster.topic_config import CLUSTER_CONFIG_KEYS
 from klamm.controller.config import CONTROLLER_DEFINITION
@@ -154,9 +153,7 @@ def apis() -> str:
     rows = ["| key | API | versions | versions of Kafka 4.4 | notes |", "| --- | --- | --- | --- | --- |"]
     for key, api in sorted(APIS.items()):
         served = range(api.min_version, api.max_version + 1)
-        of_kio = schema_name_map.get(api.name, ())
-        newer = [version for name, version in DERIVED if name == api.name and version > max(of_kio, default=-1)]
-        of_kafka = [*of_kio, *newer]
+        of_kafka = schema_name_map[api.name]
         rows.append(
             f"| {key} | {_title(api.name)} | {_range(served)} | {_range(of_kafka)} | {_REMARKS.get(api.name, '')} |"
         )

@@ -49,7 +49,7 @@ class RoutesWithFaults(Routes):
         test.
         """
         version = api.min_version
-        while (derived := DERIVED.get((api.name, version))) is not None and derived.like > version:
+        while (api.name, version) in DERIVED:
             version += 1
         return version
 

@@ -1,7 +1,7 @@
 """The versions of Kafka's messages that kio lacks, each described by how it differs from a version that kio has.
 
-kio has the versions of Apache Kafka 4.3. Missing are those that Kafka 4.4 has added, and the old ones that Kafka 4.0
-has removed (KIP-896). Their classes are made in kio's form, so the decoder and the encoder treat them alike.
+kio has the versions of Apache Kafka 4.4. Missing are the old ones that Kafka 4.0 has removed (KIP-896). Their classes
+are made in kio's form, so the decoder and the encoder treat them alike.
 
 The classes of requests are made here in every version, because they also inherit from the classes in `typed/`.
 """
@@ -12,7 +12,6 @@ import dataclasses
 from collections.abc import Callable, Mapping
 from types import ModuleType, NoneType
 from typing import Any, Final, NamedTuple, get_args, get_origin
-from uuid import UUID
 
 from .kio_import import import_kio
 
@@ -22,7 +21,7 @@ class _Field(NamedTuple):
 
     name: str
     kafka_type: str
-    default: Any  # None makes it nullable, and () an array
+    default: Any  # () makes it an array
     after: str  # the field before it
 
 
@@ -38,56 +37,13 @@ class _Derived(NamedTuple):
     request: _Changes = _Changes()
     response: _Changes = _Changes()
     flexible: bool | None = None  # None: as in kio's version
-    api: str | None = None  # the API of kio's version, if it is another one
 
 
 def _without(*names: str) -> _Changes:
     return _Changes(removed=names)
 
 
-_BY_TOPIC_ID: Final = _Changes(("name",), (_Field("topic_id", "uuid", None, after="name"),))
-
 DERIVED: Final[Mapping[tuple[str, int], _Derived]] = {
-    # Added in Kafka 4.4.
-    ("api_versions", 5): _Derived(
-        4,
-        _Changes(
-            added=(
-                _Field("cluster_id", "string", None, after="client_software_version"),
-                _Field("node_id", "int32", -1, after="client_software_version"),
-            )
-        ),
-    ),
-    ("txn_offset_commit", 6): _Derived(5, _BY_TOPIC_ID, _BY_TOPIC_ID),
-    ("delete_groups", 3): _Derived(
-        2, response=_Changes(added=(_Field("error_message", "string", None, "error_code"),))
-    ),
-    ("streams_group_heartbeat", 1): _Derived(
-        0,
-        response=_Changes(
-            ("acceptable_recovery_lag",),
-            (
-                _Field("acceptable_recovery_lag", "int64", -1, after="task_offset_interval"),
-                _Field("topology_description_required", "bool", False, after="warmup_tasks"),
-            ),
-        ),
-    ),
-    ("streams_group_describe", 1): _Derived(
-        0,
-        _Changes(added=(_Field("include_topology_description", "bool", False, after="include_authorized_operations"),)),
-        _Changes(
-            added=(
-                # It is a structure that is always null here, and that is one byte with the value -1.
-                _Field("topology_description", "int8", -1, after="authorized_operations"),
-                _Field("topology_description_status", "int8", 0, after="authorized_operations"),
-                _Field("assignor_name", "string", None, after="authorized_operations"),
-            )
-        ),
-    ),
-    ("unregister_controller", 0): _Derived(
-        0, _Changes(("broker_id",), (_Field("controller_id", "int32", 0, after="broker_id"),)), api="unregister_broker"
-    ),
-    # Removed in Kafka 4.0.
     ("list_offsets", 0): _Derived(
         1,
         _Changes(added=(_Field("max_num_offsets", "int32", 1, after="timestamp"),)),
@@ -123,8 +79,7 @@ DERIVED: Final[Mapping[tuple[str, int], _Derived]] = {
 }
 """By API and version."""
 
-_TYPES: Final = {"bool": bool, "string": str, "uuid": UUID}
-_NUMBERS: Final = {"int8": "i8", "int32": "i32", "int64": "i64"}
+_NUMBERS: Final = {"int32": "i32", "int64": "i64"}
 
 
 def derived_schema(
@@ -137,7 +92,7 @@ def derived_schema(
     :param base_of: returns the base class for the class with this name
     """
     derived = DERIVED.get((name, version), _Derived(version))
-    source = import_kio(f"kio.schema.{derived.api or name}.v{derived.like}.{side}")
+    source = import_kio(f"kio.schema.{name}.v{derived.like}.{side}")
     module = ModuleType(f"{__name__}.{name}.v{version}.{side}")
     parts: dict[type, type] = {}
     # kio defines each part before the class that holds it, and the whole message last.
@@ -180,9 +135,8 @@ def _with_parts(hint: Any, parts: Mapping[type, type]) -> Any:
 
 
 def _added(field: _Field) -> tuple[str, Any, Any]:
-    hint: Any = _TYPES.get(field.kafka_type) or getattr(import_kio("kio.static.primitive"), _NUMBERS[field.kafka_type])
-    if field.default is None:
-        hint = hint | None
-    elif field.default == ():
+    primitives = import_kio("kio.static.primitive")
+    hint: Any = bool if field.kafka_type == "bool" else getattr(primitives, _NUMBERS[field.kafka_type])
+    if field.default == ():
         hint = tuple[hint, ...]
     return field.name, hint, dataclasses.field(default=field.default, metadata={"kafka_type": field.kafka_type})

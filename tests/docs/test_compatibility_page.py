@@ -38,5 +38,4 @@ def test_no_api_is_left_unmentioned() -> None:
         "describe_share_group_offsets", "alter_share_group_offsets", "delete_share_group_offsets",
     }  # fmt: skip
     listed = {name for names in writer()._MISSING.values() for name in names}
-    newer_than_kio = {"streams_group_topology_description_update", "unregister_controller"}
-    assert {*api_key_map.values(), *newer_than_kio} == {api.name for api in APIS.values()} | listed | between_nodes
+    assert set(api_key_map.values()) == {api.name for api in APIS.values()} | listed | between_nodes

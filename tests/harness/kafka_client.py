@@ -19,7 +19,6 @@ from datetime import timedelta
 from types import ModuleType
 from typing import Any
 
-from klamm.broker.kafka.decoder import decode
 from klamm.broker.kafka.messages import request_schema, response_schema
 from klamm.broker.kafka.table import APIS
 
@@ -58,11 +57,9 @@ def encode_header(key: int, version: int, correlation_id: int, client_id: str | 
 
 
 def read_message(kind: type, data: bytes, start: int = 0) -> tuple[Any, int]:
-    """A message and its size, by kio's reader wherever that knows all errors of the API."""
+    """A message and its size, by kio's reader."""
     from kio.serial import entity_reader
 
-    if kind.__name__ == "UnregisterControllerResponse":
-        return decode(kind, data, start)
     return entity_reader(kind)(data, start)
 
 

@@ -140,7 +140,8 @@ def _response(result: StreamsHeartbeatResult, context: RequestContext) -> Stream
         member_id=result.member_id,
         member_epoch=result.member_epoch,
         heartbeat_interval=timedelta(milliseconds=result.heartbeat_interval_ms),
-        acceptable_recovery_lag=_NO_LAG if result.error and not is_old else recovery_lag,
+        acceptable_recovery_lag=_NO_LAG if result.error else recovery_lag,
+        acceptable_recovery_lag_legacy=recovery_lag,
         task_offset_interval=timedelta(milliseconds=result.task_offset_interval_ms),
         status=tuple(
             Status(status_code=int(status.code), status_detail=status.detail[:_DETAIL_LENGTH_MAX])

@@ -94,7 +94,7 @@ def _commit(
         producer_epoch=ProducerEpoch(request.producer_epoch),
         offsets=OffsetCommitRequest(
             group_id=request.group_id,
-            generation_or_member_epoch=request.generation_id,
+            generation_or_member_epoch=request.generation_id_or_member_epoch,
             member_id=request.member_id,
             group_instance_id=request.group_instance_id,
             offsets=offsets,

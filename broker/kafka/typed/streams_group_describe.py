@@ -33,9 +33,37 @@ class DescribedGroup:
     topology: Topology | None = None
     members: tuple[Member, ...]
     authorized_operations: int = -2147483648
-    topology_description: int = -1  # version 1
+    topology_description: TopologyDescription | None = None  # version 1
     topology_description_status: int = 0  # version 1
     assignor_name: str | None = None  # version 1
+
+
+@dataclass(slots=True, kw_only=True)
+class TopologyDescription:
+    subtopologies: tuple[TopologyDescriptionSubtopology, ...]
+    global_stores: tuple[TopologyDescriptionGlobalStore, ...]
+
+
+@dataclass(slots=True, kw_only=True)
+class TopologyDescriptionGlobalStore:
+    source: TopologyDescriptionNode
+    processor: TopologyDescriptionNode
+
+
+@dataclass(slots=True, kw_only=True)
+class TopologyDescriptionSubtopology:
+    subtopology_id: str
+    nodes: tuple[TopologyDescriptionNode, ...]
+
+
+@dataclass(slots=True, kw_only=True)
+class TopologyDescriptionNode:
+    name: str
+    node_type: int
+    source_topics: tuple[str, ...] = ()
+    sink_topic: str | None = None
+    stores: tuple[str, ...] = ()
+    successors: tuple[str, ...] = ()
 
 
 @dataclass(slots=True, kw_only=True)

@@ -104,7 +104,7 @@ class StreamsGroupHeartbeatResponse:
     member_epoch: int
     heartbeat_interval: timedelta
     task_offset_interval: timedelta
-    acceptable_recovery_lag: int = -1
+    acceptable_recovery_lag: int = -1  # version 1
     status: tuple[Status, ...] | None
     active_tasks: tuple[TaskIds, ...] | None
     standby_tasks: tuple[TaskIds, ...] | None
@@ -112,6 +112,7 @@ class StreamsGroupHeartbeatResponse:
     topology_description_required: bool = False  # version 1
     endpoint_information_epoch: int
     partitions_by_user_endpoint: tuple[EndpointToPartitions, ...] | None
+    acceptable_recovery_lag_legacy: int = 0  # version 0
 
 
 @dataclass(slots=True, kw_only=True)

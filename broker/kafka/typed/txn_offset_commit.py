@@ -16,7 +16,7 @@ class TxnOffsetCommitRequest:
     group_id: str
     producer_id: int
     producer_epoch: int
-    generation_id: int = -1  # versions 3 to 6
+    generation_id_or_member_epoch: int = -1  # versions 3 to 6
     member_id: str = ""  # versions 3 to 6
     group_instance_id: str | None = None  # versions 3 to 6
     topics: tuple[TxnOffsetCommitRequestTopic, ...]
@@ -47,7 +47,7 @@ class TxnOffsetCommitResponse:
 
 @dataclass(slots=True, kw_only=True)
 class TxnOffsetCommitResponseTopic:
-    topic_id: UUID | None = None  # version 6
+    topic_id: UUID | None  # version 6
     partitions: tuple[TxnOffsetCommitResponsePartition, ...]
     name: str = ""  # versions 0 to 5
 

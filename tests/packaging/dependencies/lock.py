@@ -13,7 +13,7 @@ from typing import Final
 ROOT: Final = Path(__file__).resolve().parents[3]
 RELEASE_TOOLS: Final = ("build>=1.4", "cibuildwheel~=4.2", "twine")
 # Without a header and annotations, a lock does not name the index that this machine uses.
-_OPTIONS: Final = "--quiet --universal --python-version 3.11 --generate-hashes --no-header --no-annotate"
+_OPTIONS: Final = "--quiet --universal --python-version 3.14 --generate-hashes --no-header --no-annotate"
 
 
 def main() -> None:

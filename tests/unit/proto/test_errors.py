@@ -20,7 +20,7 @@ def test_each_code_has_one_exception_that_agrees_with_the_table(code: ErrorCode)
     assert kind.grpc_status in grpc.StatusCode.__members__
 
 
-@pytest.mark.parametrize("code", [code for code in ErrorCode if code <= max(KafkaErrorCode)])  # kio lacks the newest
+@pytest.mark.parametrize("code", ErrorCode)
 def test_codes_are_those_of_kafka(code: ErrorCode) -> None:
     theirs = KafkaErrorCode(code)
     assert code.name == theirs.name.upper()

@@ -199,9 +199,7 @@ def test_a_client_that_may_not_use_the_group_does_not_learn_which_topic_ids_are_
 def test_txn_offset_commit(version: int) -> None:
     made, groups = handlers(commit=[NONE, ErrorCode.ILLEGAL_GENERATION, NONE, NONE])
     values = commit_values(made, 8, "a", "gone")
-    response = made.ask(
-        "txn_offset_commit", version, **values, transactional_id="x", producer_id=7, producer_epoch=3, generation_id=4
-    )
+    response = made.ask("txn_offset_commit", version, **values, transactional_id="x", producer_id=7, producer_epoch=3)
     (request,) = groups.asked
     assert (request.producer_id, request.producer_epoch) == (7, 3)
     assert request.transaction == ("x", version >= 5, version >= 4)
@@ -219,7 +217,7 @@ def test_txn_offset_commit(version: int) -> None:
 def test_txn_offset_commit_by_topic_id() -> None:
     made, groups = handlers(commit=[NONE, ErrorCode.STALE_MEMBER_EPOCH])
     known = made.image.topics["a"].topic_id
-    response = made.ask("txn_offset_commit", 6, **commit_values(made, 10, "gone", "a"), generation_id=4)
+    response = made.ask("txn_offset_commit", 6, **commit_values(made, 10, "gone", "a"))
     offsets = groups.asked[0].offsets
     assert (offsets.generation_or_member_epoch, offsets.understands_member_epochs) == (4, True)
     assert [(each.topic, each.topic_id) for each in offsets.offsets] == [("a", known)] * 2

@@ -9,13 +9,12 @@ import pytest
 from harness.kafka_handlers import in_version, over_the_wire, versions_of
 from hypothesis import given
 from hypothesis import strategies as st
-from kio.schema.errors import ErrorCode as KafkaErrorCode
 from klamm.broker.kafka.handlers import sasl_authenticate, sasl_handshake
 from klamm.broker.kafka.messages import response_class
 from klamm.proto.errors import ErrorCode
 
 TEXTS = st.text(st.characters(exclude_categories=("Cs",)), max_size=200)
-ERRORS = st.sampled_from([code for code in ErrorCode if code <= max(KafkaErrorCode)])  # kio lacks the newest
+ERRORS = st.sampled_from(ErrorCode)
 
 
 def response(name: str, version: int, **values: Any) -> Any:

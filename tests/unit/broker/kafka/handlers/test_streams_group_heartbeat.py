@@ -35,13 +35,18 @@ def response_with(result: StreamsHeartbeatResult, version: int) -> Any:
     return over_the_wire(response, response_class(API, version))
 
 
+def recovery_lag_in(result: StreamsHeartbeatResult, version: int) -> Any:
+    response = response_with(result, version)
+    return response.acceptable_recovery_lag if version else response.acceptable_recovery_lag_legacy
+
+
 @pytest.mark.parametrize("version", [0, 1])
 def test_a_member_is_told_the_acceptable_recovery_lag(version: int) -> None:
     result = StreamsHeartbeatResult(ErrorCode.NONE, acceptable_recovery_lag=500)
-    assert response_with(result, version).acceptable_recovery_lag == 500
+    assert recovery_lag_in(result, version) == 500
 
 
 @pytest.mark.parametrize(("version", "default"), [(0, 0), (1, -1)])
 def test_a_refusal_has_the_default_recovery_lag_of_its_version(version: int, default: int) -> None:
     result = StreamsHeartbeatResult(ErrorCode.UNKNOWN_MEMBER_ID)
-    assert response_with(result, version).acceptable_recovery_lag == default
+    assert recovery_lag_in(result, version) == default
