@@ -125,12 +125,10 @@ check-platforms: dev
 	scripts/check-platform $(VENV) darwin proto transport cluster faults controller broker client schemas kafka_client registry tables tasks deploy migration console testing cli
 	scripts/check-platform $(VENV) win32 proto transport client
 
-# The generator of the gRPC code is optional, because it needs an old Python.
 check-proto: dev
-	@if test -z "$(GENERATOR_PYTHON)"; then echo "NOT CHECKED: $(NO_GENERATOR)."; else \
-	  rm -rf $(GENERATOR)/klamm && $(MAKE) --no-print-directory proto PROTO_OUT=$(GENERATOR) || exit 1; \
-	  test "$$(cat $(GENERATOR)/klamm/proto/*_pb2*.py* | cksum)" = "$$(cat proto/*_pb2*.py* | cksum)" || \
-	  { echo "The generated code in proto/ is out of date. Run: make proto"; exit 1; }; fi
+	@rm -rf $(GENERATOR)/klamm && $(MAKE) --no-print-directory proto PROTO_OUT=$(GENERATOR)
+	@test "$$(cat $(GENERATOR)/klamm/proto/*_pb2*.py* | cksum)" = "$$(cat proto/*_pb2*.py* | cksum)" || \
+	  { echo "The generated code in proto/ is out of date. Run: make proto"; exit 1; }
 
 check-messages: dev
 	$(BIN)/python scripts/write_kafka_messages.py --check
@@ -150,24 +148,19 @@ disasters: dev  ## restore a cluster and fail over to a standby while clients ke
 	PYTHONPATH=tests $(BIN)/python -m campaigns.restores $(if $(RESTORES),--restores $(RESTORES)) \
 	  $(if $(FAILOVERS),--failovers $(FAILOVERS)) $(if $(SEED),--seed $(SEED)) $(if $(STORE),--store $(STORE))
 
-# Code of newer generators needs newer versions of protobuf and grpcio than Klamm supports. This generator needs Python
-# 3.11 or 3.12 and an old protobuf, so it has its own environment.
+# Generated code needs a protobuf and a grpcio at least as new as its generator. So this is the lowest version that
+# pyproject.toml allows, in an environment of its own.
 GENERATOR := $(VENV)/generator
 PROTO_OUT := .types
-GENERATOR_PACKAGES := grpcio-tools==1.62.3 'setuptools<81'
-GENERATOR_PYTHONS := $(PYTHON) python3.12 python3.11 $(wildcard $(HOME)/.pyenv/versions/3.1[12].*/bin/python)
-GENERATOR_PYTHON = $(shell for python in $(GENERATOR_PYTHONS); do \
-  $$python -c 'import sys; sys.exit(sys.version_info[:2] not in ((3, 11), (3, 12)))' 2>/dev/null && echo $$python && break; done)
-NO_GENERATOR := The generator of the gRPC code needs Python 3.11 or 3.12, which this machine does not have
+GENERATOR_PACKAGES := grpcio-tools==1.75.1
 
 $(GENERATOR)/.made: Makefile | $(BIN)/python
-	@test -n "$(GENERATOR_PYTHON)" || { echo "$(NO_GENERATOR)."; exit 1; }
 	@echo "Installing the generator of the gRPC code"
-	@$(GENERATOR_PYTHON) -m venv --clear $(GENERATOR)
+	@$(BIN)/python -m venv --clear $(GENERATOR)
 	@$(INSTALL) $(GENERATOR) $(GENERATOR_PACKAGES)
 	@touch $@
 
-PROTOC := ../$(GENERATOR)/bin/python -m grpc_tools.protoc -I.
+PROTOC := $(abspath $(GENERATOR))/bin/python -m grpc_tools.protoc -I.
 
 # Every contract gets its messages, and those with a service also get stubs.
 proto: dev $(GENERATOR)/.made  ## generate the gRPC code again

@@ -281,9 +281,15 @@ class ReplicationServicer(replication_pb2_grpc.ReplicationServicer):
         Unlike with the generated function, `Replicate` writes responses that are already encoded.
         """
         service = DESCRIPTOR.services_by_name["Replication"].full_name
-        replicate: Any = grpc.stream_stream_rpc_method_handler(self.Replicate, ReplicaFetchRequest.FromString)
-        server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler(service, {"Replicate": replicate}),))
-        replication_pb2_grpc.add_ReplicationServicer_to_server(self, server)  # the first handler of a method wins
+        unary = grpc.unary_unary_rpc_method_handler
+        handlers: dict[str, Any] = {
+            "Replicate": grpc.stream_stream_rpc_method_handler(self.Replicate, ReplicaFetchRequest.FromString),
+            "HighWatermarks": unary(
+                self.HighWatermarks, HighWatermarksRequest.FromString, HighWatermarksResponse.SerializeToString
+            ),
+            "FetchRange": unary(self.FetchRange, FetchRangeRequest.FromString, FetchRangeResponse.SerializeToString),
+        }
+        server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler(service, handlers),))
 
     async def HighWatermarks(
         self, request: HighWatermarksRequest, _: grpc.aio.ServicerContext[Any, Any]
