@@ -120,11 +120,14 @@ def typed_name(kind: type, is_request: bool) -> str:
 
 
 def class_text(part: Part) -> str:
+    fields = list(part.fields.items())
     if part.is_request:
         head = [f"class {part.name}:", "    __slots__ = ()", ""]
     else:
-        head = ["@dataclass(slots=True, kw_only=True)", f"class {part.name}:"]
-    lines = [field_text(name, field, part) for name, field in part.fields.items()]
+        # Not kw_only, because a call with keywords takes twice as long, and a response can have thousands of parts.
+        head = ["@dataclass(slots=True)", f"class {part.name}:"]
+        fields.sort(key=lambda named: default_of(named[1], part) is not None)
+    lines = [field_text(name, field, part) for name, field in fields]
     return "\n".join([*head, *lines]).rstrip()
 
 

@@ -12,7 +12,7 @@ import dataclasses
 import struct
 from collections.abc import Callable, Iterable
 from functools import cache
-from itertools import chain, repeat, starmap
+from itertools import starmap
 from operator import attrgetter
 from typing import Any, Final, get_args, get_origin
 
@@ -67,19 +67,22 @@ def _run_encoder(run: list[dataclasses.Field[Any]], flexible: bool) -> Encode:
 
 @cache
 def _table_encoder(kind: Any) -> Encode:
-    """Returns a function that encodes the structures of an array by columns, so that the loops run in C."""
+    """Returns a function that encodes the structures of an array by columns, so that the loops run in C.
+
+    The array must not be empty.
+    """
     flexible: bool = kind.__flexible__
     columns = [_column_encoder(run, flexible) for run in field_runs(kind, _FORMATS)]
     tagged_fields = _tagged_fields(kind)
     if tagged_fields:
         encode_tags = _tags_encoder(tagged_fields)
         columns.append(lambda entities: map(encode_tags, entities))
-    elif flexible:
-        columns.append(lambda entities: repeat(_NO_TAGGED_FIELDS, len(entities)))
+    ending = _NO_TAGGED_FIELDS if flexible and not tagged_fields else b""
 
     def encode_table(entities: Any) -> bytes:
-        rows = zip(*[column(entities) for column in columns], strict=True)
-        return b"".join(chain.from_iterable(rows))
+        cells = [column(entities) for column in columns]
+        rows = cells[0] if len(cells) == 1 else map(b"".join, zip(*cells, strict=True))
+        return ending.join(rows) + ending
 
     return encode_table
 

@@ -17,7 +17,7 @@ class AddOffsetsToTxnRequest:
     group_id: str
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class AddOffsetsToTxnResponse:
     throttle_time: timedelta
     error_code: ErrorCode

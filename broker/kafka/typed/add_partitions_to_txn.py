@@ -35,7 +35,7 @@ class RequestAddPartitionsToTxnTopic:
     partitions: tuple[int, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class AddPartitionsToTxnResponse:
     throttle_time: timedelta
     error_code: ErrorCode  # versions 4 to 5
@@ -43,19 +43,19 @@ class AddPartitionsToTxnResponse:
     results_by_topic_v3_and_below: tuple[AddPartitionsToTxnTopicResult, ...] = ()  # versions 0 to 3
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class AddPartitionsToTxnResult:
     transactional_id: str
     topic_results: tuple[AddPartitionsToTxnTopicResult, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class AddPartitionsToTxnTopicResult:
     name: str
     results_by_partition: tuple[AddPartitionsToTxnPartitionResult, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class AddPartitionsToTxnPartitionResult:
     partition_index: int
     partition_error_code: ErrorCode

@@ -28,7 +28,7 @@ class RequestListener:
     port: int
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class AddRaftVoterResponse:
     throttle_time: timedelta
     error_code: ErrorCode

@@ -37,20 +37,20 @@ class RequestEntityData:
     entity_name: str | None
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class AlterClientQuotasResponse:
     throttle_time: timedelta
     entries: tuple[EntryData, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class EntryData:
     error_code: ErrorCode
     error_message: str | None
     entity: tuple[EntityData, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class EntityData:
     entity_type: str
     entity_name: str | None

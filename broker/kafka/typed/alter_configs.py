@@ -30,13 +30,13 @@ class RequestAlterableConfig:
     value: str | None
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class AlterConfigsResponse:
     throttle_time: timedelta
     responses: tuple[AlterConfigsResourceResponse, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class AlterConfigsResourceResponse:
     error_code: ErrorCode
     error_message: str | None

@@ -30,22 +30,22 @@ class RequestReassignablePartition:
     replicas: tuple[int, ...] | None
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class AlterPartitionReassignmentsResponse:
     throttle_time: timedelta
-    allow_replication_factor_change: bool = True  # version 1
     error_code: ErrorCode
     error_message: str | None
     responses: tuple[ReassignableTopicResponse, ...]
+    allow_replication_factor_change: bool = True  # version 1
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class ReassignableTopicResponse:
     name: str
     partitions: tuple[ReassignablePartitionResponse, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class ReassignablePartitionResponse:
     partition_index: int
     error_code: ErrorCode

@@ -28,19 +28,19 @@ class RequestAlterReplicaLogDirTopic:
     partitions: tuple[int, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class AlterReplicaLogDirsResponse:
     throttle_time: timedelta
     results: tuple[AlterReplicaLogDirTopicResult, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class AlterReplicaLogDirTopicResult:
     topic_name: str
     partitions: tuple[AlterReplicaLogDirPartitionResult, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class AlterReplicaLogDirPartitionResult:
     partition_index: int
     error_code: ErrorCode

@@ -30,22 +30,22 @@ class AlterShareGroupOffsetsRequestPartition:
     start_offset: int
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class AlterShareGroupOffsetsResponse:
     throttle_time: timedelta
     error_code: ErrorCode
-    error_message: str | None = None
     responses: tuple[AlterShareGroupOffsetsResponseTopic, ...]
+    error_message: str | None = None
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class AlterShareGroupOffsetsResponseTopic:
     topic_name: str
     topic_id: UUID | None
     partitions: tuple[AlterShareGroupOffsetsResponsePartition, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class AlterShareGroupOffsetsResponsePartition:
     partition_index: int
     error_code: ErrorCode

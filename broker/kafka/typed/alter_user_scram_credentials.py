@@ -32,13 +32,13 @@ class RequestScramCredentialDeletion:
     mechanism: int
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class AlterUserScramCredentialsResponse:
     throttle_time: timedelta
     results: tuple[AlterUserScramCredentialsResult, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class AlterUserScramCredentialsResult:
     user: str
     error_code: ErrorCode

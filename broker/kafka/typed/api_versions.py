@@ -17,7 +17,7 @@ class ApiVersionsRequest:
     node_id: int = -1  # version 5
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class ApiVersionsResponse:
     error_code: ErrorCode
     api_keys: tuple[ApiVersion, ...]
@@ -28,21 +28,21 @@ class ApiVersionsResponse:
     zk_migration_ready: bool = False  # versions 3 to 5
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class FinalizedFeatureKey:
     name: str
     max_version_level: int
     min_version_level: int
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class SupportedFeatureKey:
     name: str
     min_version: int
     max_version: int
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class ApiVersion:
     api_key: int
     min_version: int

@@ -31,23 +31,23 @@ class RequestTopicPartitions:
     partitions: tuple[int, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class ConsumerGroupHeartbeatResponse:
     throttle_time: timedelta
     error_code: ErrorCode
-    error_message: str | None = None
-    member_id: str | None = None
     member_epoch: int
     heartbeat_interval: timedelta
+    error_message: str | None = None
+    member_id: str | None = None
     assignment: Assignment | None = None
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class Assignment:
     topic_partitions: tuple[TopicPartitions, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class TopicPartitions:
     topic_id: UUID | None
     partitions: tuple[int, ...] = ()

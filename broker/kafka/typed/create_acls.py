@@ -26,13 +26,13 @@ class RequestAclCreation:
     permission_type: int
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class CreateAclsResponse:
     throttle_time: timedelta
     results: tuple[AclCreationResult, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class AclCreationResult:
     error_code: ErrorCode
     error_message: str | None

@@ -24,7 +24,7 @@ class RequestCreatableRenewers:
     principal_name: str
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class CreateDelegationTokenResponse:
     error_code: ErrorCode
     principal_type: str

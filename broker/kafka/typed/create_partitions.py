@@ -30,13 +30,13 @@ class RequestCreatePartitionsAssignment:
     broker_ids: tuple[int, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class CreatePartitionsResponse:
     throttle_time: timedelta
     results: tuple[CreatePartitionsTopicResult, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class CreatePartitionsTopicResult:
     name: str
     error_code: ErrorCode

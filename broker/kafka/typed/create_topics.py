@@ -41,28 +41,28 @@ class RequestCreatableReplicaAssignment:
     broker_ids: tuple[int, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class CreateTopicsResponse:
     throttle_time: timedelta  # versions 2 to 7
     topics: tuple[CreatableTopicResult, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class CreatableTopicResult:
     name: str
     topic_id: UUID | None  # version 7
     error_code: ErrorCode
     error_message: str | None  # versions 1 to 7
+    configs: tuple[CreatableTopicConfigs, ...] | None  # versions 5 to 7
     topic_config_error_code: int = 0  # versions 5 to 7
     num_partitions: int = -1  # versions 5 to 7
     replication_factor: int = -1  # versions 5 to 7
-    configs: tuple[CreatableTopicConfigs, ...] | None  # versions 5 to 7
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class CreatableTopicConfigs:
     name: str
     value: str | None
     read_only: bool
-    config_source: int = -1
     is_sensitive: bool
+    config_source: int = -1

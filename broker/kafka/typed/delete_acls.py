@@ -26,27 +26,27 @@ class RequestDeleteAclsFilter:
     permission_type: int
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class DeleteAclsResponse:
     throttle_time: timedelta
     filter_results: tuple[DeleteAclsFilterResult, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class DeleteAclsFilterResult:
     error_code: ErrorCode
     error_message: str | None
     matching_acls: tuple[DeleteAclsMatchingAcl, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class DeleteAclsMatchingAcl:
     error_code: ErrorCode
     error_message: str | None
     resource_type: int
     resource_name: str
-    pattern_type: int = 3  # versions 1 to 3
     principal: str
     host: str
     operation: int
     permission_type: int
+    pattern_type: int = 3  # versions 1 to 3

@@ -14,13 +14,13 @@ class DeleteGroupsRequest:
     groups_names: tuple[str, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class DeleteGroupsResponse:
     throttle_time: timedelta
     results: tuple[DeletableGroupResult, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class DeletableGroupResult:
     group_id: str
     error_code: ErrorCode

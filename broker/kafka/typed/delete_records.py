@@ -29,19 +29,19 @@ class RequestDeleteRecordsPartition:
     offset: int
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class DeleteRecordsResponse:
     throttle_time: timedelta
     topics: tuple[DeleteRecordsTopicResult, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class DeleteRecordsTopicResult:
     name: str
     partitions: tuple[DeleteRecordsPartitionResult, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class DeleteRecordsPartitionResult:
     partition_index: int
     low_watermark: int

@@ -22,15 +22,15 @@ class DeleteShareGroupOffsetsRequestTopic:
     topic_name: str
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class DeleteShareGroupOffsetsResponse:
     throttle_time: timedelta
     error_code: ErrorCode
-    error_message: str | None = None
     responses: tuple[DeleteShareGroupOffsetsResponseTopic, ...]
+    error_message: str | None = None
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class DeleteShareGroupOffsetsResponseTopic:
     topic_name: str
     topic_id: UUID | None

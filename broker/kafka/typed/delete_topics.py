@@ -24,13 +24,13 @@ class RequestDeleteTopicState:
     topic_id: UUID | None
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class DeleteTopicsResponse:
     throttle_time: timedelta  # versions 1 to 6
     responses: tuple[DeletableTopicResult, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class DeletableTopicResult:
     name: str | None
     topic_id: UUID | None  # version 6

@@ -20,7 +20,7 @@ class DescribeAclsRequest:
     permission_type: int
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class DescribeAclsResponse:
     throttle_time: timedelta
     error_code: ErrorCode
@@ -28,15 +28,15 @@ class DescribeAclsResponse:
     resources: tuple[DescribeAclsResource, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class DescribeAclsResource:
     resource_type: int
     resource_name: str
-    pattern_type: int = 3  # versions 1 to 3
     acls: tuple[AclDescription, ...]
+    pattern_type: int = 3  # versions 1 to 3
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class AclDescription:
     principal: str
     host: str

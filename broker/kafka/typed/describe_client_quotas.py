@@ -23,7 +23,7 @@ class RequestComponentData:
     match: str | None
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class DescribeClientQuotasResponse:
     throttle_time: timedelta
     error_code: ErrorCode
@@ -31,19 +31,19 @@ class DescribeClientQuotasResponse:
     entries: tuple[EntryData, ...] | None
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class EntryData:
     entity: tuple[EntityData, ...]
     values: tuple[ValueData, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class ValueData:
     key: str
     value: float
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class EntityData:
     entity_type: str
     entity_name: str | None

@@ -16,22 +16,22 @@ class DescribeClusterRequest:
     include_fenced_brokers: bool = False  # version 2
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class DescribeClusterResponse:
     throttle_time: timedelta
     error_code: ErrorCode
+    cluster_id: str
+    brokers: tuple[DescribeClusterBroker, ...]
     error_message: str | None = None
     endpoint_type: int = 1  # versions 1 to 2
-    cluster_id: str
     controller_id: int = -1
-    brokers: tuple[DescribeClusterBroker, ...]
     cluster_authorized_operations: int = -2147483648
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class DescribeClusterBroker:
     broker_id: int
     host: str
     port: int
-    rack: str | None = None
     is_fenced: bool  # version 2
+    rack: str | None = None

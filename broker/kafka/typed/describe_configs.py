@@ -24,13 +24,13 @@ class RequestDescribeConfigsResource:
     configuration_keys: tuple[str, ...] | None
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class DescribeConfigsResponse:
     throttle_time: timedelta
     results: tuple[DescribeConfigsResult, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class DescribeConfigsResult:
     error_code: ErrorCode
     error_message: str | None
@@ -39,20 +39,20 @@ class DescribeConfigsResult:
     configs: tuple[DescribeConfigsResourceResult, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class DescribeConfigsResourceResult:
     name: str
     value: str | None
     read_only: bool
-    config_source: int = -1  # versions 1 to 4
     is_sensitive: bool
     synonyms: tuple[DescribeConfigsSynonym, ...]  # versions 1 to 4
-    config_type: int = 0  # versions 3 to 4
     documentation: str | None  # versions 3 to 4
+    config_source: int = -1  # versions 1 to 4
+    config_type: int = 0  # versions 3 to 4
     is_default: bool = False  # version 0
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class DescribeConfigsSynonym:
     name: str
     value: str | None

@@ -21,14 +21,14 @@ class RequestDescribeDelegationTokenOwner:
     principal_name: str
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class DescribeDelegationTokenResponse:
     error_code: ErrorCode
     tokens: tuple[DescribedDelegationToken, ...]
     throttle_time: timedelta
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class DescribedDelegationToken:
     principal_type: str
     principal_name: str
@@ -42,7 +42,7 @@ class DescribedDelegationToken:
     renewers: tuple[DescribedDelegationTokenRenewer, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class DescribedDelegationTokenRenewer:
     principal_type: str
     principal_name: str

@@ -15,29 +15,29 @@ class DescribeGroupsRequest:
     include_authorized_operations: bool = False  # versions 3 to 6
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class DescribeGroupsResponse:
     throttle_time: timedelta  # versions 1 to 6
     groups: tuple[DescribedGroup, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class DescribedGroup:
     error_code: ErrorCode
-    error_message: str | None = None  # version 6
     group_id: str
     group_state: str
     protocol_type: str
     protocol_data: str
     members: tuple[DescribedGroupMember, ...]
+    error_message: str | None = None  # version 6
     authorized_operations: int = -2147483648  # versions 3 to 6
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class DescribedGroupMember:
     member_id: str
-    group_instance_id: str | None = None  # versions 4 to 6
     client_id: str
     client_host: str
     member_metadata: bytes
     member_assignment: bytes
+    group_instance_id: str | None = None  # versions 4 to 6

@@ -21,14 +21,14 @@ class RequestDescribableLogDirTopic:
     partitions: tuple[int, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class DescribeLogDirsResponse:
     throttle_time: timedelta
     error_code: ErrorCode  # versions 3 to 5
     results: tuple[DescribeLogDirsResult, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class DescribeLogDirsResult:
     error_code: ErrorCode
     log_dir: str
@@ -38,13 +38,13 @@ class DescribeLogDirsResult:
     is_cordoned: bool = False  # version 5
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class DescribeLogDirsTopic:
     name: str
     partitions: tuple[DescribeLogDirsPartition, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class DescribeLogDirsPartition:
     partition_index: int
     partition_size: int

@@ -21,31 +21,31 @@ class TopicRequest:
     partition_indexes: tuple[int, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class DescribeProducersResponse:
     throttle_time: timedelta
     topics: tuple[TopicResponse, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class TopicResponse:
     name: str
     partitions: tuple[PartitionResponse, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class PartitionResponse:
     partition_index: int
     error_code: ErrorCode
-    error_message: str | None = None
     active_producers: tuple[ProducerState, ...]
+    error_message: str | None = None
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class ProducerState:
     producer_id: int
     producer_epoch: int
+    coordinator_epoch: int
     last_sequence: int = -1
     last_timestamp: int = -1
-    coordinator_epoch: int
     current_txn_start_offset: int = -1

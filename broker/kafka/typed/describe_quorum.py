@@ -27,7 +27,7 @@ class RequestPartitionData:
     partition_index: int
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class DescribeQuorumResponse:
     error_code: ErrorCode
     error_message: str | None  # version 2
@@ -35,26 +35,26 @@ class DescribeQuorumResponse:
     nodes: tuple[Node, ...]  # version 2
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class Node:
     node_id: int
     listeners: tuple[Listener, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class Listener:
     name: str
     host: str
     port: int
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class TopicData:
     topic_name: str
     partitions: tuple[PartitionData, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class PartitionData:
     partition_index: int
     error_code: ErrorCode
@@ -66,7 +66,7 @@ class PartitionData:
     observers: tuple[ReplicaState, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class ReplicaState:
     replica_id: int
     replica_directory_id: UUID | None  # version 2

@@ -29,13 +29,13 @@ class DescribeShareGroupOffsetsRequestTopic:
     partitions: tuple[int, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class DescribeShareGroupOffsetsResponse:
     throttle_time: timedelta
     groups: tuple[DescribeShareGroupOffsetsResponseGroup, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class DescribeShareGroupOffsetsResponseGroup:
     group_id: str
     topics: tuple[DescribeShareGroupOffsetsResponseTopic, ...]
@@ -43,18 +43,18 @@ class DescribeShareGroupOffsetsResponseGroup:
     error_message: str | None = None
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class DescribeShareGroupOffsetsResponseTopic:
     topic_name: str
     topic_id: UUID | None
     partitions: tuple[DescribeShareGroupOffsetsResponsePartition, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class DescribeShareGroupOffsetsResponsePartition:
     partition_index: int
     start_offset: int
     leader_epoch: int
-    lag: int = -1  # version 1
     error_code: ErrorCode
+    lag: int = -1  # version 1
     error_message: str | None = None

@@ -30,30 +30,30 @@ class TopicRequest:
     name: str
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class DescribeTopicPartitionsResponse:
     throttle_time: timedelta
     topics: tuple[DescribeTopicPartitionsResponseTopic, ...]
     next_cursor: Cursor | None = None
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class Cursor:
     topic_name: str
     partition_index: int
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class DescribeTopicPartitionsResponseTopic:
     error_code: ErrorCode
     name: str | None
     topic_id: UUID | None
-    is_internal: bool = False
     partitions: tuple[DescribeTopicPartitionsResponsePartition, ...]
+    is_internal: bool = False
     topic_authorized_operations: int = -2147483648
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class DescribeTopicPartitionsResponsePartition:
     error_code: ErrorCode
     partition_index: int

@@ -14,13 +14,13 @@ class DescribeTransactionsRequest:
     transactional_ids: tuple[str, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class DescribeTransactionsResponse:
     throttle_time: timedelta
     transaction_states: tuple[TransactionState, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class TransactionState:
     error_code: ErrorCode
     transactional_id: str
@@ -32,7 +32,7 @@ class TransactionState:
     topics: tuple[TopicData, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class TopicData:
     topic: str
     partitions: tuple[int, ...] = ()

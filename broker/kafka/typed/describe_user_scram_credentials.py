@@ -20,7 +20,7 @@ class RequestUserName:
     name: str
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class DescribeUserScramCredentialsResponse:
     throttle_time: timedelta
     error_code: ErrorCode
@@ -28,7 +28,7 @@ class DescribeUserScramCredentialsResponse:
     results: tuple[DescribeUserScramCredentialsResult, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class DescribeUserScramCredentialsResult:
     user: str
     error_code: ErrorCode
@@ -36,7 +36,7 @@ class DescribeUserScramCredentialsResult:
     credential_infos: tuple[CredentialInfo, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class CredentialInfo:
     mechanism: int
     iterations: int

@@ -23,20 +23,20 @@ class RequestTopicPartitions:
     partitions: tuple[int, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class ElectLeadersResponse:
     throttle_time: timedelta
     error_code: ErrorCode  # versions 1 to 2
     replica_election_results: tuple[ReplicaElectionResult, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class ReplicaElectionResult:
     topic: str
     partition_result: tuple[PartitionResult, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class PartitionResult:
     partition_id: int
     error_code: ErrorCode

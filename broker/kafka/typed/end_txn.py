@@ -17,7 +17,7 @@ class EndTxnRequest:
     committed: bool
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class EndTxnResponse:
     throttle_time: timedelta
     error_code: ErrorCode

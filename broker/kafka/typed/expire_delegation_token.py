@@ -15,7 +15,7 @@ class ExpireDelegationTokenRequest:
     expiry_time_period: timedelta
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class ExpireDelegationTokenResponse:
     error_code: ErrorCode
     expiry_timestamp: datetime

@@ -16,7 +16,7 @@ class FindCoordinatorRequest:
     key: str = ""  # versions 0 to 3
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class FindCoordinatorResponse:
     throttle_time: timedelta  # versions 1 to 6
     coordinators: tuple[Coordinator, ...]  # versions 4 to 6
@@ -27,7 +27,7 @@ class FindCoordinatorResponse:
     port: int = 0  # versions 0 to 3
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class Coordinator:
     key: str
     node_id: int

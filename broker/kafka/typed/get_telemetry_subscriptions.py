@@ -15,14 +15,14 @@ class GetTelemetrySubscriptionsRequest:
     client_instance_id: UUID | None
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class GetTelemetrySubscriptionsResponse:
     throttle_time: timedelta
     error_code: ErrorCode
     client_instance_id: UUID | None
     subscription_id: int
-    accepted_compression_types: tuple[int, ...] = ()
     push_interval: timedelta
     telemetry_max_bytes: int
     delta_temporality: bool
+    accepted_compression_types: tuple[int, ...] = ()
     requested_metrics: tuple[str, ...] = ()

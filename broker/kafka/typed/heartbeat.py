@@ -17,7 +17,7 @@ class HeartbeatRequest:
     group_instance_id: str | None = None  # versions 3 to 4
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class HeartbeatResponse:
     throttle_time: timedelta  # versions 1 to 4
     error_code: ErrorCode

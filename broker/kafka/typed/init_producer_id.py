@@ -17,9 +17,9 @@ class InitProducerIdRequest:
     producer_epoch: int = -1  # versions 3 to 5
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class InitProducerIdResponse:
     throttle_time: timedelta
     error_code: ErrorCode
-    producer_id: int = -1
     producer_epoch: int
+    producer_id: int = -1

@@ -28,21 +28,21 @@ class JoinGroupRequestProtocol:
     metadata: bytes
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class JoinGroupResponse:
     throttle_time: timedelta  # versions 2 to 9
     error_code: ErrorCode
-    generation_id: int = -1
-    protocol_type: str | None = None  # versions 7 to 9
     protocol_name: str | None
     leader: str
-    skip_assignment: bool = False  # version 9
     member_id: str
     members: tuple[JoinGroupResponseMember, ...]
+    generation_id: int = -1
+    protocol_type: str | None = None  # versions 7 to 9
+    skip_assignment: bool = False  # version 9
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class JoinGroupResponseMember:
     member_id: str
-    group_instance_id: str | None = None  # versions 5 to 9
     metadata: bytes
+    group_instance_id: str | None = None  # versions 5 to 9

@@ -24,14 +24,14 @@ class RequestMemberIdentity:
     reason: str | None = None  # version 5
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class LeaveGroupResponse:
     throttle_time: timedelta  # versions 1 to 5
     error_code: ErrorCode
     members: tuple[MemberResponse, ...]  # versions 3 to 5
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class MemberResponse:
     member_id: str
     group_instance_id: str | None

@@ -14,14 +14,14 @@ class ListConfigResourcesRequest:
     resource_types: tuple[int, ...] = ()  # version 1
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class ListConfigResourcesResponse:
     throttle_time: timedelta
     error_code: ErrorCode
     config_resources: tuple[ConfigResource, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class ConfigResource:
     resource_name: str
     resource_type: int = 16  # version 1

@@ -15,14 +15,14 @@ class ListGroupsRequest:
     types_filter: tuple[str, ...] = ()  # version 5
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class ListGroupsResponse:
     throttle_time: timedelta  # versions 1 to 5
     error_code: ErrorCode
     groups: tuple[ListedGroup, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class ListedGroup:
     group_id: str
     protocol_type: str

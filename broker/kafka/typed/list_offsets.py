@@ -33,19 +33,19 @@ class RequestListOffsetsPartition:
     max_num_offsets: int = 1  # version 0
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class ListOffsetsResponse:
     throttle_time: timedelta  # versions 2 to 11
     topics: tuple[ListOffsetsTopicResponse, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class ListOffsetsTopicResponse:
     name: str
     partitions: tuple[ListOffsetsPartitionResponse, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class ListOffsetsPartitionResponse:
     partition_index: int
     error_code: ErrorCode

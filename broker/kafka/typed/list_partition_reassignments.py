@@ -22,7 +22,7 @@ class RequestListPartitionReassignmentsTopics:
     partition_indexes: tuple[int, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class ListPartitionReassignmentsResponse:
     throttle_time: timedelta
     error_code: ErrorCode
@@ -30,13 +30,13 @@ class ListPartitionReassignmentsResponse:
     topics: tuple[OngoingTopicReassignment, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class OngoingTopicReassignment:
     name: str
     partitions: tuple[OngoingPartitionReassignment, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class OngoingPartitionReassignment:
     partition_index: int
     replicas: tuple[int, ...] = ()

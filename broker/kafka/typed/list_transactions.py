@@ -17,15 +17,15 @@ class ListTransactionsRequest:
     transactional_id_pattern: str | None = None  # version 2
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class ListTransactionsResponse:
     throttle_time: timedelta
     error_code: ErrorCode
-    unknown_state_filters: tuple[str, ...] = ()
     transaction_states: tuple[TransactionState, ...]
+    unknown_state_filters: tuple[str, ...] = ()
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class TransactionState:
     transactional_id: str
     producer_id: int

@@ -25,28 +25,28 @@ class MetadataRequestTopic:
     name: str | None
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class MetadataResponse:
     throttle_time: timedelta  # versions 3 to 13
     brokers: tuple[MetadataResponseBroker, ...]
-    cluster_id: str | None = None  # versions 2 to 13
-    controller_id: int = -1  # versions 1 to 13
     topics: tuple[MetadataResponseTopic, ...]
     error_code: ErrorCode  # version 13
+    cluster_id: str | None = None  # versions 2 to 13
+    controller_id: int = -1  # versions 1 to 13
     cluster_authorized_operations: int = -2147483648  # versions 8 to 10
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class MetadataResponseTopic:
     error_code: ErrorCode
     name: str | None
     topic_id: UUID | None  # versions 10 to 13
-    is_internal: bool = False  # versions 1 to 13
     partitions: tuple[MetadataResponsePartition, ...]
+    is_internal: bool = False  # versions 1 to 13
     topic_authorized_operations: int = -2147483648  # versions 8 to 13
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class MetadataResponsePartition:
     error_code: ErrorCode
     partition_index: int
@@ -57,7 +57,7 @@ class MetadataResponsePartition:
     offline_replicas: tuple[int, ...] = ()  # versions 5 to 13
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class MetadataResponseBroker:
     node_id: int
     host: str

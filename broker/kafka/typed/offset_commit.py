@@ -38,20 +38,20 @@ class OffsetCommitRequestPartition:
     commit_timestamp: int = -1  # version 1
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class OffsetCommitResponse:
     throttle_time: timedelta  # versions 3 to 10
     topics: tuple[OffsetCommitResponseTopic, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class OffsetCommitResponseTopic:
     topic_id: UUID | None  # version 10
     partitions: tuple[OffsetCommitResponsePartition, ...]
     name: str = ""  # versions 0 to 9
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class OffsetCommitResponsePartition:
     partition_index: int
     error_code: ErrorCode

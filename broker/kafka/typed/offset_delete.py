@@ -28,20 +28,20 @@ class OffsetDeleteRequestPartition:
     partition_index: int
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class OffsetDeleteResponse:
     error_code: ErrorCode
     throttle_time: timedelta
     topics: tuple[OffsetDeleteResponseTopic, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class OffsetDeleteResponseTopic:
     name: str
     partitions: tuple[OffsetDeleteResponsePartition, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class OffsetDeleteResponsePartition:
     partition_index: int
     error_code: ErrorCode

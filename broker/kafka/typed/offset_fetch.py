@@ -42,7 +42,7 @@ class OffsetFetchRequestTopic:
     partition_indexes: tuple[int, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class OffsetFetchResponse:
     throttle_time: timedelta  # versions 3 to 10
     groups: tuple[OffsetFetchResponseGroup, ...]  # versions 8 to 10
@@ -50,39 +50,39 @@ class OffsetFetchResponse:
     error_code: ErrorCode = ErrorCode.NONE  # versions 2 to 7
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class OffsetFetchResponseGroup:
     group_id: str
     topics: tuple[OffsetFetchResponseTopics, ...]
     error_code: ErrorCode = ErrorCode.NONE
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class OffsetFetchResponseTopics:
     topic_id: UUID | None  # version 10
     partitions: tuple[OffsetFetchResponsePartitions, ...]
     name: str = ""  # versions 8 to 9
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class OffsetFetchResponsePartitions:
     partition_index: int
     committed_offset: int
-    committed_leader_epoch: int = -1
     metadata: str | None
     error_code: ErrorCode
+    committed_leader_epoch: int = -1
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class OffsetFetchResponseTopic:
     name: str
     partitions: tuple[OffsetFetchResponsePartition, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class OffsetFetchResponsePartition:
     partition_index: int
     committed_offset: int
-    committed_leader_epoch: int = -1  # versions 5 to 7
     metadata: str | None
     error_code: ErrorCode
+    committed_leader_epoch: int = -1  # versions 5 to 7

@@ -30,19 +30,19 @@ class RequestOffsetForLeaderPartition:
     leader_epoch: int
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class OffsetForLeaderEpochResponse:
     throttle_time: timedelta  # versions 2 to 4
     topics: tuple[OffsetForLeaderTopicResult, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class OffsetForLeaderTopicResult:
     topic: str
     partitions: tuple[EpochEndOffset, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class EpochEndOffset:
     error_code: ErrorCode
     partition: int

@@ -19,7 +19,7 @@ class PushTelemetryRequest:
     metrics: bytes
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class PushTelemetryResponse:
     throttle_time: timedelta
     error_code: ErrorCode

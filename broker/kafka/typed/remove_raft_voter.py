@@ -17,7 +17,7 @@ class RemoveRaftVoterRequest:
     voter_directory_id: UUID | None
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class RemoveRaftVoterResponse:
     throttle_time: timedelta
     error_code: ErrorCode

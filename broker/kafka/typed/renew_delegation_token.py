@@ -15,7 +15,7 @@ class RenewDelegationTokenRequest:
     renew_period: timedelta
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class RenewDelegationTokenResponse:
     error_code: ErrorCode
     expiry_timestamp: datetime

@@ -14,7 +14,7 @@ class SaslAuthenticateRequest:
     auth_bytes: bytes
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class SaslAuthenticateResponse:
     error_code: ErrorCode
     error_message: str | None

@@ -13,7 +13,7 @@ class SaslHandshakeRequest:
     mechanism: str
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class SaslHandshakeResponse:
     error_code: ErrorCode
     mechanisms: tuple[str, ...] = ()

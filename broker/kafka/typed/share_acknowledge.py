@@ -41,17 +41,17 @@ class RequestAcknowledgementBatch:
     acknowledge_types: tuple[int, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class ShareAcknowledgeResponse:
     throttle_time: timedelta
     error_code: ErrorCode
-    error_message: str | None = None
     acquisition_lock_timeout: timedelta  # version 2
     responses: tuple[ShareAcknowledgeTopicResponse, ...]
     node_endpoints: tuple[NodeEndpoint, ...]
+    error_message: str | None = None
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class NodeEndpoint:
     node_id: int
     host: str
@@ -59,21 +59,21 @@ class NodeEndpoint:
     rack: str | None = None
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class ShareAcknowledgeTopicResponse:
     topic_id: UUID | None
     partitions: tuple[PartitionData, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class PartitionData:
     partition_index: int
     error_code: ErrorCode
-    error_message: str | None = None
     current_leader: LeaderIdAndEpoch
+    error_message: str | None = None
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class LeaderIdAndEpoch:
     leader_id: int
     leader_epoch: int

@@ -55,17 +55,17 @@ class RequestAcknowledgementBatch:
     acknowledge_types: tuple[int, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class ShareFetchResponse:
     throttle_time: timedelta
     error_code: ErrorCode
-    error_message: str | None = None
     acquisition_lock_timeout: timedelta
     responses: tuple[ShareFetchableTopicResponse, ...]
     node_endpoints: tuple[NodeEndpoint, ...]
+    error_message: str | None = None
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class NodeEndpoint:
     node_id: int
     host: str
@@ -73,32 +73,32 @@ class NodeEndpoint:
     rack: str | None = None
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class ShareFetchableTopicResponse:
     topic_id: UUID | None
     partitions: tuple[PartitionData, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class PartitionData:
     partition_index: int
     error_code: ErrorCode
-    error_message: str | None = None
     acknowledge_error_code: int
-    acknowledge_error_message: str | None = None
     current_leader: LeaderIdAndEpoch
     records: bytes
     acquired_records: tuple[AcquiredRecords, ...]
+    error_message: str | None = None
+    acknowledge_error_message: str | None = None
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class AcquiredRecords:
     first_offset: int
     last_offset: int
     delivery_count: int
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class LeaderIdAndEpoch:
     leader_id: int
     leader_epoch: int

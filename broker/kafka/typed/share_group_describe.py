@@ -16,42 +16,42 @@ class ShareGroupDescribeRequest:
     include_authorized_operations: bool
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class ShareGroupDescribeResponse:
     throttle_time: timedelta
     groups: tuple[DescribedGroup, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class DescribedGroup:
     error_code: ErrorCode
-    error_message: str | None = None
     group_id: str
     group_state: str
     group_epoch: int
     assignment_epoch: int
     assignor_name: str
     members: tuple[Member, ...]
+    error_message: str | None = None
     authorized_operations: int = -2147483648
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class Member:
     member_id: str
-    rack_id: str | None = None
     member_epoch: int
     client_id: str
     client_host: str
-    subscribed_topic_names: tuple[str, ...] = ()
     assignment: Assignment
+    rack_id: str | None = None
+    subscribed_topic_names: tuple[str, ...] = ()
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class Assignment:
     topic_partitions: tuple[TopicPartitions, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class TopicPartitions:
     topic_id: UUID | None
     topic_name: str

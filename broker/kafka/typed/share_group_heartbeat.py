@@ -19,23 +19,23 @@ class ShareGroupHeartbeatRequest:
     subscribed_topic_names: tuple[str, ...] | None
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class ShareGroupHeartbeatResponse:
     throttle_time: timedelta
     error_code: ErrorCode
-    error_message: str | None = None
-    member_id: str | None = None
     member_epoch: int
     heartbeat_interval: timedelta
+    error_message: str | None = None
+    member_id: str | None = None
     assignment: Assignment | None = None
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class Assignment:
     topic_partitions: tuple[TopicPartitions, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class TopicPartitions:
     topic_id: UUID | None
     partitions: tuple[int, ...] = ()

@@ -95,52 +95,52 @@ class RequestKeyValue:
     value: str
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class StreamsGroupHeartbeatResponse:
     throttle_time: timedelta
     error_code: ErrorCode
-    error_message: str | None = None
     member_id: str
     member_epoch: int
     heartbeat_interval: timedelta
     task_offset_interval: timedelta
-    acceptable_recovery_lag: int = -1  # version 1
     status: tuple[Status, ...] | None
     active_tasks: tuple[TaskIds, ...] | None
     standby_tasks: tuple[TaskIds, ...] | None
     warmup_tasks: tuple[TaskIds, ...] | None
-    topology_description_required: bool = False  # version 1
     endpoint_information_epoch: int
     partitions_by_user_endpoint: tuple[EndpointToPartitions, ...] | None
+    error_message: str | None = None
+    acceptable_recovery_lag: int = -1  # version 1
+    topology_description_required: bool = False  # version 1
     acceptable_recovery_lag_legacy: int = 0  # version 0
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class EndpointToPartitions:
     user_endpoint: Endpoint
     active_partitions: tuple[TopicPartition, ...]
     standby_partitions: tuple[TopicPartition, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class TopicPartition:
     topic: str
     partitions: tuple[int, ...] = ()
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class Endpoint:
     host: str
     port: int
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class TaskIds:
     subtopology_id: str
     partitions: tuple[int, ...] = ()
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class Status:
     status_code: int
     status_detail: str

@@ -27,10 +27,10 @@ class SyncGroupRequestAssignment:
     assignment: bytes
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class SyncGroupResponse:
     throttle_time: timedelta  # versions 1 to 5
     error_code: ErrorCode
+    assignment: bytes
     protocol_type: str | None = None  # version 5
     protocol_name: str | None = None  # version 5
-    assignment: bytes

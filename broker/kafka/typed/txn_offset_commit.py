@@ -39,20 +39,20 @@ class TxnOffsetCommitRequestPartition:
     committed_metadata: str | None
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class TxnOffsetCommitResponse:
     throttle_time: timedelta
     topics: tuple[TxnOffsetCommitResponseTopic, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class TxnOffsetCommitResponseTopic:
     topic_id: UUID | None  # version 6
     partitions: tuple[TxnOffsetCommitResponsePartition, ...]
     name: str = ""  # versions 0 to 5
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class TxnOffsetCommitResponsePartition:
     partition_index: int
     error_code: ErrorCode

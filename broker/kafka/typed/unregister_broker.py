@@ -14,7 +14,7 @@ class UnregisterBrokerRequest:
     broker_id: int
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class UnregisterBrokerResponse:
     throttle_time: timedelta
     error_code: ErrorCode

@@ -14,7 +14,7 @@ class UnregisterControllerRequest:
     controller_id: int
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class UnregisterControllerResponse:
     throttle_time: timedelta
     error_code: ErrorCode

@@ -25,7 +25,7 @@ class RequestFeatureUpdateKey:
     allow_downgrade: bool = False  # version 0
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class UpdateFeaturesResponse:
     throttle_time: timedelta
     error_code: ErrorCode
@@ -33,7 +33,7 @@ class UpdateFeaturesResponse:
     results: tuple[UpdatableFeatureResult, ...] = ()  # versions 0 to 1
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class UpdatableFeatureResult:
     feature: str
     error_code: ErrorCode

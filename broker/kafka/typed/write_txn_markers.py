@@ -31,24 +31,24 @@ class RequestWritableTxnMarkerTopic:
     partition_indexes: tuple[int, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class WriteTxnMarkersResponse:
     markers: tuple[WritableTxnMarkerResult, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class WritableTxnMarkerResult:
     producer_id: int
     topics: tuple[WritableTxnMarkerTopicResult, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class WritableTxnMarkerTopicResult:
     name: str
     partitions: tuple[WritableTxnMarkerPartitionResult, ...]
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class WritableTxnMarkerPartitionResult:
     partition_index: int
     error_code: ErrorCode
