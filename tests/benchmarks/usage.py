@@ -12,7 +12,7 @@ import psutil
 
 QUIET_SECONDS: Final = 0.5
 QUIET_PERCENT: Final = 10
-QUIET_WAIT_SECONDS_MAX: Final = 30.0
+QUIET_WAIT_SECONDS_MAX: Final = 10.0  # three idle JVMs can stay above that share for minutes
 
 
 def memory_mb(pids: Iterable[int]) -> float:

@@ -19,12 +19,12 @@ def large_batches(work: Work) -> Iterator[Sample]:
 
 
 def tools(work: Work) -> Iterator[Sample]:
-    """kafka-producer-perf-test sends 400,000 records as fast as it can. By default it is idempotent and has batches of
+    """kafka-producer-perf-test sends 250,000 records as fast as it can. By default it is idempotent and has batches of
     16 KB. Kafka first gets as many in another topic, so that Java compiles the brokers' code for such requests. The
     processor time is that of all processes of the cluster. Then kafka-consumer-perf-test reads the records twice, and
     the second run counts. Its rate is `fetch.nMsg.sec`, which leaves out the time to join the group. It must get
     exactly the records that were sent."""
-    count = work.count(400_000)
+    count = work.count(250_000)
     if work.side.is_java:
         perf_tools.produce(work.servers, work.topic(PARTITIONS, 3), count)
     topic = work.topic(PARTITIONS, 3)
@@ -36,7 +36,7 @@ def tools(work: Work) -> Iterator[Sample]:
 
 
 def producer_cost(work: Work) -> Iterator[Sample]:
-    """A short form of the row "tools", for comparing builds of Klamm: it sends 250,000 records without a warm-up."""
+    """The first part of the row "tools" without a warm-up, for comparing builds of Klamm."""
     topic = work.topic(PARTITIONS, 3)
     count = work.count(250_000)
     yield from _produce(work, topic, count)
