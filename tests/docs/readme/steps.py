@@ -42,8 +42,8 @@ DEMO: Final = Step("make demo-failover", r"([\d,]+) records acked, \1 stored, 18
 INSTALL: Final = Step("pip install /path/to/klamm", "Successfully installed")
 
 IN_TESTS: Final = (*START, *END, DEMO, INSTALL)
-IN_CI: Final = {"apt install python3-venv", "make test"}
-"""The commands that need root or run tests themselves. `.ci/run` runs them, in a new clone without an environment."""
+IN_CI: Final = {"make test"}
+"""This command runs tests itself. `.ci/run` runs it, in a new clone without an environment."""
 
 # What a new user tries next is not in the README. It runs here too, because only this environment lacks the packages
 # for development.
