@@ -26,9 +26,10 @@ from pyiceberg.manifest import (
     ManifestFile,
     ManifestWriter,
     ManifestWriterV2,
+    write_manifest_list,
 )
 from pyiceberg.table import FileScanTask, Table, Transaction
-from pyiceberg.table.snapshots import Operation, SnapshotSummaryCollector, Summary, update_snapshot_summaries
+from pyiceberg.table.snapshots import Operation, Snapshot, SnapshotSummaryCollector, Summary, update_snapshot_summaries
 from pyiceberg.table.update.snapshot import _MergeAppendFiles
 
 
@@ -84,6 +85,25 @@ class SnapshotProducer(_MergeAppendFiles):  # type: ignore[misc]
         super().__init__(operation, transaction, file_io, commit_uuid=file_id, snapshot_properties=dict(summary))
         self._added = added
         self._removed = removed
+        self._is_empty = False
+
+    def _commit(self) -> Any:
+        updates, requirements = super()._commit()
+        if self._is_empty:
+            self._rewrite_empty_list(updates[0].snapshot)
+        return updates, requirements
+
+    def _rewrite_empty_list(self, snapshot: Snapshot) -> None:
+        """Leaves only the header of a manifest list. pyiceberg adds a block of no records, which DuckDB 2.0 refuses."""
+        with write_manifest_list(
+            format_version=self._transaction.table_metadata.format_version,
+            output_file=self._io.new_output(snapshot.manifest_list),
+            snapshot_id=snapshot.snapshot_id,
+            parent_snapshot_id=snapshot.parent_snapshot_id,
+            sequence_number=snapshot.sequence_number,
+            avro_compression=self._compression,
+        ):
+            pass
 
     def _manifests(self) -> list[ManifestFile]:
         groups = defaultdict(list)
@@ -98,7 +118,9 @@ class SnapshotProducer(_MergeAppendFiles):  # type: ignore[misc]
                     writer.add(ManifestEntry.from_args(status=status, snapshot_id=self.snapshot_id, data_file=file))
             manifests.append(writer.to_manifest_file())
         manifests += map(self._without_removed, self._existing_manifests())
-        return list(self._process_manifests(manifests))
+        merged = list(self._process_manifests(manifests))
+        self._is_empty = not merged
+        return merged
 
     def _without_removed(self, manifest: ManifestFile) -> ManifestFile:
         entries = self.fetch_manifest_entry(manifest) if self._removed else []

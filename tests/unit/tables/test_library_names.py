@@ -31,6 +31,7 @@ def test_a_snapshot_producer_has_each_name() -> None:
 
     assert parameters(_MergeAppendFiles._manifests) == parameters(_MergeAppendFiles._existing_manifests) == ["self"]
     assert parameters(_MergeAppendFiles._process_manifests) == ["self", "manifests"]
+    assert parameters(_MergeAppendFiles._commit) == ["self"]
     assert parameters(_MergeAppendFiles._summary) == ["self", "snapshot_properties"]
     assert isinstance(ManifestWriterV2._meta, property)
 
