@@ -1,9 +1,9 @@
 """Tests Klamm with the lowest versions of its dependencies that pyproject.toml allows, and the newest.
 
 The lowest are tested with the oldest supported Python, because newer ones need newer packages. The newest are tested
-with every other supported Python, which micromamba installs from conda-forge if this machine lacks it. Each has an
-environment of its own in a temporary folder, with Klamm installed as its users would install it, and runs the tests in
-`TESTS`. The newest Python also runs `make test`. For every Python, all that `make test` installs must have wheels.
+with the newest Python, which also runs `make test`; the other jobs of CI test them with the oldest. micromamba installs
+a Python from conda-forge if this machine lacks it. Each run has an environment of its own in a temporary folder, with
+Klamm installed as its users would install it. For every Python, all that `make test` installs must have wheels.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ import sys
 import tempfile
 import time
 import tomllib
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -42,25 +42,21 @@ TESTS: Final = (
     "tests/unit/cluster/process/test_garbage.py",  # versions of Python collect differently
     "tests/unit/cluster/process/test_standard_services.py",
     "tests/contract/test_both_doors.py",  # a cluster of three brokers
-)
-EXTRA_TESTS: Final = (
     "tests/unit/registry/test_app.py",
     "tests/unit/registry/test_listener.py",
     "tests/unit/schemas/avro/test_records.py",
     "tests/unit/schemas/json_schema/test_records.py",
     "tests/unit/schemas/test_protobuf_texts.py",
-    # It compares with fastavro, whose lowest version refuses some of the generated schemas.
-    "--deselect=tests/unit/tables/formats/test_avro.py::test_generated_records_are_those_of_fastavro",
     "tests/unit/tables/formats",
     "tests/unit/tables/test_decoding.py",
 )
-"""These need the extra `tables`. They run with the lowest versions, and with the newest Python, which lacks ptars."""
 NEEDS_LZ4: Final = "tests/contract/test_both_doors.py::test_from_grpc_to_kafka[lz4]"
 """It reads with kafka-python, which cannot decompress lz4 with cramjam."""
 ONLY_WHEELS: Final = ("--only-binary", ":all:", "--no-binary", "pysyncobj")  # which has none, but is pure Python
 TEST_PACKAGES: Final = (
     "confluent-kafka",
     "freezegun",
+    "httpx",
     "hypothesis",
     "kafka-python",
     "opentelemetry-api",
@@ -71,8 +67,7 @@ TEST_PACKAGES: Final = (
     "zstandard",
 )
 GRPC_PACKAGES: Final = ("grpcio-health-checking", "grpcio-reflection")
-"""The tests need them. They need a grpcio at least as new as themselves, and after 1.62 a protobuf 5."""
-OF_THE_LOWEST: Final = ("click<8.2",)  # typer 0.15 does not work with a newer one, and does not say so
+"""The tests need them. They need a grpcio at least as new as themselves."""
 
 
 class Environment(NamedTuple):
@@ -93,24 +88,22 @@ def main() -> int:
         folder = Path(name)
         wheel = _build(folder)
         have_wheels = [_has_wheels(version, wheel) for version in versions]
-        runs = []
-        for version in reversed(versions):  # the newest takes longest
-            python = find_python(version) or _install_python(version, folder / f"python-{version}")
-            if python is None:
-                print(f"NOT CHECKED: Python {version} is missing, and so is micromamba to install it")
-                continue
-            title = f"Python {version}, newest versions"
-            if version == versions[0]:
-                environment = _lowest_environment(version, python, project, wheel)
-            elif version == versions[-1]:
-                runs.append(pool.submit(_make_test, version, python, folder / "quick"))
-                tests = (*TESTS, *EXTRA_TESTS, f"--deselect={NEEDS_LZ4}")
-                environment = Environment(title, python, (f"{wheel}[tables,test]",), tests)
-            else:
-                environment = Environment(title, python, (str(wheel), *GRPC_PACKAGES))
-            runs.append(pool.submit(_test, folder / version, environment))
+        oldest, newest = versions[0], versions[-1]
+        pythons = {version: _python(version, folder / f"python-{version}") for version in (oldest, newest)}
+        lowest = _lowest_environment(oldest, pythons[oldest], project, wheel)
+        latest = Environment(
+            f"Python {newest}, newest versions",
+            pythons[newest],
+            (f"{wheel}[tables,test]",),
+            (*TESTS, f"--deselect={NEEDS_LZ4}"),
+        )
+        runs = [
+            pool.submit(_make_test, newest, pythons[newest], folder / "quick"),
+            pool.submit(_test, folder / oldest, lowest),
+            pool.submit(_test, folder / newest, latest),
+        ]
         passed = [run.result() for run in runs]
-    return 0 if passed and all(passed) and all(have_wheels) else 1
+    return 0 if all(passed) and all(have_wheels) else 1
 
 
 def _build(folder: Path) -> Path:
@@ -135,31 +128,24 @@ def _lowest_environment(version: str, python: Path, project: dict[str, Any], whe
     extras = project["optional-dependencies"]
     needed = [*project["dependencies"], *extras["registry"], *extras["tables"]]
     lowest = _lowest([requirement for requirement in needed if not requirement.startswith("klamm[")])
-    tools = (f"{package}==1.62.3" for package in GRPC_PACKAGES)
-    packages = (str(wheel), *lowest, *tools, *OF_THE_LOWEST, "httpx")  # for EXTRA_TESTS
-    return Environment(f"Python {version}, lowest versions", python, packages, TESTS + EXTRA_TESTS)
+    (grpcio,) = (requirement for requirement in lowest if requirement.startswith("grpcio=="))
+    tools = (grpcio.replace("grpcio", package) for package in GRPC_PACKAGES)
+    return Environment(f"Python {version}, lowest versions", python, (str(wheel), *lowest, *tools))
 
 
-def _lowest(requirements: Sequence[str]) -> Iterator[str]:
+def _lowest(requirements: Sequence[str]) -> list[str]:
     """`name>=1.2,<2; marker` becomes `name==1.2; marker`."""
-    for requirement in requirements:
-        name, version, marker = re.fullmatch(r"([\w-]+)[>=]=([\w.]+)(?:,<[\w.]+)?(;.*)?", requirement).groups("")  # type: ignore[union-attr]
-        yield f"{name}=={version}{marker}"
+    return [re.sub(r"^([\w-]+)>=([\w.]+)(?:,<[\w.]+)?", r"\1==\2", requirement) for requirement in requirements]
 
 
-def find_python(version: str) -> Path | None:
-    """On the PATH, or among the versions of pyenv, whose commands are on the PATH even if they do not work."""
-    pyenv = Path(os.environ.get("PYENV_ROOT", Path.home() / ".pyenv"), "versions")
-    for found in (shutil.which(f"python{version}"), *sorted(pyenv.glob(f"{version}.*/bin/python"), reverse=True)):
-        if found and subprocess.run([found, "-c", ""], capture_output=True, check=False).returncode == 0:
-            return Path(found)
-    return None
-
-
-def _install_python(version: str, folder: Path) -> Path | None:
-    """Installs a Python from conda-forge and returns its program, or returns None if there is no micromamba."""
+def _python(version: str, folder: Path) -> Path:
+    """Returns this version of Python from the PATH, or installs it from conda-forge into `folder`."""
+    found = shutil.which(f"python{version}")
+    # The commands of pyenv are on the PATH even if they do not work.
+    if found and subprocess.run([found, "-c", ""], capture_output=True, check=False).returncode == 0:
+        return Path(found)
     if shutil.which("micromamba") is None:
-        return None
+        raise SystemExit(f"Python {version} is missing, and so is micromamba to install it")
     options = ["--quiet", "--yes", "--override-channels", "--channel", "conda-forge"]
     subprocess.run(["micromamba", "create", *options, "--prefix", folder, f"python={version}"], check=True)
     return folder / "bin" / "python"
