@@ -26,7 +26,7 @@ from .terminal.output import PROFILE
 from .terminal.suggestions import naming_cluster, with_cluster
 
 CommandLineError: Final[Any] = typer.BadParameter.__mro__[2]
-"""The class of all errors in what a user typed. It is click's or a copy of it, depending on the version of typer."""
+"""The class of all errors in what a user typed. It is typer's copy of click's."""
 _SHORT_NAMES: Final = {"ls": "list"}
 _OPTIONS_FOR_ARGUMENTS: Final = {
     "--add-config": ("settings",),

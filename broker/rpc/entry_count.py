@@ -107,8 +107,7 @@ def _fields_with_entries(kind: Any) -> dict[int, _Field]:
     """Returns the fields that are lists or contain some, by number. No request contains its own kind."""
     fields = {}
     for field in kind.fields:
-        # Old versions of protobuf have only `label`, and new ones only `is_repeated`.
-        is_list = field.is_repeated if hasattr(field, "is_repeated") else field.label == field.LABEL_REPEATED
+        is_list = field.is_repeated
         inner = field.message_type if field.message_type is not None and has_lists(field.message_type) else None
         if is_list or inner is not None:
             fields[field.number] = _Field(is_list, is_list and field.type not in _NOT_PACKED, inner)

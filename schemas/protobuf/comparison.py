@@ -12,7 +12,7 @@ from typing import Any
 from google.protobuf.descriptor_pb2 import DescriptorProto, EnumDescriptorProto
 
 from ..schema import Difference, Direction
-from .descriptors import Indexes, is_map, is_required, messages_of, qualified, short_name
+from .descriptors import Indexes, is_map, messages_of, qualified, short_name
 from .field_changes import Roles, have_one_encoding, hazard, label_changes, type_changes
 from .files import LoadedFile
 
@@ -102,7 +102,7 @@ class _Comparison:
             for difference in self._field(f"{path}.{new[number].name}", writer, reader):
                 yield replace(difference, is_incompatible=False) if is_unchecked else difference
         for number in sorted(written.keys() ^ read.keys()):
-            if is_required(field := written.get(number) or read[number]):
+            if (field := written.get(number) or read[number]).is_required:
                 problem = "is new and required" if number in new else "was required and was removed"
                 remedy = "Make it optional." if number in new else "Keep the field."
                 yield Difference(f"{path}.{field.name}", problem, remedy)
@@ -137,7 +137,7 @@ class _Comparison:
         for number, field in written.items():
             was_in = were_in.get(number)
             is_in = are_in.get(number)
-            if was_in and number in read and is_required(read[number]):
+            if was_in and number in read and read[number].is_required:
                 yield Difference(f"{path}.{field.name}", self._roles.changed(f"the oneof {was_in}", "required"), remedy)
             elif was_in in kept and number not in read:
                 way_out = self._roles.advice("Keep the field.", "Add it outside the oneof.")

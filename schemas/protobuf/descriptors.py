@@ -38,7 +38,7 @@ def fields_of(file: FileDescriptorProto) -> Iterator[tuple[str, FieldDescriptorP
 
 def import_lists(file: FileDescriptorProto) -> list[Any]:
     """Returns the file's own lists of imported names. Edition 2024 has a second one, for `import option`."""
-    return [getattr(file, name) for name in ("dependency", "option_dependency") if hasattr(file, name)]
+    return [file.dependency, file.option_dependency]
 
 
 def qualified(scope: str, name: str) -> str:
@@ -64,24 +64,6 @@ def unknown_numbers(message: Any) -> list[int]:
     """Returns the numbers of the fields that were parsed, but that the message's type does not have."""
     fields: Any = unknown_fields.UnknownFieldSet(message)
     return [field.field_number for field in fields]
-
-
-def is_repeated(field: Any) -> bool:
-    return bool(field.is_repeated if hasattr(field, "is_repeated") else field.label == Field.LABEL_REPEATED)
-
-
-def is_required(field: Any) -> bool:
-    return bool(field.is_required if hasattr(field, "is_required") else field.label == Field.LABEL_REQUIRED)
-
-
-def is_packed(field: Any) -> bool:
-    if hasattr(field, "is_packed"):  # since protobuf 5
-        return bool(field.is_packed)
-    if not is_repeated(field) or field.cpp_type in (field.CPPTYPE_STRING, field.CPPTYPE_MESSAGE):
-        return False
-    options = field.GetOptions()
-    file = FileDescriptorProto.FromString(field.file.serialized_pb)
-    return bool(options.packed if options.HasField("packed") else file.syntax == "proto3")
 
 
 def is_map(field: Any) -> bool:

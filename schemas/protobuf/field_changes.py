@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Any, Final, TypeVar
 
 from ..schema import Difference, Direction
-from .descriptors import Field, is_map, is_repeated, is_required, type_name
+from .descriptors import Field, is_map, type_name
 
 T = TypeVar("T")
 NEW_FIELD: Final = "Leave the field as it was, and add another with a new number."
@@ -79,7 +79,7 @@ def type_changes(path: str, writer: Any, reader: Any, roles: Roles) -> Iterator[
     ):
         outcome = "fails on bytes that are not UTF-8" if writer.type == Field.TYPE_BYTES else "misreads some values"
         yield hazard(path, f"{changed}, so {roles.reader} {outcome}", NEW_FIELD)
-    elif _default(writer) != _default(reader) and not is_repeated(writer) and not is_repeated(reader):
+    elif _default(writer) != _default(reader) and not writer.is_repeated and not reader.is_repeated:
         problem = "has another default, so a record without this field changes its meaning"
         yield hazard(path, problem, "Keep the default. For an enum, that is its first value.")
 
@@ -95,11 +95,11 @@ def label_changes(path: str, writer: Any, reader: Any, roles: Roles) -> Iterator
     changed = roles.changed(_label(writer), _label(reader))
     if _label(writer) != _label(reader) and _is_labeled_number(writer) and _is_labeled_number(reader):
         yield Difference(path, changed, NEW_FIELD)
-    elif is_required(reader) and not is_required(writer):
+    elif reader.is_required and not writer.is_required:
         yield hazard(path, f"{changed}, so {roles.reader} fails on records without it", "Keep the label.")
-    elif is_repeated(writer) and not is_repeated(reader):
+    elif writer.is_repeated and not reader.is_repeated:
         yield hazard(path, f"{changed}, so {roles.reader} loses some or all of its values", NEW_FIELD)
-    elif is_repeated(reader) and not is_repeated(writer) and not writer.has_presence:
+    elif reader.is_repeated and not writer.is_repeated and not writer.has_presence:
         yield hazard(path, f"{changed}, so {roles.reader} reads a zero or empty value as an empty list", NEW_FIELD)
 
 
@@ -109,8 +109,8 @@ def _is_labeled_number(field: Any) -> bool:
     Confluent's registry compares the labels only of these, and a plain proto3 field has none.
     """
     is_number = not field.message_type and field.type not in (Field.TYPE_STRING, Field.TYPE_BYTES)
-    return is_number and (is_repeated(field) or field.has_presence)
+    return is_number and (field.is_repeated or field.has_presence)
 
 
 def _label(field: Any) -> str:
-    return "repeated" if is_repeated(field) else "required" if is_required(field) else "singular"
+    return "repeated" if field.is_repeated else "required" if field.is_required else "singular"

@@ -11,7 +11,7 @@ from google.protobuf.descriptor_pb2 import FieldOptions
 from google.protobuf.message import DecodeError
 
 from ..schema import InvalidSchemaError
-from .descriptors import Field, fields_of, is_map, is_repeated, messages_of, unknown_numbers
+from .descriptors import Field, fields_of, is_map, messages_of, unknown_numbers
 from .files import LoadedFile
 
 _FEATURES: Final = "google.protobuf.FeatureSet"
@@ -87,7 +87,7 @@ class OptionPrinter:
         return f"(.{field.full_name})" if is_hidden else f"({field.full_name})"
 
     def _assign(self, name: str, field: Any, value: Any) -> Iterator[str]:
-        if is_repeated(field):
+        if field.is_repeated:
             yield from (f"{name} = {self._value(field, item)}" for item in value)
         elif field.message_type and field.message_type.full_name == _FEATURES:
             for feature, setting in self._set_fields(value):
@@ -115,7 +115,7 @@ class OptionPrinter:
                 [f"key: {self._value(keys, key)}", f"value: {self._value(values, value[key])}"] for key in sorted(value)
             )
             return f"{name}: " + listed("[", [listed("{", pair, "}") for pair in pairs], "]")
-        if is_repeated(field):
+        if field.is_repeated:
             return f"{name}: " + listed("[", [self._value(field, item) for item in value], "]")
         return f"{name}: {self._value(field, value)}"
 

@@ -12,7 +12,7 @@ from uuid import UUID
 
 from ..formats import is_exact_float
 from ..schema import InvalidRecordError
-from .descriptors import is_map, is_repeated, type_name
+from .descriptors import is_map, type_name
 
 _TIMESTAMP: Final = "google.protobuf.Timestamp"
 _BYTES: Final = ("bytes", "google.protobuf.BytesValue")
@@ -82,7 +82,7 @@ def converted(descriptor: Any, value: Any, path: str, convert: Callable[[Any, st
             result[name] = {
                 single(keys, key, inner + "{}"): single(values, element, inner) for key, element in item.items()
             }
-        elif not is_repeated(field):
+        elif not field.is_repeated:
             result[name] = single(field, item, inner)
         elif isinstance(item, list | tuple):
             result[name] = [single(field, element, inner) for element in item]

@@ -10,7 +10,7 @@ from google.protobuf import json_format, message_factory
 from google.protobuf.message import DecodeError
 
 from ..schema import InvalidRecordError
-from .descriptors import Field, is_map, is_repeated, is_required, type_name, unknown_numbers
+from .descriptors import Field, is_map, type_name, unknown_numbers
 from .wire import split_fields
 
 JSON_ERRORS: Final = (json_format.Error, DecodeError, ValueError, TypeError, LookupError, AttributeError, OverflowError)
@@ -57,7 +57,7 @@ def _messages_in(message: Any, path: str) -> Iterator[tuple[Any, str]]:
         if is_map(field):
             inner = value.values() if field.message_type.fields_by_number[2].message_type else ()
         else:
-            inner = () if not field.message_type else value if is_repeated(field) else [value]
+            inner = () if not field.message_type else value if field.is_repeated else [value]
         for child in inner:
             yield from _messages_in(child, f"{path}.{field.name}")
 
@@ -71,10 +71,10 @@ def check_message(outermost: Any, name: str) -> None:
                 raise InvalidRecordError(f"{path}.{field.name} is not a valid {type_name(field)}")
             raise InvalidRecordError(f"{path} has a field {number}, which is not in the schema")
         for field in () if is_complete else message.DESCRIPTOR.fields:
-            if is_required(field) and not message.HasField(field.name):
+            if field.is_required and not message.HasField(field.name):
                 raise InvalidRecordError(f"{path}.{field.name} is required and missing")
         for field, value in message.ListFields():
-            strings = () if field.type != Field.TYPE_STRING else value if is_repeated(field) else [value]
+            strings = () if field.type != Field.TYPE_STRING else value if field.is_repeated else [value]
             if any(isinstance(string, bytes) for string in strings):
                 raise InvalidRecordError(f"{path}.{field.name} is not a valid string")
 
@@ -124,7 +124,7 @@ def _field_leaves(field: Any, value: Any, path: str) -> Iterator[tuple[Any, Any,
             raise InvalidRecordError(f"{path} must be an object")
         kind = field.message_type.fields_by_number[2]
         items = list(value.values())
-    elif is_repeated(field):
+    elif field.is_repeated:
         if not isinstance(value, list):
             raise InvalidRecordError(f"{path} must be a list")
         items = value

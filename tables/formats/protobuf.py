@@ -21,7 +21,7 @@ from google.protobuf.descriptor_pb2 import FileDescriptorProto
 from google.protobuf.message import Error as ProtobufError
 
 from ...schemas.model_schema import schema_of_file
-from ...schemas.protobuf.descriptors import Field, is_repeated, messages_of
+from ...schemas.protobuf.descriptors import Field, messages_of
 from ...schemas.protobuf.files import load
 from ...schemas.protobuf.records import MessageCodec, message_names
 from ...schemas.schema import InvalidRecordError, InvalidSchemaError, Schema, SchemaType
@@ -213,7 +213,7 @@ def _as_dict(message: Any) -> dict[str, Any]:
     row = {}
     for field, value in message.ListFields():
         if field.message_type:
-            value = [_as_dict(child) for child in value] if is_repeated(field) else _as_dict(value)
+            value = [_as_dict(child) for child in value] if field.is_repeated else _as_dict(value)
         row[field.name] = value
     return row
 

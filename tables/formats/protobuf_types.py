@@ -15,7 +15,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from google.protobuf.descriptor_pb2 import FileDescriptorProto
 
-from ...schemas.protobuf.descriptors import Field, is_map, is_packed, is_repeated, is_required, scalar_name
+from ...schemas.protobuf.descriptors import Field, is_map, scalar_name
 from ...schemas.protobuf.records import MessageCodec
 from ...schemas.schema import InvalidRecordError, InvalidSchemaError
 from . import NUMBER
@@ -84,10 +84,10 @@ class Builder:
             added = plain.field.add(name=f"f{field.number}", number=field.number, label=_label(field), type=field.type)
             if field.containing_oneof in oneofs:
                 added.oneof_index = oneofs.index(field.containing_oneof)
-            if is_packed(field):
+            if field.is_packed:
                 added.options.packed = True
             part = self._single(field, added, f"{path}.{name}", (*outer, message))
-            parts[name] = _repeated(part, f"{path}.{name}", is_map(field)) if is_repeated(field) else part
+            parts[name] = _repeated(part, f"{path}.{name}", is_map(field)) if field.is_repeated else part
         return _struct(message, fields, parts, path)
 
     def _single(self, field: Any, plain: Any, path: str, outer: tuple[Any, ...]) -> Conversion:
@@ -121,9 +121,9 @@ class Builder:
 
 
 def _label(field: Any) -> str:
-    if is_repeated(field):
+    if field.is_repeated:
         return "LABEL_REPEATED"
-    return "LABEL_REQUIRED" if is_required(field) else "LABEL_OPTIONAL"
+    return "LABEL_REQUIRED" if field.is_required else "LABEL_OPTIONAL"
 
 
 def _empty_struct(path: str) -> Conversion:
@@ -157,7 +157,7 @@ def _struct(message: Any, fields: dict[str, Any], parts: dict[str, Conversion], 
         arrays = []
         for name, field in fields.items():
             child = children[f"f{field.number}"]
-            if name in implicit and child.null_count and not is_repeated(field):
+            if name in implicit and child.null_count and not field.is_repeated:
                 child = child.fill_null(_default(child.type))
             arrays.append(parts[name].decode(child))
         return pa.StructArray.from_arrays(arrays, fields=typed, mask=plain.is_null() if plain.null_count else None)
@@ -168,10 +168,10 @@ def _struct(message: Any, fields: dict[str, Any], parts: dict[str, Conversion], 
         for name, field in fields.items():
             child = unpacked(given.get(name, pa.nulls(len(values))), parts[name].type)
             if child.null_count > values.null_count:
-                require(not is_required(field), f"{path}.{name} is required and missing")
+                require(not field.is_required, f"{path}.{name} is required and missing")
                 require(name not in given or name not in implicit, f"{path}.{name} {_NO_NULL}")
             child = parts[name].encode(child)
-            if name in implicit and not is_entry and not is_repeated(field):
+            if name in implicit and not is_entry and not field.is_repeated:
                 # Like Google's serializer, leave defaults out, so that equal keys have equal bytes. -0.0 is no default.
                 bits = child.view(f"int{child.type.bit_width}") if pa.types.is_floating(child.type) else child
                 child = pc.if_else(pc.equal(bits, _default(bits.type)), None, child)

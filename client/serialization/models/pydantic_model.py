@@ -23,7 +23,7 @@ class PydanticModel(DataModel):
     def __init__(self, annotation: Any) -> None:
         super().__init__(annotation)
         if not hasattr(getattr(pydantic, "TypeAdapter", None), "rebuild"):
-            raise TypeError(f"it needs pydantic 2.10 or newer, and {pydantic.VERSION} is installed")
+            raise TypeError(f"it needs pydantic 2.12 or newer, and {pydantic.VERSION} is installed")
         try:
             self._adapter: pydantic.TypeAdapter[Any] = pydantic.TypeAdapter(annotation)
             self._adapter.rebuild()  # for a model with `defer_build` or forward references

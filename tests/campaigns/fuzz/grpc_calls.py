@@ -71,7 +71,7 @@ class Messages:
                 getattr(message, field.name)[self._requests.text("name", "AlterableConfig")] = self._requests.text(
                     "value", ""
                 )
-        elif field.is_repeated if hasattr(field, "is_repeated") else field.label == FieldDescriptor.LABEL_REPEATED:
+        elif field.is_repeated:
             count = self._random.choice((0, 1, 1, 2, 3))
             getattr(message, field.name).extend(self._value(field) for _ in range(count))
         elif field.message_type is not None:

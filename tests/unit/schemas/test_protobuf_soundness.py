@@ -14,7 +14,7 @@ from typing import Any
 
 from google.protobuf.message_factory import GetMessageClass
 from klamm.schemas.protobuf import compare
-from klamm.schemas.protobuf.descriptors import is_map, is_repeated, is_required, messages_of, scalar_name
+from klamm.schemas.protobuf.descriptors import is_map, messages_of, scalar_name
 from klamm.schemas.protobuf.files import load
 from klamm.schemas.schema import Direction, Import, InvalidSchemaError, Schema, SchemaType
 
@@ -115,17 +115,17 @@ def change(dice: Random, model: Model) -> None:
 def fill(dice: Random, message: Any, depth: int) -> Any:
     for field in dice.sample(list(message.DESCRIPTOR.fields), len(message.DESCRIPTOR.fields)):
         kind = field.message_type.fields[1] if is_map(field) else field
-        if not is_required(field) and (dice.random() < 0.25 or (kind.message_type and not depth)):
+        if not field.is_required and (dice.random() < 0.25 or (kind.message_type and not depth)):
             continue
         held = getattr(message, field.name)
-        for key in range(2 if is_repeated(field) else 1):
+        for key in range(2 if field.is_repeated else 1):
             if kind.message_type:
-                fill(dice, held[key] if is_map(field) else held.add() if is_repeated(field) else held, depth - 1)
+                fill(dice, held[key] if is_map(field) else held.add() if field.is_repeated else held, depth - 1)
                 continue
             value = dice.choice(values_of(kind))
             if is_map(field):
                 held[key] = value
-            elif is_repeated(field):
+            elif field.is_repeated:
                 held.append(value)
             else:
                 setattr(message, field.name, value)
@@ -140,7 +140,7 @@ def values_of(field: Any) -> list[Any]:
 
 def items(message: Any, field: Any, as_list: bool) -> list[Any]:
     value = getattr(message, field.name)
-    if is_repeated(field):
+    if field.is_repeated:
         return [value[key] for key in sorted(value)] if is_map(field) else list(value)
     is_absent = field.has_presence and not message.HasField(field.name)
     return [] if is_absent and (as_list or field.message_type) else [value]
@@ -154,7 +154,7 @@ def assert_same(written: Any, read: Any) -> None:
         writer = fields.fields_by_name.get(reader.name) or fields.fields_by_number.get(reader.number)
         if writer is None:
             continue
-        as_list = is_repeated(writer) or is_repeated(reader)
+        as_list = writer.is_repeated or reader.is_repeated
         for was, now in zip(items(written, writer, as_list), items(read, reader, as_list), strict=True):
             if hasattr(was, "DESCRIPTOR"):
                 assert_same(was, now)

@@ -168,8 +168,7 @@ def test_a_server_for_nodes_carries_out_a_bounded_number_of_calls(
                 assert await watch.read() is not grpc.aio.EOF
             with pytest.raises(grpc.aio.AioRpcError) as refused:
                 await stub.Check(health_pb2.HealthCheckRequest(), timeout=1)
-            # grpcio 1.60 lets the call wait, newer ones refuse it.
-            assert refused.value.code() in (grpc.StatusCode.RESOURCE_EXHAUSTED, grpc.StatusCode.DEADLINE_EXCEEDED)
+            assert refused.value.code() is grpc.StatusCode.RESOURCE_EXHAUSTED
             watches[0].cancel()
             async with asyncio.timeout(20):  # until the server has noticed
                 while not await is_served(stub):

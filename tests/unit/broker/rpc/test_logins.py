@@ -55,7 +55,7 @@ from klamm.proto.broker_pb2 import (
 )
 from klamm.proto.broker_pb2_grpc import BrokerStub
 from klamm.proto.command_pb2 import Command, CommandResponse
-from klamm.proto.errors import ErrorCode, NetworkError, RequestTimedOutError, SaslAuthenticationFailedError
+from klamm.proto.errors import ErrorCode, NetworkError, SaslAuthenticationFailedError
 from klamm.transport import channels
 from klamm.transport.channels import broker_server, client_channel, open_port
 from klamm.transport.login_metadata import LoginMessage
@@ -337,8 +337,8 @@ def test_a_broker_with_too_many_calls_is_asked_again(tmp_path: Path, monkeypatch
             await stream.write(ProduceRequest(acks=1))
             await stream.read()
             with pytest.raises(grpc.aio.AioRpcError) as refused:
-                await stub.DescribeCluster(DescribeClusterRequest(), timeout=1)  # grpcio 1.60 lets it wait
-            assert isinstance(translate(refused.value), NetworkError | RequestTimedOutError)
+                await stub.DescribeCluster(DescribeClusterRequest(), timeout=1)
+            assert isinstance(translate(refused.value), NetworkError)
             stream.cancel()
 
     run(tmp_path, ListenerSecurity(), test)

@@ -10,7 +10,7 @@ import pytest
 from google.protobuf import json_format, message_factory, type_pb2
 from hypothesis import HealthCheck, Phase, given, settings
 from hypothesis import strategies as st
-from klamm.schemas.protobuf.descriptors import is_map, is_repeated
+from klamm.schemas.protobuf.descriptors import is_map
 from klamm.schemas.protobuf.files import load
 from klamm.schemas.schema import InvalidRecordError, InvalidSchemaError, Schema, SchemaType
 from klamm.tables.formats import NUMBER, BadRecordsError, protobuf, protobuf_types
@@ -115,7 +115,7 @@ def fill(message, dice, depth=0):
                     fill(value[key], dice, depth + 1) if inner.message_type else value.update(
                         {key: scalar(inner, dice)}
                     )
-                elif is_repeated(field):
+                elif field.is_repeated:
                     fill(value.add(), dice, depth + 1) if field.message_type else value.append(scalar(field, dice))
                 elif field.message_type:
                     value.SetInParent()
@@ -157,7 +157,7 @@ def expected(message, outer=()):
         value = getattr(message, field.name)
         if is_map(field):
             return {key: single(field.message_type.fields[1], value[key]) for key in value}
-        if is_repeated(field):
+        if field.is_repeated:
             return [single(field, each) for each in value]
         return None if field.has_presence and not message.HasField(field.name) else single(field, value)
 
