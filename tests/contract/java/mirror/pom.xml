@@ -19,6 +19,6 @@
     </dependency>
   </dependencies>
   <properties>
-    <kafka.version>4.3.1</kafka.version>
+    <kafka.version>4.4.0</kafka.version>
   </properties>
 </project>
