@@ -1,8 +1,8 @@
 # One node of Klamm. Build it from the root of the repository: docker build -t klamm -f deploy/image/Dockerfile .
 # docs/operations/containers.md says how to use it.
 
-# Any image with glibc, Python 3.11 or newer, venv and a POSIX shell will do.
-ARG BASE=python:3.13-slim
+# Any image with glibc, Python 3.14 or newer, venv and a POSIX shell will do.
+ARG BASE=python:3.14-slim
 # Klamm is compiled in this image. It must have the Python of BASE, and either apt or a C compiler and Python's headers.
 ARG BUILD_BASE=${BASE}
 

@@ -4,14 +4,15 @@
 # The engine and the command share new namespaces for the network, mounts and processes. Published ports are therefore at
 # localhost, there is no route out, the machine's firewall stays as it is, and all containers end with the command.
 #
-# The command gets `docker`, `docker compose`, and an image of Debian 13 that stands in for python:3.13-slim. If KLAMM_COMPILE
-# is set and not 0, it also gets python:3.13, which has a compiler. The first run makes these from Debian's packages, and
-# keeps them in ~/.cache/klamm/engine. Everything else is removed at the end. The exit code is that of the command.
+# The command gets `docker`, `docker compose`, and an image of Debian 13 that stands in for python:3.14-slim. If KLAMM_COMPILE
+# is set and not 0, it also gets python:3.14, which has a compiler. The first run makes these from Debian's packages and
+# conda-forge's Python, for which it needs micromamba. It keeps them in ~/.cache/klamm/engine. Everything else is removed at
+# the end. The exit code is that of the command.
 set -euo pipefail
 
 cache=$HOME/.cache/klamm/engine
-tags=(3.13-slim)
-[ "${KLAMM_COMPILE:-0}" = 0 ] || tags+=(3.13)
+tags=(3.14-slim)
+[ "${KLAMM_COMPILE:-0}" = 0 ] || tags+=(3.14)
 
 fill_cache() (
   cd "$folder"
@@ -30,18 +31,24 @@ fill_cache() (
     rm "$package"
   done
 
-  chroot base "${install[@]}" ca-certificates curl netbase python-is-python3 python3-venv tzdata wget
-  save_base 3.13-slim
-  if [ "${tags[-1]}" = 3.13 ]; then
-    chroot base "${install[@]}" gcc libc6-dev python3-dev
-    save_base 3.13
+  # Python stays in a folder of its own. Otherwise, ldconfig would give its libraries to Debian's programs.
+  micromamba create --quiet --yes --override-channels --channel conda-forge \
+    --prefix "$folder/python/usr/local" --relocate-prefix /usr/local python=3.14 pip
+  rm -rf python/usr/local/{conda-meta,man,share/{doc,info,man},lib/*.a}
+
+  chroot base "${install[@]}" ca-certificates curl netbase tzdata wget
+  save_base 3.14-slim
+  if [ "${tags[-1]}" = 3.14 ]; then
+    chroot base "${install[@]}" gcc libc6-dev
+    save_base 3.14
   fi
 )
 
 # The real images have no bytecode either.
 save_base() {
   tar --create --file "$cache/unfinished.tar" --directory base \
-    --exclude={__pycache__,./etc/hosts,./var/cache/apt,./var/lib/apt,./usr/share/{doc,locale,man}} .
+    --exclude={__pycache__,./etc/hosts,./var/cache/apt,./var/lib/apt,./usr/local,./usr/share/{doc,locale,man}} .
+  tar --append --file "$cache/unfinished.tar" --directory python --exclude=__pycache__ ./usr/local
   mv "$cache/unfinished.tar" "$cache/$1.tar"
 }
 

@@ -1,8 +1,8 @@
 """Builds the container image, and tests it on a real Docker engine.
 
 To use an engine on this machine, name it: KLAMM_TEST_ENGINE=unix:///var/run/docker.sock. The ports of the compose files
-must then be free. Otherwise, this starts a private engine that pulls no image, which needs root on Debian 12.
-DOCKER_HOST and Docker's current context are never used.
+must then be free. Otherwise, this starts a private engine that pulls no image, which needs micromamba, and root on
+Debian 12. DOCKER_HOST and Docker's current context are never used.
 
 The image has pure Python. For the compiled one, set KLAMM_COMPILE to 1 or to quickly.
 """
@@ -26,7 +26,7 @@ HERE: Final = Path(__file__).resolve().parent
 ROOT: Final = HERE.parents[2]
 GIVEN_ENGINE: Final = os.environ.get("KLAMM_TEST_ENGINE")
 COMPILE: Final = os.environ.get("KLAMM_COMPILE") or "0"
-BASE_PYTHON: Final = "3.13"
+BASE_PYTHON: Final = "3.14"
 TEST_IMAGE: Final = "klamm-test:8.0.1"  # testcontainers compares the tag with the versions of Confluent's image
 TEST_VERSION: Final = "1.2.3"
 
@@ -45,7 +45,7 @@ def main() -> int:
     parser.add_argument("--save", type=Path, metavar="FILE.tar", help="run no test, and save the image as klamm:latest")
     options, pytest_arguments = parser.parse_known_args()
     if not GIVEN_ENGINE and not can_start_an_engine():
-        parser.error("a private engine needs root on Debian 12; to use another engine, set KLAMM_TEST_ENGINE")
+        parser.error("a private engine needs micromamba, and root on Debian 12; for another one, set KLAMM_TEST_ENGINE")
 
     with tempfile.TemporaryDirectory(prefix="klamm-containers-") as folder:
         context = Path(folder, "context")
@@ -65,7 +65,7 @@ def main() -> int:
 
 def can_start_an_engine() -> bool:
     is_debian_12 = sys.platform == "linux" and platform.freedesktop_os_release().get("VERSION_CODENAME") == "bookworm"
-    return is_debian_12 and os.geteuid() == 0
+    return is_debian_12 and os.geteuid() == 0 and shutil.which("micromamba") is not None
 
 
 def run_with_engine(commands: list[list[str]], variables: dict[str, str]) -> int:

@@ -82,7 +82,7 @@ def s3_image(image: str, tmp_path_factory: pytest.TempPathFactory) -> None:
         shutil.copy(programs() / "weed", context)
     except NoS3ServersError as error:
         pytest.skip(str(error))
-    (context / "Dockerfile").write_text("FROM python:3.13-slim\nCOPY weed /usr/bin/\n")
+    (context / "Dockerfile").write_text("FROM python:3.14-slim\nCOPY weed /usr/bin/\n")
     tag = yaml.safe_load((ROOT / "deploy/compose/bucket.yaml").read_text())["services"]["s3"]["image"]
     run_shell(f"docker build --tag {tag} .", context)
 
