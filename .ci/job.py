@@ -30,22 +30,34 @@ SEED: Final = os.environ.get("SEED") or datetime.now(UTC).strftime("%y%m%d000")
 """The first seed of a search. The zeros leave a thousand seeds for each day."""
 
 DEBIAN_PACKAGES: Final = {
-    "cc": "build-essential python3-dev",
     "chromium": "chromium",
     "faketime": "faketime",
     "haproxy": "haproxy",
     "ip": "iproute2",
-    "javac": "default-jdk-headless",
     "kcat": "kcat",
     "mariadb-install-db": "mariadb-server-core mariadb-client-core",
     "mkfs.ext4": "e2fsprogs",
-    "mvn": "maven",
     "nginx": "nginx",
-    "npm": "npm",
     "pg_ctlcluster": "postgresql",
     "prometheus": "prometheus",
 }
-CONDA_PACKAGES: Final = {"actionlint": "actionlint shellcheck", "helm": "kubernetes-helm"}
+CONDA_PACKAGES: Final = {
+    "actionlint": "actionlint shellcheck",
+    "cc": "gcc=16",
+    "helm": "kubernetes-helm",
+    "javac": "openjdk=25",
+    "mvn": "--no-deps maven",
+    "npm": "nodejs=26",
+}
+MAVEN_VERSION: Final = "3.10.3"
+"""conda-forge has only Maven 3.9, so that one downloads this release, and is then replaced by it."""
+MINIMUM_VERSIONS: Final = {
+    "cc": ("cc", (16, 0)),
+    "javac": ("javac", (25, 0)),
+    "mvn": ("mvn", (3, 10)),
+    "npm": ("node", (26, 0)),
+}
+"""For each program, the command that shows the version, and the oldest version that counts as installed."""
 
 _OMISSION: Final = re.compile(r"^SKIPPED \[.*|\bNOT (?:CHECKED|TESTED|AUDITED): .*", re.MULTILINE)
 """How pytest and our own programs say that they have left something out."""
@@ -102,19 +114,24 @@ class Job:
         self.run(f'PYTEST_ADDOPTS="$PYTEST_ADDOPTS {options}" {command}' if options else command)
 
     def install(self, *programs: str) -> None:
-        """Installs missing programs if possible. Otherwise, the tests that need them skip themselves."""
+        """Installs missing and outdated programs if possible. Tests skip themselves if theirs is missing."""
         for program in programs:
-            if program in CONDA_PACKAGES:
-                self._path += f"{os.pathsep}{CONDA_PROGRAMS / program / 'bin'}"
+            if program in CONDA_PACKAGES and not self._has(program):
+                self._path = f"{CONDA_PROGRAMS / program / 'bin'}{os.pathsep}{self._path}"
             if not self._has(program) and (command := _install_command(program)):
                 self._session.log(f"Installing {program}")
-                subprocess.run(command, shell=True, stdout=subprocess.DEVNULL, check=False)
+                variables = os.environ | {"PATH": self._path}
+                subprocess.run(command, shell=True, env=variables, stdout=subprocess.DEVNULL, check=False)
 
     def require(self, program: str) -> None:
         """Installs a program without which the job can do nothing, and fails if that is not possible."""
         self.install(program)
         if not self._has(program):
-            self._session.error(f"this job needs the program {program}; install it, and run the job again")
+            needed = f"the program {program}"
+            if program in MINIMUM_VERSIONS:
+                command, (major, minor) = MINIMUM_VERSIONS[program]
+                needed += f" ({command} {major}.{minor} or newer)"
+            self._session.error(f"this job needs {needed}; install it, and run the job again")
 
     def omissions(self) -> list[str]:
         """Returns the lines of the log that say what was skipped, and why."""
@@ -122,7 +139,15 @@ class Job:
         return list(dict.fromkeys(_OMISSION.findall(output)))
 
     def _has(self, program: str) -> bool:
-        return shutil.which(program, path=self._path) is not None
+        if shutil.which(program, path=self._path) is None:
+            return False
+        if program not in MINIMUM_VERSIONS:
+            return True
+        command, minimum = MINIMUM_VERSIONS[program]
+        variables = os.environ | {"PATH": self._path}
+        shown = subprocess.run(f"{command} --version", shell=True, env=variables, capture_output=True, check=False)
+        found = re.search(rb"(?<=[ v])(\d+)(?:\.(\d+))?", shown.stdout)
+        return found is not None and (int(found[1]), int(found[2] or 0)) >= minimum
 
 
 def job_in(group: str) -> Callable[[Callable[[Job], None]], object]:
@@ -169,11 +194,23 @@ def _install_command(program: str) -> str | None:
     if program in CONDA_PACKAGES and shutil.which("micromamba"):
         options = ["--quiet", "--yes", "--override-channels", "--channel", "conda-forge"]
         create = shlex.join(["micromamba", "create", *options, "--prefix", str(CONDA_PROGRAMS / program)])
-        return f"{create} {CONDA_PACKAGES[program]}"
+        command = f"{create} {CONDA_PACKAGES[program]}"
+        return f"{command} && {_maven_upgrade_command()}" if program == "mvn" else command
     if program in DEBIAN_PACKAGES and shutil.which("apt-get") and os.geteuid() == 0:
         install = "DEBIAN_FRONTEND=noninteractive apt-get install --yes --no-install-recommends"
         return f"apt-get update && {install} {DEBIAN_PACKAGES[program]}"
     return None
+
+
+def _maven_upgrade_command() -> str:
+    artifact = f"org.apache.maven:apache-maven:{MAVEN_VERSION}:tar.gz:bin"
+    steps = (
+        shlex.join(["cd", str(CONDA_PROGRAMS / "mvn")]),
+        f"bin/mvn --quiet --batch-mode dependency:copy -Dartifact={artifact} -DoutputDirectory=. >&2",
+        f"tar --extract --file apache-maven-{MAVEN_VERSION}-bin.tar.gz",
+        f"ln -sf ../apache-maven-{MAVEN_VERSION}/bin/mvn bin/mvn",
+    )
+    return " && ".join(steps)
 
 
 @atexit.register

@@ -63,7 +63,11 @@ jobs:
           python-version: |
             3.15
             3.14
-      - name: Install micromamba, with which jobs get S3 servers, PostgreSQL, Helm and actionlint
+      - uses: actions/setup-java@d1374f8ac74474200d16ef8ecee22c7ae7a51880 # v6.3.0
+        with:
+          distribution: temurin
+          java-version: "25"
+      - name: Install micromamba, with which jobs get Maven 3.10, GCC 16, Node.js 26, S3 servers and other programs
         run: |
           "$CONDA/bin/conda" create --quiet --yes --prefix "$RUNNER_TEMP/tools" --override-channels --channel conda-forge micromamba
       - name: Start a Kubernetes that has the image

@@ -14,14 +14,14 @@
 #include <sys/un.h>
 #include <unistd.h>
 
-#define REAL(name) ((__typeof__(&name))dlsym(RTLD_NEXT, #name))
+#define REAL(name) ((typeof(&name))dlsym(RTLD_NEXT, #name))
 #define FAIL(number, result) (errno = (number), (result))
 
 /* --- There is no /proc. psutil, which has other sources there, reads it as /./proc. */
 
 int shows_proc = 0; /* set while psutil is imported */
 
-static int is_hidden(const char *path) {
+static bool is_hidden(const char *path) {
     return !shows_proc && path && strncmp(path, "/proc", 5) == 0 && (path[5] == '/' || path[5] == 0);
 }
 
@@ -44,10 +44,10 @@ int open64(const char *path, int flags, ...) {
 
 /* --- The id of the boot has another source. */
 
-int sysctlbyname(const char *name, char *value, size_t *size, void *new_value, size_t new_size) {
+int sysctlbyname(const char *name, char *value, size_t *size, void *, size_t) {
     FILE *file = strcmp(name, "kern.bootsessionuuid") ? NULL : fopen("/proc/sys/kernel/random/boot_id", "r");
     if (!file) return FAIL(ENOENT, -1);
-    int is_read = *size > 36 && fgets(value, 37, file);
+    bool is_read = *size > 36 && fgets(value, 37, file);
     fclose(file);
     *size = 37;
     return is_read ? 0 : FAIL(ENOMEM, -1);
@@ -66,11 +66,11 @@ static void set_option(int descriptor, int name, int value) {
     setsockopt(descriptor, SOL_SOCKET, name, &value, sizeof value);
 }
 
-static int is_too_long(const struct sockaddr *address) {
+static bool is_too_long(const struct sockaddr *address) {
     return address->sa_family == AF_UNIX && strnlen(((const struct sockaddr_un *)address)->sun_path, 108) > 103;
 }
 
-static int is_other_loopback(const struct sockaddr *address) {
+static bool is_other_loopback(const struct sockaddr *address) {
     uint32_t host = address->sa_family == AF_INET ? ntohl(((const struct sockaddr_in *)address)->sin_addr.s_addr) : 0;
     return host >> 24 == 127 && host != INADDR_LOOPBACK;
 }

@@ -47,7 +47,7 @@ def main() -> int:
         return subprocess.run(pytest, check=False).returncode
     with tempfile.TemporaryDirectory(dir="/tmp") as folder:
         library = Path(folder, "rules.so")
-        subprocess.run(["cc", "-shared", "-fPIC", "-o", library, HERE / "rules.c", "-ldl"], check=True)
+        subprocess.run(["cc", "-std=c23", "-shared", "-fPIC", "-o", library, HERE / "rules.c", "-ldl"], check=True)
         temporary = Path(f"{folder}/".ljust(TEMPORARY_FOLDER_LENGTH, "t"))
         temporary.mkdir()
         resource.setrlimit(resource.RLIMIT_NOFILE, (OPEN_FILES, resource.getrlimit(resource.RLIMIT_NOFILE)[1]))
