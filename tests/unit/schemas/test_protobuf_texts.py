@@ -169,7 +169,8 @@ export message New {
 }
 """
 SAMPLES = {"proto3": PROTO3, "proto2": PROTO2}
-if hasattr(FileDescriptorProto(), "option_dependency"):
+PROTOC_VERSION = subprocess.check_output([sys.executable, "-m", "grpc_tools.protoc", "--version"], text=True).split()[1]
+if int(PROTOC_VERSION.partition(".")[0]) >= 32:  # the lowest grpcio-tools lacks edition 2024 and cpp_features.proto
     SAMPLES |= {"2023": EDITION_2023, "2024": EDITION_2024}
 
 
