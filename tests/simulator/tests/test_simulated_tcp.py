@@ -99,8 +99,7 @@ async def pair(hosts: Hosts, make: Callable[[], Any] = Peer) -> tuple[Peer, Peer
     server = await hosts.listen(accept)
     _, client = await hosts.connect(Peer)
     await until(lambda: bool(accepted) and getattr(accepted[0], "notes", accepted[0]).transport is not None)
-    server.close()
-    await server.wait_closed()
+    server.close()  # `wait_closed` would also wait for the connection
     return client, getattr(accepted[0], "notes", accepted[0])
 
 
