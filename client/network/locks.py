@@ -7,23 +7,36 @@ every supported Python has the fix, as 3.15 does.
 
 from __future__ import annotations
 
+import _thread
 import sys
 import threading
 from typing import Any, cast
 
 
 def interrupt_safe[AnyLock: "threading.Lock | threading.RLock"](lock: AnyLock) -> AnyLock:
-    """Returns the lock itself, or with Python 3.14 a wrapper that `with` always releases."""
-    if sys.version_info[:2] == (3, 14):
-        return cast(AnyLock, _InterruptSafeLock(lock))
-    return lock
+    """Takes a new lock. Returns it, or with Python 3.14 one of its kind that `with` always releases."""
+    if sys.version_info[:2] != (3, 14):
+        return lock
+    if isinstance(lock, _thread.RLock):
+        return cast(AnyLock, _InterruptSafeRLock())
+    return cast(AnyLock, _InterruptSafeLock(lock))
+
+
+class _InterruptSafeRLock(_thread.RLock):  # type: ignore[misc]  # only its type hints say that it is final
+    __slots__ = ()
+
+    def __enter__(self) -> None:  # type: ignore[override]
+        for _ in iter(self.acquire, False):  # see `_InterruptSafeLock`
+            return
 
 
 class _InterruptSafeLock:
+    """A plain lock has no subclasses. Compiled code cannot use this one, because it calls the class's `__exit__`."""
+
     # `__exit__` stays the lock's own method: one written in Python could be interrupted before its first line.
     __slots__ = ("__exit__", "__weakref__", "_acquisitions", "_lock", "acquire", "release")
 
-    def __init__(self, lock: threading.Lock | threading.RLock) -> None:
+    def __init__(self, lock: threading.Lock) -> None:
         self._lock = lock
         self._acquisitions = iter(lock.acquire, False)
         self.acquire = lock.acquire
