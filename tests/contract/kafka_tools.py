@@ -29,7 +29,7 @@ DEBEZIUM = POM.parent / "debezium"
 """The folder of a converter for Avro, and of the pom with Debezium."""
 SERVER = POM.parent / "tools" / "ToolServer.java"
 CACHE = Path.home() / ".cache" / "klamm" / "kafka-jars"
-COPY = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies"
+COPY = "org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy-dependencies"
 MAVEN_SECONDS_MAX = 300
 
 TOOLS = {
@@ -198,12 +198,6 @@ def connect_jars() -> Path:
     """
     pom = POM.parent / "connect" / "pom.xml"
     return _cached(CACHE / f"connect-worker-{kafka_version(pom)}", pom)
-
-
-def mirror_maker_jars() -> Path:
-    """The folder with MirrorMaker 2. :raises NoKafkaToolsError: it is not available"""
-    pom = POM.parent / "mirror" / "pom.xml"
-    return _cached(CACHE / f"mirror-maker-{kafka_version(pom)}", pom)
 
 
 def avro_jars() -> Path:

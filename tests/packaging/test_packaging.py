@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import tomllib
 from pathlib import Path
 
@@ -22,11 +23,14 @@ def test_the_root_holds_no_python_but_its_init_and_what_builds_it() -> None:
 
 
 def test_generated_code_does_not_ask_for_new_versions() -> None:
-    """Newer generators write such checks, and then Klamm could not be installed beside many other packages."""
-    for path in (ROOT / "proto").glob("*_pb2*.py"):
-        text = path.read_text()
-        assert "ValidateProtobufRuntimeVersion" not in text, path.name
-        assert "GRPC_GENERATED_VERSION" not in text, path.name
+    """Generated code refuses a protobuf or a grpcio that is older than its generator."""
+    requirements = (ROOT / "pyproject.toml").read_text()
+    for path in (ROOT / "proto").glob("*_pb2.py"):
+        needed = re.search(r"Domain.PUBLIC,\s+(\d+),\s+(\d+),\s+(\d+),", path.read_text())
+        assert f'"protobuf>={".".join(needed.groups())}"' in requirements, path.name
+    for path in (ROOT / "proto").glob("*_pb2_grpc.py"):
+        needed = re.search(r"GRPC_GENERATED_VERSION = '(.*)'", path.read_text())
+        assert f'"grpcio>={needed[1]}"' in requirements, path.name
 
 
 def test_the_image_is_built_from_all_of_the_package() -> None:

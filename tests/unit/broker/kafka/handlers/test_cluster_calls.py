@@ -404,7 +404,7 @@ def test_only_a_controller_that_was_removed_can_be_unregistered_kip_1312() -> No
     )
 
     def error_of(controller_id: int) -> str:
-        return str(handlers.ask("unregister_controller", controller_id=controller_id).error_code.name)
+        return str(handlers.ask("unregister_controller", controller_id=controller_id).error_code.name).upper()
 
     assert list(map(error_of, range(1, 6))) == [*["INVALID_REQUEST"] * 2, *["NONE"] * 2, "CONTROLLER_ID_NOT_REGISTERED"]
     handlers.controllers.quorum.active_controller_id = -1
