@@ -6,18 +6,6 @@
   <artifactId>kafka-tests</artifactId>
   <version>1</version>
   <packaging>pom</packaging>
-  <!-- Kafka's jars name an older JUnit, and the parts of two releases do not work together. -->
-  <dependencyManagement>
-    <dependencies>
-      <dependency>
-        <groupId>org.junit</groupId>
-        <artifactId>junit-bom</artifactId>
-        <version>6.1.3</version>
-        <type>pom</type>
-        <scope>import</scope>
-      </dependency>
-    </dependencies>
-  </dependencyManagement>
   <dependencies>
     <dependency>
       <groupId>org.apache.kafka</groupId>
@@ -105,13 +93,16 @@
       <version>${kafka.version}</version>
       <classifier>test-fixtures</classifier>
     </dependency>
+    <!-- Kafka's tests read their arguments from the display name, where JUnit 6 puts them in quotes. -->
     <dependency>
       <groupId>org.junit.platform</groupId>
       <artifactId>junit-platform-launcher</artifactId>
+      <version>1.14.4</version>
     </dependency>
     <dependency>
       <groupId>org.junit.jupiter</groupId>
       <artifactId>junit-jupiter</artifactId>
+      <version>5.14.4</version>
     </dependency>
     <dependency>
       <groupId>org.mockito</groupId>
