@@ -58,7 +58,9 @@ def main() -> None:
             [str(python), "-Pm", given.module, *others],
             variables | {"PYTHONPATH": str(Path("tests").resolve())},
         )
-    os.execve(python, [str(python), "-m", "pytest", *tests], variables | {"EXPECTED_BUILD": "compiled"})
+    # mypyc cancels a coroutine with a form of `throw` that Python has deprecated.
+    pytest = [str(python), "-m", "pytest", "-W", "ignore:the (type, exc, tb) signature of throw():DeprecationWarning"]
+    os.execve(python, [*pytest, *tests], variables | {"EXPECTED_BUILD": "compiled"})
 
 
 def build() -> None:
