@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass
 from functools import cache
-from typing import Annotated, Any, Final, Generic, Literal, Protocol, get_args, get_type_hints
+from typing import Annotated, Any, Final, Generic, Literal, Protocol, TypeAlias, get_args, get_type_hints
 
 from typing_extensions import TypeForm
 
@@ -48,13 +48,14 @@ Exceptions = type[Exception] | tuple[type[Exception], ...]
 
 MYPY: Final = False  # mypy takes this name as true
 if not MYPY:
-    type TypeOrTypes[V] = TypeForm[V] | Mapping[str, TypeForm[V]]
+    # With a `type` statement, pyright infers V from only one member of a union.
+    TypeOrTypes: TypeAlias = TypeForm[V] | Mapping[str, TypeForm[V]]  # noqa: UP040
     """One type for all topics, or a type for each."""
 else:
     # Where a TypeForm is part of a union, mypy reads `Order | None` as a type only if it fits before V is known.
     # `Any` makes it fit, and inside a recursive alias it does not keep mypy from inferring V.
     type _AnyType = Any | list[_AnyType]
-    type TypeOrTypes[V] = TypeForm[V | _AnyType] | Mapping[str, TypeForm[V]]
+    TypeOrTypes: TypeAlias = TypeForm[V | _AnyType] | Mapping[str, TypeForm[V]]  # noqa: UP040
 
 
 class CommonArguments(SecurityArguments, total=False):
