@@ -88,8 +88,8 @@ def on_page_markdown(markdown: str, page: Page, **_: Any) -> str:
     if name in pages():
         page.meta["search"] = {"boost": 0.5}  # a guide is the better first result
         return markdown
-    if name == "use/queues.md":
-        page.meta["search"] = {"boost": 2}  # it explains what several other pages have headings about
+    if name in ("use/consumers.md", "use/queues.md"):
+        page.meta["search"] = {"boost": 2}  # each explains what several other pages have headings about
     if name == "reference/access-by-request.md":
         page.meta["hide"] = ["toc"]  # its tables need the width
     if page.title == "Overview":
