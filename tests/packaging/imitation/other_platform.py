@@ -24,3 +24,4 @@ def show_platform(name: str) -> None:
             return name if module.startswith("klamm.") or str(caller.get("__file__")).endswith("/reaper.py") else real
 
     sys.__class__ = System
+    del vars(sys)["platform"]  # or specialized bytecode would read it there, and not call the property
