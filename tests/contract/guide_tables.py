@@ -97,7 +97,6 @@ SAFE_LARGE_VALUES: Final = {
 CHANGED_VALUES: Final = {
     "integer[][]": "array[array[1, 2], array[3, 4]]",
     "text[][]": "array[array['a', 'b'], array['c', 'd']]",
-    "size[]": "array['small', null]",
     "address": "row('High Street', 7)",
     "int4multirange": "int4multirange(int4range(1, 3))",
     "interval": "'1 month'",

@@ -58,7 +58,6 @@ ALTERATIONS: Final = {
     "added": Alteration("alter table {table} add rating int default 5", ("rating",)),
     "dropped": Alteration("alter table {table} drop item", ("item",)),
     "renamed": Alteration("alter table {table} rename column item to article", ("item", "article")),
-    "required": Alteration("alter table {table} modify paid boolean not null", ("paid",)),
     "long_time": Alteration("update {table} set spent = if(id = 4, '25:30', '-1:00'), item = 'late'", ("spent",)),
 }
 NEW_KEYS: Final = {
@@ -66,6 +65,7 @@ NEW_KEYS: Final = {
     "renamed_key": Alteration("alter table {table} rename column id to number"),
 }
 NEW_TYPES: Final = {
+    "required": Alteration("alter table {table} modify paid boolean not null", ("paid",)),
     "to_text": Alteration("alter table {table} modify amount varchar(10)", ("amount",)),
     "to_datetime": Alteration("alter table {table} modify day datetime", ("day",)),
 }
