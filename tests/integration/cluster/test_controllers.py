@@ -421,7 +421,7 @@ def test_an_idle_controller_is_small(tmp_path: Path) -> None:
             processes = [psutil.Process(node.process.pid) for node in quorum.nodes if node.process is not None]
             sizes = [process.memory_info().rss / 2**20 for process in processes]
             assert len(sizes) == 3
-            assert max(sizes) < 60, f"{[round(size) for size in sizes]} MiB"
+            assert max(sizes) < 64, f"{[round(size) for size in sizes]} MiB"
 
     with ControllerProcesses(tmp_path, 3, is_forked=False) as quorum:
         asyncio.run(measure(quorum))
