@@ -16,6 +16,7 @@ del sys.path[0]
 
 hide(os, "pidfd_open P_PIDFD fdatasync posix_fadvise posix_fallocate pipe2 memfd_create eventfd splice O_DIRECT")
 hide(os, "sched_getaffinity sched_setaffinity sched_getscheduler getresuid")
+os.process_cpu_count = os.cpu_count  # as on systems without sched_getaffinity
 hide(signal, "pidfd_send_signal sigtimedwait sigwaitinfo")
 vars(socket)["TCP_KEEPALIVE"] = socket.TCP_KEEPIDLE  # the same option under the name that macOS has
 hide(socket, "SO_PEERCRED SO_PASSCRED TCP_CORK TCP_KEEPIDLE TCP_QUICKACK TCP_USER_TIMEOUT TCP_INFO MSG_MORE")

@@ -48,6 +48,7 @@ sys.modules.update(dict.fromkeys(["fcntl", "resource", "termios", "tty", "pty", 
 hide(os, "fork register_at_fork pread pwrite preadv pwritev readv writev fdatasync posix_fadvise pidfd_open sendfile")
 hide(os, "geteuid getgid getpgid setsid killpg chown fchmod mkfifo statvfs sysconf getloadavg waitid nice")
 hide(os, "O_CLOEXEC O_DIRECTORY O_NOFOLLOW O_NONBLOCK sched_getaffinity getpriority")
+os.process_cpu_count = os.cpu_count  # as on systems without sched_getaffinity
 hide(signal, "SIGHUP SIGKILL SIGSTOP SIGCONT SIGUSR1 SIGUSR2 SIGPIPE SIGCHLD SIGALRM SIGWINCH SIGQUIT")
 hide(signal, "alarm pause setitimer pthread_sigmask pthread_kill pidfd_send_signal")
 hide(socket, "AF_UNIX SO_PEERCRED SO_REUSEPORT MSG_DONTWAIT send_fds recv_fds")
