@@ -146,8 +146,8 @@ class Job:
         command, minimum = MINIMUM_VERSIONS[program]
         variables = os.environ | {"PATH": self._path}
         shown = subprocess.run(f"{command} --version", shell=True, env=variables, capture_output=True, check=False)
-        found = re.search(rb"(?<=[ v])(\d+)(?:\.(\d+))?", shown.stdout)
-        return found is not None and (int(found[1]), int(found[2] or 0)) >= minimum
+        version = re.search(rb"(?<=[ v])(\d+)(?:\.(\d+))?", shown.stdout)
+        return version is not None and (int(version[1]), int(version[2] or 0)) >= minimum
 
 
 def job_in(group: str) -> Callable[[Callable[[Job], None]], object]:

@@ -88,7 +88,8 @@ def main() -> int:
         folder = Path(name)
         wheel = _build(folder)
         have_wheels = [_has_wheels(version, wheel) for version in versions]
-        oldest, newest = versions[0], versions[-1]
+        oldest = versions[0]
+        newest = versions[-1]
         pythons = {version: _python(version, folder / f"python-{version}") for version in (oldest, newest)}
         lowest = _lowest_environment(oldest, pythons[oldest], project, wheel)
         latest = Environment(
@@ -140,10 +141,10 @@ def _lowest(requirements: Sequence[str]) -> list[str]:
 
 def _python(version: str, folder: Path) -> Path:
     """Returns this version of Python from the PATH, or installs it from conda-forge into `folder`."""
-    found = shutil.which(f"python{version}")
+    program = shutil.which(f"python{version}")
     # The commands of pyenv are on the PATH even if they do not work.
-    if found and subprocess.run([found, "-c", ""], capture_output=True, check=False).returncode == 0:
-        return Path(found)
+    if program and subprocess.run([program, "-c", ""], capture_output=True, check=False).returncode == 0:
+        return Path(program)
     if shutil.which("micromamba") is None:
         raise SystemExit(f"Python {version} is missing, and so is micromamba to install it")
     options = ["--quiet", "--yes", "--override-channels", "--channel", "conda-forge"]
