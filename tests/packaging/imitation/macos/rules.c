@@ -122,3 +122,9 @@ int fstat64(int descriptor, struct stat64 *found) {
     if (result == 0 && S_ISSOCK(found->st_mode) && option(descriptor, SO_DOMAIN) != AF_UNIX) found->st_ino = 0;
     return result;
 }
+
+/* --- A Python that was built with a glibc before 2.33 calls these in place of stat, lstat and fstat. */
+
+int __xstat64(int, const char *path, struct stat64 *found) { return stat64(path, found); }
+int __lxstat64(int, const char *path, struct stat64 *found) { return lstat64(path, found); }
+int __fxstat64(int, int descriptor, struct stat64 *found) { return fstat64(descriptor, found); }
