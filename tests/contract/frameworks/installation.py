@@ -26,7 +26,7 @@ JARS: Final = {
         "org.apache.flink:flink-connector-base:2.2.1",
         "org.apache.flink:flink-connector-kafka:5.0.0-2.2",
     ],
-    "mirror": ["org.apache.kafka:connect-mirror:4.3.1", "org.apache.kafka:connect-runtime:4.3.1"],
+    "mirror": ["org.apache.kafka:connect-mirror:4.4.0", "org.apache.kafka:connect-runtime:4.4.0"],
     "spark": ["org.apache.spark:spark-sql-kafka-0-10_2.13:4.3.0"],
     "streams": ["org.apache.kafka:kafka-streams:4.4.0", "org.slf4j:slf4j-simple:1.7.36"],
 }
