@@ -22,6 +22,7 @@ from ...proto.errors import (
     KafkaTimeoutError,
     LeaderNotAvailableError,
     NodeNotReadyError,
+    RequestTimedOutError,
     error_for,
 )
 from ...proto.share_offsets_pb2 import DescribeShareGroupOffsetsRequest, SharePartitionOffsets
@@ -39,7 +40,7 @@ from .share_core import CLAIMED_MS
 logger = logging.getLogger(__name__)
 
 _CHECK_LEADERS_MS: Final = 5_000
-_JOIN_MS_MAX: Final = 10_000
+_ATTEMPT_MS: Final = 10_000
 """After this time, another broker is tried."""
 _STABLE_S: Final = 1.0
 """A stream that ends sooner counts as a failed attempt. Also the pause after an error that a retry will not fix."""
@@ -71,6 +72,7 @@ class Membership:
         self._goal = f"to join the share group {config.group_id!r}"
         self._backoff = client_backoff(self._cluster.random, initial_ms=config.retry_backoff_ms)
         self._failed: set[BrokerAddress] = set()  # tried since the last stream that worked
+        self._join_ms = _ATTEMPT_MS
         self._subscribing = asyncio.Lock()
         self._keeper: asyncio.Task[None] | None = None
         self._logins: set[asyncio.Task[None]] = set()  # one for each stream
@@ -134,7 +136,7 @@ class Membership:
 
         :raises KafkaError: the stream's broker, the coordinator or the leader of a partition does not answer
         """
-        await call(self._cluster.channels.stub(stream.address).GetMetadata, MetadataRequest(), _JOIN_MS_MAX)
+        await call(self._cluster.channels.stub(stream.address).GetMetadata, MetadataRequest(), _ATTEMPT_MS)
         for entry in await self._describe_offsets(asks_leaders=True):
             if entry.topic in stream.subscription.topics and not entry.HasField("progress"):
                 raise LeaderNotAvailableError(f"the leader of {entry.topic}-{entry.partition} does not answer")
@@ -153,7 +155,7 @@ class Membership:
             if running.done():
                 return
             try:
-                await stream.log_in_again(self._cluster.channels, _JOIN_MS_MAX)
+                await stream.log_in_again(self._cluster.channels, _ATTEMPT_MS)
             except KafkaError as error:
                 await self._pause(error)
 
@@ -230,15 +232,19 @@ class Membership:
         if self._cluster_id not in (None, cluster_id):
             await self._check_queue_was_kept(subscription)
         await self._set_up_if_new(subscription)
-        timeout_ms = min(_JOIN_MS_MAX, self._config.request_timeout_ms)
+        timeout_ms = min(self._join_ms, self._config.request_timeout_ms)
         subscription.generation += 1
         own = pb.Subscription(resume_key=uuid.uuid4().hex)
         own.MergeFrom(subscription)  # one that resumes a stream has its key
         try:
             stream = await JobStream.join(self._cluster.channels, address, own, timeout_ms)
-        except KafkaError:
+        except KafkaError as error:
             self._failed.add(address)
+            if isinstance(error, RequestTimedOutError):
+                # A join waits for the coordinator's replicas. If these are slow, it is slow through every broker.
+                self._join_ms = 2 * timeout_ms
             raise
+        self._join_ms = _ATTEMPT_MS
         self._cluster_id = cluster_id
         return stream
 
@@ -289,7 +295,7 @@ class Membership:
         )
         coordinator = CoordinatorClient(self._cluster, self._config.group_id)
         try:
-            response = await coordinator.call("DescribeShareGroupOffsets", request, _JOIN_MS_MAX)
+            response = await coordinator.call("DescribeShareGroupOffsets", request, _ATTEMPT_MS)
         finally:
             await coordinator.close()
         if response.error_code not in (ErrorCode.NONE, ErrorCode.GROUP_ID_NOT_FOUND):
