@@ -22,7 +22,6 @@ from ...proto.errors import (
     KafkaTimeoutError,
     LeaderNotAvailableError,
     NodeNotReadyError,
-    RequestTimedOutError,
     error_for,
 )
 from ...proto.share_offsets_pb2 import DescribeShareGroupOffsetsRequest, SharePartitionOffsets
@@ -72,7 +71,6 @@ class Membership:
         self._goal = f"to join the share group {config.group_id!r}"
         self._backoff = client_backoff(self._cluster.random, initial_ms=config.retry_backoff_ms)
         self._failed: set[BrokerAddress] = set()  # tried since the last stream that worked
-        self._join_ms = _ATTEMPT_MS
         self._subscribing = asyncio.Lock()
         self._keeper: asyncio.Task[None] | None = None
         self._logins: set[asyncio.Task[None]] = set()  # one for each stream
@@ -232,19 +230,17 @@ class Membership:
         if self._cluster_id not in (None, cluster_id):
             await self._check_queue_was_kept(subscription)
         await self._set_up_if_new(subscription)
-        timeout_ms = min(self._join_ms, self._config.request_timeout_ms)
         subscription.generation += 1
         own = pb.Subscription(resume_key=uuid.uuid4().hex)
         own.MergeFrom(subscription)  # one that resumes a stream has its key
         try:
-            stream = await JobStream.join(self._cluster.channels, address, own, timeout_ms)
-        except KafkaError as error:
+            # A join waits for the coordinator's replicas, so its timeout grows for all brokers together.
+            with self._cluster.timeouts.attempt("TakeJobs", _ATTEMPT_MS) as attempt:
+                timeout_ms = min(attempt.timeout_ms, self._config.request_timeout_ms)
+                stream = await JobStream.join(self._cluster.channels, address, own, timeout_ms)
+        except KafkaError:
             self._failed.add(address)
-            if isinstance(error, RequestTimedOutError):
-                # A join waits for the coordinator's replicas. If these are slow, it is slow through every broker.
-                self._join_ms = 2 * timeout_ms
             raise
-        self._join_ms = _ATTEMPT_MS
         self._cluster_id = cluster_id
         return stream
 
