@@ -144,10 +144,13 @@ def _check_has_no_members(admin: Admin, group_id: str, *, is_share_group: bool) 
         return False
     check_type(group, is_share_group=is_share_group)
     if group.state not in WITHOUT_MEMBERS:
-        raise NonEmptyGroupError(
+        message = (
             f"group {group_id!r} is {group.state} and has {len(group.members)} members; stop them first, because they "
             "would overwrite the new offsets"
         )
+        if any(member.group_instance_id for member in group.members):
+            message += ". A stopped member with a group instance id stays until its session times out"
+        raise NonEmptyGroupError(message)
     return group.state != DEAD
 
 

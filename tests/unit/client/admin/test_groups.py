@@ -110,6 +110,12 @@ def test_offsets_that_are_not_known_in_time_are_left_out_if_asked_for(cluster: F
     assert listed == P1
 
 
+def test_a_refused_reset_says_that_a_stopped_static_member_stays(cluster: FakeCluster) -> None:
+    member(cluster, group_instance_id="one").close()
+    refused = klamm("groups", "reset-offsets", "g", "-t", "orders", "--to-earliest", cluster=cluster)
+    assert refused.exit_code == 1 and "until its session times out" in " ".join(refused.stderr.split())
+
+
 def test_members_are_removed(cluster: FakeCluster, admin: Admin) -> None:
     with member(cluster, group_instance_id="one"):
         with pytest.raises(UnknownMemberIdError, match="'two'"):
