@@ -39,7 +39,7 @@ END: Final = (
     Step("make cluster-clean", typed="y\n"),
 )
 DEMO: Final = Step("make demo-failover", r"([\d,]+) records acked, \1 stored, 18 replicas")
-INSTALL: Final = Step("pip install /path/to/klamm", "Successfully installed")
+INSTALL: Final = Step("pip install /path/to/klamm pytest confluent-kafka", "Successfully installed")
 
 IN_TESTS: Final = (*START, *END, DEMO, INSTALL)
 IN_CI: Final = {"make test"}

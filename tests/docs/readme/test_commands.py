@@ -52,12 +52,12 @@ def visit_the_console(terminal: Terminal) -> None:
 
 def test_after_an_install_from_a_clone_the_test_finds_the_duplicate_until_it_is_fixed(terminal: Terminal) -> None:
     terminal.enter_new_project()
+    assert sample("tutorial-install").strip() == steps.INSTALL.command
     terminal.follow(steps.INSTALL)
     assert terminal.run("klamm --version").endswith(" (pure Python)\n")
     [package] = terminal.folder.glob(".venv/lib/*/site-packages/klamm")
     assert {path.name for path in package.iterdir()}.isdisjoint({"tests", "examples", "setup.py"})
     assert sorted(path.name for path in package.glob("docs/**/*.*")) == ["access.md", "rules.md"], "the console's pages"
-    terminal.run(sample("tutorial-install", {page.CLONE: ""}).strip())  # Klamm itself is there already
     write_files(terminal.folder, sample("tutorial-service"), f"# test_billing.py\n{page.program('def test_')}")
     failure = terminal.run("pytest", exit_code=1)
     assert "1 failed" in failure and page.output() in failure
