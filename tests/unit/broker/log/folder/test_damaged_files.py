@@ -621,6 +621,7 @@ def with_unsynced_batches(
 @pytest.mark.rules("40")
 @pytest.mark.parametrize("stop", ["killed", "rebooted"])
 @pytest.mark.parametrize("byte", [7, 9, 11, 16, 18, 26, 70])  # offset, length twice, magic, CRC, count, value
+@pytest.mark.mutant("recovery_cuts_at_damage")
 def test_a_flipped_bit_does_not_cost_the_batches_after_it(stop: str, byte: int) -> None:
     disk, path, size = with_unsynced_batches(stop)
     disk.flip_bit(path, 8 * (3 * size + byte) + 2)

@@ -15,6 +15,7 @@ pytestmark = pytest.mark.job("slow")
 
 
 @pytest.mark.rules("39")
+@pytest.mark.mutant("repair_from_leader_alone")
 def test_a_range_is_put_together_from_peers_that_are_damaged_themselves() -> None:
     async def test(replicas: Replicas) -> None:
         intact = bytes(replicas.file(1))
