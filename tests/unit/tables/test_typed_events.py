@@ -8,6 +8,7 @@ from __future__ import annotations
 import base64
 import json
 import logging
+import re
 import tempfile
 from collections import defaultdict
 from collections.abc import Iterator
@@ -204,7 +205,7 @@ class Topic:
         comparison = Comparison(self._form, self._library, shapes, has_schema=has_schema, is_table=is_table)
         for (shape, event), row in zip(self._sent, rows.to_pylist(), strict=True):
             if not has_schema and "has another type than its column" in (row["_error"] or ""):
-                assert any(path in row["_error"] for path in mixed_paths(shapes)), row["_error"]
+                assert any(names_place(row["_error"], path) for path in mixed_paths(shapes)), row["_error"]
                 continue
             if row["_error"]:
                 paths = refusable_paths(shapes, is_table=is_table)
@@ -275,6 +276,12 @@ def mixed_paths(shapes: list[Shape]) -> list[str]:
     for path, shape in (place for whole in shapes for place in places(whole)):
         by_path[path].add("record" if isinstance(shape, Record) else shape[0])
     return [path for path, names in by_path.items() if len(names) > 1 or names & {PAIR.name, ANYTHING.name}]
+
+
+def names_place(error: str, path: str) -> bool:
+    """Returns True if an error names a value in this place, as `$.one.0.b` does for ".one[][]", or its list or map."""
+    steps = map(re.escape, path.rstrip("[]").split("[]"))
+    return re.search(r"\$" + r"\.\w+".join(steps) + "[. ]", error) is not None
 
 
 class Comparison:
