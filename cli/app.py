@@ -11,6 +11,7 @@ import gc
 import io
 import signal
 import sys
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from types import FrameType
@@ -87,6 +88,8 @@ SECTIONS: Final = {
 """All commands, under their headings in `klamm --help`."""
 COMMANDS: Final = tuple(command for section in SECTIONS.values() for command in section)
 _SIGNALS: Final = tuple(getattr(signal, name) for name in ("SIGTERM", "SIGHUP") if hasattr(signal, name))
+_SAME_SIGNAL_S: Final = 0.2
+"""`timeout` and shells send a signal twice at once. The second one must not interrupt what the first one began."""
 """Windows has no SIGHUP."""
 
 
@@ -176,14 +179,20 @@ def _signals_as_ctrl_c() -> Iterator[None]:
 
     These signals come from `timeout 10 klamm consume ...`, from service managers, and from a terminal that is closed.
     A consumer that ends without leaving its group would keep its partitions until its session expires after 45 s.
+    A later SIGTERM ends the process, whatever it waits for.
     """
     before = {number: handler for number in _SIGNALS if (handler := signal.getsignal(number)) is not signal.SIG_IGN}
 
+    first_at_s: float | None = None
+
     def interrupt(number: int, frame: FrameType | None) -> None:
-        # `timeout` and shells send the signal twice. The second one must not interrupt what the first one began.
-        for other in before:
-            signal.signal(other, _do_nothing)
-        raise KeyboardInterrupt
+        nonlocal first_at_s
+        if first_at_s is None:
+            first_at_s = time.monotonic()
+            raise KeyboardInterrupt
+        if number == signal.SIGTERM and time.monotonic() - first_at_s > _SAME_SIGNAL_S:
+            signal.signal(number, signal.SIG_DFL)
+            signal.raise_signal(number)
 
     for number in before:
         signal.signal(number, interrupt)
@@ -192,7 +201,3 @@ def _signals_as_ctrl_c() -> Iterator[None]:
     finally:
         for number, handler in before.items():
             signal.signal(number, handler)
-
-
-def _do_nothing(number: int, frame: FrameType | None) -> None:
-    """Ignores a signal. Unlike SIG_IGN, a handler is not inherited by the programs that a command starts."""
