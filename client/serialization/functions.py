@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+from annotationlib import Format
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
@@ -40,7 +41,7 @@ def _conversion(convert: Callable[[Any, str, HeaderList], Any], *, is_async: boo
 def _takes_headers(method: Callable[..., Any]) -> bool:
     """Tells kafka-python 3's `(topic, headers, data)` from the `(topic, data)` of its earlier versions."""
     try:
-        inspect.signature(method).bind("topic", [], b"")
+        inspect.signature(method, annotation_format=Format.STRING).bind("topic", [], b"")
     except TypeError:
         return False
     return True

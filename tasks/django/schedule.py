@@ -7,6 +7,7 @@ the task of an entry that has been renamed.
 
 import hashlib
 import inspect
+from annotationlib import Format
 from collections.abc import Mapping
 from datetime import UTC, datetime, timedelta
 from itertools import islice, takewhile
@@ -53,7 +54,7 @@ class Entry(NamedTuple):
             if not isinstance(args, list) or not isinstance(kwargs, dict):
                 raise TypeError("args must be a list, and kwargs a dictionary")
             context = [None] if task.takes_context else []
-            inspect.signature(task.func).bind(*context, *args, **kwargs)
+            inspect.signature(task.func, annotation_format=Format.STRING).bind(*context, *args, **kwargs)
         except (ImportError, TypeError, ValueError) as error:
             raise ImproperlyConfigured(
                 f"the entry {name!r} in the schedule of TASKS[{backend_alias!r}]: {error}"

@@ -1,10 +1,12 @@
 """Commits, the outbox, recurring tasks and the admin. test_django.py runs this file on SQLite and on PostgreSQL."""
 
 import logging
+import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from datetime import UTC, datetime, timedelta
+from types import ModuleType
 from unittest import mock
 
 import pytest
@@ -545,6 +547,15 @@ def test_the_check_warns_if_a_worker_can_make_transactions_of_sqlite_fail(mode, 
     with mock.patch.dict(connection.settings_dict["OPTIONS"], transaction_mode=mode):
         found = [message.id for message in default_task_backend.check()]
     assert found == (["klamm.W001"] if can_fail and connection.vendor == "sqlite" else [])
+
+
+def test_the_annotations_of_a_recurring_task_are_not_evaluated(settings, monkeypatch):
+    module = ModuleType("typed_tasks")
+    monkeypatch.setitem(sys.modules, module.__name__, module)
+    source = "from django.tasks import task\n@task\ndef report(day: OnlyForTypeCheckers = None): ..."
+    exec(compile(source, "typed_tasks.py", "exec", dont_inherit=True), vars(module))
+    settings.TASKS = {"default": BACKEND | {"OPTIONS": {"schedule": {"typed_tasks.report": "* * * * *"}}}}
+    assert [message for message in default_task_backend.check() if message.is_serious()] == []
 
 
 def test_a_schedule_needs_the_results(settings, monkeypatch):

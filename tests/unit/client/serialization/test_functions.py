@@ -4,6 +4,7 @@ import asyncio
 import json
 import pickle
 from collections.abc import Callable
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -69,6 +70,13 @@ def test_objects_of_kafka_python_get_the_topic_and_the_headers() -> None:
     assert record.key == b"orders/ann"
     assert record.headers == [("trace", b"1"), ("encoding", b"utf-16")]
     assert given == [("encoding", b"old"), ("trace", b"1")]
+
+
+def test_the_annotations_of_a_serializer_are_not_evaluated() -> None:
+    source = "def serialize(topic: str, headers: OnlyForTypeCheckers, data: str): return data.encode()"
+    names: dict[str, Any] = {}
+    exec(compile(source, "serializer.py", "exec", dont_inherit=True), names)
+    assert write("tea", value_serializer=SimpleNamespace(serialize=names["serialize"])).value == b"tea"
 
 
 def test_one_object_can_work_in_both_directions() -> None:
