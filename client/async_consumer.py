@@ -27,7 +27,9 @@ from .consume.group.rebalance import Steps
 from .consume.loop_timeout import LoopTimeout
 from .consume.subscription import Subscription
 from .consumer_record import K, V
+from .network.closing import outside_cancel_scopes
 from .producer import AsyncProducer
+from .results.owners import current_owner, owner_of_context, running_task
 from .service.loop import ServiceLoop
 from .service.options import RunOptions
 from .service.serial_loop import SerialLoop
@@ -84,6 +86,7 @@ class AsyncConsumer(ConsumerBase, Generic[V, K]):
         """
         if self._core is not None and not self._core.is_closing:
             return
+        current_owner()  # the tasks that it starts may hand it their records
         changed = asyncio.Event()
         core = self._core = await make_core(self._config, changed.set)
         membership = self._membership = AsyncMembership(core, changed)
@@ -100,7 +103,19 @@ class AsyncConsumer(ConsumerBase, Generic[V, K]):
             raise
 
     def _caller(self, core: ConsumerCore) -> Caller:
-        return core.callers.of(_calling_task())
+        return core.callers.of(running_task())
+
+    def _reading_task(self) -> _Task:
+        """Returns the task that calls a read. It is None for `loop.run_until_complete(consumer.getone())`."""
+        task = running_task()
+        core = self._core
+        if core is not None and (task is None or task is not core.callers.last_reader) and not core.closed:
+            core.callers.last_reader = task
+            starter = owner_of_context()
+            core.note_reader()
+            if task is not None and core.group is not None and starter is not None and starter.task is not task:
+                core.callers.of(task).on_handed_back = partial(starter.adopt, core.group.offsets.results)
+        return task
 
     def _change(self, subscription: Subscription) -> None:
         self._subscription = subscription
@@ -144,7 +159,7 @@ class AsyncConsumer(ConsumerBase, Generic[V, K]):
         :return: a dict with a list of records for each partition, in order. It is empty if none came in time.
         """
         only = {checked_partition(partition, "getmany") for partition in partitions}
-        return self._take(timeout_ms, max_records, only, _calling_task())
+        return self._take(timeout_ms, max_records, only, self._reading_task())
 
     def getone(self, *partitions: Partition) -> Read[ConsumerRecord[V, K]]:
         """Returns the next record, and waits for it without a time limit. Await the result.
@@ -154,14 +169,14 @@ class AsyncConsumer(ConsumerBase, Generic[V, K]):
         :raises BadRecordError: the record cannot be deserialized
         """
         only = {checked_partition(partition, "getone") for partition in partitions}
-        return self._next_record(_calling_task(), only, is_loop=False)
+        return self._next_record(self._reading_task(), only, is_loop=False)
 
     def __aiter__(self) -> Self:
         self._of_core()
         return self
 
     def __anext__(self) -> Read[ConsumerRecord[V, K]]:
-        return self._next_record(_calling_task(), (), is_loop=True)
+        return self._next_record(self._reading_task(), (), is_loop=True)
 
     async def _next_record(self, task: _Task, only: Only, *, is_loop: bool) -> ConsumerRecord[V, K]:
         core = self._core or self._of_core()
@@ -317,6 +332,7 @@ class AsyncConsumer(ConsumerBase, Generic[V, K]):
     async def _run_service(self, options: RunOptions) -> None:
         core = self._readable_core()
         group = self._group("run")
+        core.note_reader()
         service: ServiceLoop
         if options.concurrency == 1:
             service = SerialLoop(core, group, self._take, options)
@@ -326,7 +342,8 @@ class AsyncConsumer(ConsumerBase, Generic[V, K]):
             with stopped_by_signals(service.stop):
                 await self._drive(service.steps())
         finally:
-            await service.finish()
+            with outside_cancel_scopes():
+                await service.finish()
 
     async def _drive(self, steps: Steps) -> None:
         await drive(steps)
@@ -464,7 +481,7 @@ class AsyncConsumer(ConsumerBase, Generic[V, K]):
 
         :param autocommit: pass False to skip the last automatic commit
         :param timeout_ms: the time for committing and leaving, in milliseconds. By default, each has its own limit.
-        :raises KafkaError: a rebalance listener failed
+        :raises KafkaError: the finished records could not be committed, or a rebalance listener failed
         """
         await self._close(autocommit, timeout_ms, is_finished=sys.exception() is None)
 
@@ -477,12 +494,19 @@ class AsyncConsumer(ConsumerBase, Generic[V, K]):
         if is_finished:
             core.callers.finish(self._caller(core))
         core.begin_to_close()
-        try:
-            if core.group is not None:
-                steps = core.group.close_steps("the consumer closes", autocommit=autocommit, timeout_ms=timeout_ms)
-                await membership.run(steps)
-        finally:
-            await membership.close()
+        has_left = True
+        with outside_cancel_scopes():
+            try:
+                if core.group is not None:
+                    steps = core.group.close_steps("the consumer closes", autocommit=autocommit, timeout_ms=timeout_ms)
+                    await membership.run(steps)
+            except asyncio.CancelledError:
+                has_left = False
+                raise
+            finally:
+                await membership.close(has_left=has_left)
+        if is_finished and core.group is not None:
+            core.group.rebalance.raise_unless_committed()
 
     stop = close
 
@@ -504,13 +528,6 @@ class _OptionalWait:
 
     def __await__(self) -> Generator[Any]:
         return self._wait().__await__()
-
-
-def _calling_task() -> _Task:
-    try:
-        return asyncio.current_task()
-    except RuntimeError:  # no event loop runs in this thread, as in `loop.run_until_complete(consumer.getone())`
-        return None
 
 
 async def _peek(core: ConsumerCore, caller: Caller, only: Only) -> ConsumerRecord | None:

@@ -12,9 +12,7 @@ in memory.
 from __future__ import annotations
 
 import asyncio
-import atexit
 import logging
-import os
 import sys
 import threading
 import weakref
@@ -43,7 +41,9 @@ from .consumer_record import K, V
 from .network.locks import interrupt_safe
 from .network.loop_thread import loop_thread
 from .network.waiter import Waiter
+from .process import Hooks, Part, register
 from .producer import Producer
+from .results.owners import adopt, running_task
 from .serialization.conversion import refuse_async
 from .service.options import RunOptions
 from .service.serial_loop import SerialLoop
@@ -88,6 +88,8 @@ class Consumer(ConsumerBase, Generic[V, K]):
         self._caller = self._core.callers.of(None)
         self._reading_thread: threading.Thread | None = None
         self._steps_lock = interrupt_safe(threading.RLock())  # another thread may close the consumer
+        if self._core.group is not None and running_task() is not None:
+            adopt(self._core.group.offsets.results)  # a task can only read through a thread, but may send the results
         _open_consumers.add(self)
         self._forgotten = weakref.finalize(self, abandon, self._core)
         self._forgotten.atexit = False  # `_close_at_exit` does it
@@ -239,6 +241,7 @@ class Consumer(ConsumerBase, Generic[V, K]):
     def _read(self, core: ConsumerCore, attempt: Callable[[], Result], timeout_ms: float) -> Result | None:
         """Serves the group and repeats `attempt` until that has a result. Returns None after a timeout or a close."""
         self._reading_thread = threading.current_thread()
+        core.note_reader()
         self._caller.finish()  # outside of the block, so that an interrupt does not take finished records back
         try:
             core.poll_begins(self._caller)
@@ -525,7 +528,8 @@ class Consumer(ConsumerBase, Generic[V, K]):
 
         :param autocommit: pass False to skip the last automatic commit
         :param timeout_ms: the time for committing and leaving, in milliseconds. By default, each has its own limit.
-        :raises KafkaError: a rebalance listener failed
+        :raises KafkaError: the finished records could not be committed, or a rebalance listener failed. The consumer is
+            closed. There is no error for the commit if an exception is on its way, or if the group has rebalanced.
         """
         self._close(autocommit, timeout_ms, is_finished=sys.exception() is None)
 
@@ -549,6 +553,8 @@ class Consumer(ConsumerBase, Generic[V, K]):
             finally:
                 self._thread.run(core.close())
                 self._forgotten.detach()
+        if is_finished and core.group is not None:
+            core.group.rebalance.raise_unless_committed()
 
     def __enter__(self) -> Self:
         return self
@@ -564,7 +570,6 @@ _open_consumers: weakref.WeakSet[Consumer] = weakref.WeakSet()
 
 def _close_at_exit() -> None:
     for consumer in list(_open_consumers):
-        consumer._thread.ends()
         try:
             # It is unknown whether the program has finished with its last records, so they are not committed.
             consumer._close(autocommit=True, timeout_ms=ABANDON_TIMEOUT_MS, is_finished=False)
@@ -580,6 +585,4 @@ def _forget_after_fork() -> None:
     abandoned.clear()
 
 
-atexit.register(_close_at_exit)
-if hasattr(os, "register_at_fork"):  # Windows has no fork
-    os.register_at_fork(after_in_child=_forget_after_fork)
+register(Part.CONSUMERS, Hooks(in_child=_forget_after_fork, at_exit=_close_at_exit))

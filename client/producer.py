@@ -13,6 +13,7 @@ from typing import Any, Final, Generic, Self, Unpack, cast
 from ..proto.errors import IllegalStateError, KafkaError, KafkaTimeoutError
 from .arguments import ProducerArguments
 from .consumer_record import K, V
+from .network.closing import outside_cancel_scopes
 from .network.loop_thread import loop_thread
 from .network.waiter import Waiter
 from .produce.config import producer_config
@@ -22,7 +23,7 @@ from .produce.inbox import find_inbox, knows_inbox, to_inbox
 from .produce.lifetime import close_core, flush_core, open_core
 from .produce.producer_core import ProducerCore
 from .produce.unawaited import must_be_awaited
-from .results.unseen import Unseen
+from .results.owners import Opener, Owner, acting_owner
 from .serialization.conversion import refuse_async
 from .structs import Headers, RecordMetadata
 from .transactions import AsyncTransactionMethods, TransactionMethods, Transactions
@@ -41,8 +42,8 @@ class Producer(TransactionMethods, Generic[V, K]):
     failures until `delivery_timeout_ms` is over. With acks="all" and idempotence, which are the defaults, an
     acknowledged record is written exactly once and in order, and is not lost if a broker fails.
 
-    A record that fails is logged as a warning. `flush` and `close` raise its error if the program has dropped its
-    future without looking at it. The end of the `with` block also does so if the program still has that future.
+    A record that fails is logged as a warning. Unless the program asks its future, the next `flush` of the thread or
+    task that has sent it raises its error, or else `close` or the end of the `with` block does.
 
     A signal handler or a finalizer (`__del__`) can interrupt `send` while it holds a lock that the background thread
     needs. If such code calls the client, it gets an IllegalStateError instead of waiting forever. Let it set a flag or
@@ -69,11 +70,11 @@ class Producer(TransactionMethods, Generic[V, K]):
         self._serializer = self._config.serializer
         self._closed = False
         self._serializes = self._serializer.converts
-        loop_thread().run(self._open())
+        loop_thread().run(self._open(Opener.creating()))
 
-    async def _open(self) -> None:
+    async def _open(self, opener: Opener) -> None:
         self._thread = loop_thread()
-        self._core = open_core(self, self._config, self._thread)
+        self._core = open_core(self, self._config, opener, self._thread)
         self._transactions = Transactions(self._core.transactions)
 
     def _started(self) -> ProducerCore:
@@ -85,7 +86,7 @@ class Producer(TransactionMethods, Generic[V, K]):
 
     async def _open_after_fork(self) -> None:
         if self._core.is_inherited:  # another thread may have been quicker
-            await self._open()
+            await self._open(self._core.ledger.opener)
 
     def send(
         self,
@@ -185,8 +186,18 @@ class Producer(TransactionMethods, Generic[V, K]):
         :param timeout: the longest time to wait, in seconds. By default there is no limit.
         :raises KafkaTimeoutError: the time is over; the remaining records are still being sent
         :raises IllegalStateError: the call would wait forever, as in a callback of the producer
-        :raises KafkaError: a record has failed, and the program has dropped its future without looking at it
+        :raises KafkaError: a record of this thread or task has failed, and the program has not asked its future. For
+            the producer's opener, and for a caller that has sent nothing, it can be anybody's record.
         """
+        caller = acting_owner()
+        try:
+            caller.is_flushing = True
+            self._flush(timeout)
+            _report_in_flush(self._core, caller)
+        finally:
+            caller.is_flushing = False
+
+    def _flush(self, timeout: float | None) -> None:
         self._started()
         self._thread.check()
         deadline = None if timeout is None else time.monotonic() + timeout
@@ -206,7 +217,6 @@ class Producer(TransactionMethods, Generic[V, K]):
         self._thread.loop.call_soon_threadsafe(reported.wake)
         if not reported.wait(None if deadline is None else max(_TURN_S, deadline - time.monotonic())):
             raise KafkaTimeoutError(f"flush: some callbacks were still running after {timeout} s")
-        _report(self._core, self._core.dropped_failures())
 
     def partitions_for(self, topic: str, timeout_ms: float | None = None) -> set[int]:
         """Returns the numbers of a topic's partitions.
@@ -235,21 +245,24 @@ class Producer(TransactionMethods, Generic[V, K]):
 
         :param timeout: the longest time to wait, in seconds. Records that are not acknowledged by then fail. By
             default, it waits for the outcome of every record.
-        :raises KafkaError: a record has failed for another reason, and the program has dropped its future without
-            looking at it. The producer is closed.
+        :raises KafkaError: a record has failed for another reason, and the program has not asked its future. The
+            producer is closed.
         """
-        _report(self._core, self._close(timeout))
+        if self._close(timeout):
+            _report_in_close(self._core)
 
-    def _close(self, timeout: float | None) -> Unseen | None:
-        dropped = None
+    def _close(self, timeout: float | None) -> bool:
+        """Returns the result of `close_core`."""
+        has_unreported = False
         if not self._core.closed:
             self._thread.check()
             self._core.refuse()
-            dropped = self._thread.run(close_core(self._core, timeout))
+            has_unreported = self._thread.run(close_core(self._core, timeout))
         self._closed = True
-        return dropped
+        return has_unreported
 
     def __enter__(self) -> Self:
+        self._core.ledger.opener = Opener.calling()
         return self
 
     def __exit__(
@@ -257,7 +270,7 @@ class Producer(TransactionMethods, Generic[V, K]):
     ) -> None:
         self._close(None)
         if exc is None:
-            self._core.failures.raise_unseen()
+            self._core.ledger.raise_unreported(acting_owner())
 
 
 class AsyncProducer(AsyncTransactionMethods, Generic[V, K]):
@@ -286,6 +299,7 @@ class AsyncProducer(AsyncTransactionMethods, Generic[V, K]):
         """
         self._config = producer_config(arguments)
         self._serializer = self._config.serializer
+        self._serializes = self._serializer.converts
         self._core: ProducerCore | None = None
         self._transactions: Transactions | None = None
         # While a concurrent service uses the producer, this gets the serialized records in place of `_append`.
@@ -298,7 +312,7 @@ class AsyncProducer(AsyncTransactionMethods, Generic[V, K]):
         the first transaction tries again or raises the error.
         """
         if self._core is None or self._core.ends or self._core.loop.is_closed():
-            self._core = open_core(self, self._config)
+            self._core = open_core(self, self._config, Opener.calling())
             self._transactions = Transactions(self._core.transactions)
             try:
                 await self._transactions.try_to_initialize()
@@ -345,9 +359,11 @@ class AsyncProducer(AsyncTransactionMethods, Generic[V, K]):
         core = self._started()
         if self._serializer.caches_schema_ids and not core.knows_cluster:
             await core.find_cluster(topic)
+        key_bytes: Any = key
+        value_bytes: Any = value
         if self._serializer.is_async:
             key_bytes, value_bytes, headers = await self._serializer.serialize_async(topic, key, value, headers)
-        else:
+        elif self._serializes or type(value) is not bytes or (key is not None and type(key) is not bytes):
             key_bytes, value_bytes, headers = self._serializer.serialize(topic, key, value, headers)
         if delay is not None or at is not None:
             topic, headers, partition = to_inbox(topic, headers, partition, delay, at)
@@ -421,12 +437,12 @@ class AsyncProducer(AsyncTransactionMethods, Generic[V, K]):
         :param timeout: the longest time to wait, in seconds. By default there is no limit.
         :raises KafkaTimeoutError: the time is over; the remaining records are still being sent
         :raises IllegalStateError: the producer is not running
-        :raises KafkaError: a record has failed, and the program has dropped its future without looking at it
+        :raises KafkaError: a record has failed, and the program has not asked its future, as for `Producer.flush`
         """
         core = self._started()
         await flush_core(core, timeout)
         await asyncio.sleep(0)  # the callbacks of the last futures may be scheduled behind this task
-        _report(core, core.dropped_failures())
+        _report_in_flush(core, acting_owner())
 
     async def partitions_for(self, topic: str) -> set[int]:
         """Returns the numbers of a topic's partitions.
@@ -445,11 +461,15 @@ class AsyncProducer(AsyncTransactionMethods, Generic[V, K]):
 
         :param timeout: the longest time to wait, in seconds. Records that are not acknowledged by then fail. By
             default, it waits for the outcome of every record.
-        :raises KafkaError: a record has failed for another reason, and the program has dropped its future without
-            looking at it. The producer is closed.
+        :raises KafkaError: a record has failed for another reason, and the program has not asked its future. The
+            producer is closed.
         """
-        if self._core is not None and not self._core.closed:
-            _report(self._core, await close_core(self._core, timeout))
+        core = self._core
+        if core is not None and not core.closed:
+            with outside_cancel_scopes():
+                has_unreported = await close_core(core, timeout)
+            if has_unreported:
+                _report_in_close(core)
 
     stop = close
 
@@ -464,9 +484,10 @@ class AsyncProducer(AsyncTransactionMethods, Generic[V, K]):
         if core is None:
             return
         if not core.closed:
-            await close_core(core, None)
+            with outside_cancel_scopes():
+                await close_core(core, None)
         if exc is None:
-            core.failures.raise_unseen()
+            core.ledger.raise_unreported(acting_owner())
 
     def _started(self) -> ProducerCore:
         if self._core is None:
@@ -491,6 +512,12 @@ def mark_internal(producer: Producer[Any, Any] | AsyncProducer[Any, Any]) -> Non
     producer._started().is_internal = True
 
 
-def _report(core: ProducerCore, dropped: Unseen | None) -> None:
-    if sys.exception() is None:  # this error must not replace the one that is on its way
-        core.failures.raise_error_of(dropped)
+def _report_in_flush(core: ProducerCore, caller: Owner) -> None:
+    # Here and in `close`, the error of a record must not replace an exception that is on its way.
+    if core.failures.count and core.reports_failures and sys.exception() is None:
+        core.ledger.raise_in_flush(caller)
+
+
+def _report_in_close(core: ProducerCore) -> None:
+    if sys.exception() is None:
+        core.ledger.raise_unreported(acting_owner())

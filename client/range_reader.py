@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import time
 from collections.abc import AsyncGenerator, Collection, Generator, Iterator, Mapping
 from typing import Any, Final, Unpack
@@ -14,11 +13,13 @@ from .batch_consumer import BatchConsumer
 from .consume.consumer_base import is_receiving
 from .consume.fetched_records import Polled
 from .consumer_record import ConsumerRecord, K, V
+from .network.closing import outside_cancel_scopes
 from .operations.reading import Offsets, offsets_of_range, partitions_of, polls_until
 from .operations.record_range import END, RecordRange, parse_offset_range
 from .serialization.config import pop_deserializer
 from .serialization.conversion import refuse_async
 from .serialization.deserializer import RecordDeserializer
+from .threads import in_thread
 
 _REFUSED_ARGUMENTS: Final = {
     "group_id": "it commits nothing; to continue where a group left off, use a Consumer",
@@ -107,8 +108,8 @@ async def async_read(
     # The blocking consumer waits in a thread, so that one implementation of ranges serves both functions.
     consumer = _RangeConsumer(**consumer_arguments)
     try:
-        polls = await asyncio.to_thread(consumer.begin, topic, partitions, wanted)
-        while (records := await asyncio.to_thread(next, polls, None)) is not None:
+        polls = await in_thread(consumer.begin, topic, partitions, wanted)
+        while (records := await in_thread(next, polls, None)) is not None:
             for record in records:
                 if deserializer is None:
                     yield record
@@ -117,7 +118,8 @@ async def async_read(
                 else:
                     yield deserializer.deserialize(record)
     finally:
-        await asyncio.to_thread(consumer.close)
+        with outside_cancel_scopes():
+            await in_thread(consumer.close)
 
 
 def _closed_range(offset: str) -> RecordRange:

@@ -27,6 +27,7 @@ from ..transport.shielding import shielded
 from .arguments import ShareConsumerArguments
 from .consume.subscription import topic_names
 from .consumer_record import K, V
+from .network.closing import outside_cancel_scopes
 from .network.cluster_client import ClusterClient
 from .network.waiter import Waiter
 from .serialization.conversion import refuse_async
@@ -379,7 +380,8 @@ class AsyncShareConsumer(_ShareConsumerBase, Generic[V, K]):
 
         :param timeout_ms: the longest time to wait, in milliseconds. The default is `request_timeout_ms`.
         """
-        await shielded(self._in_background(self._runtime.close(self._close_timeout_ms(timeout_ms))))
+        with outside_cancel_scopes():
+            await shielded(self._in_background(self._runtime.close(self._close_timeout_ms(timeout_ms))))
 
     stop = close
 

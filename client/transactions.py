@@ -31,6 +31,7 @@ from ..proto.errors import (
 )
 from .consume.group.offset_messages import Offsets, commit_request, offsets_given
 from .consume.group.transactional_reads import MemberMetadata, TransactionalReads
+from .network.closing import outside_cancel_scopes
 from .network.loop_thread import LoopThread
 from .produce.transaction_manager import State, TransactionManager
 from .structs import ConsumerGroupMetadata, GivenOffsets
@@ -370,7 +371,8 @@ class AsyncTransactionBlock(TransactionBlock):
     async def __aexit__(
         self, exc_type: type[BaseException] | None, exc: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        self.committed = await self._transactions.end(exc)
+        with outside_cancel_scopes():
+            self.committed = await self._transactions.end(exc)
 
 
 def _reads_of(consumer: ConsumerBase) -> TransactionalReads:

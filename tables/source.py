@@ -17,10 +17,10 @@ from ..client import Admin, ConfigResource, ConfigResourceType, ConsumerRebalanc
 from ..client.admin.records import removal_marks
 from ..client.arguments import CommonArguments
 from ..client.batch_consumer import BatchConsumer
-from ..client.consume.collector import without_collector
 from ..client.consume.consumer_base import is_receiving
 from ..client.consume.fetched_records import Polled
 from ..client.operations.reading import POLL_TO_END_MS, Offsets
+from ..client.process import without_collector
 from ..client.strategies.assignors import AssignableMember, PartitionCounts
 from ..client.strategies.sticky_assignor import StickyPartitionAssignor
 from ..client.structs import ConsumerRecord, OffsetAndMetadata, OffsetAndTimestamp, Partition

@@ -15,8 +15,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from ..client.arguments import FOR_ANY_RECORD
-from ..client.consume.collector import without_collector
 from ..client.operations.key_placement import is_compacted, reason_not_to_write_keys
+from ..client.process import without_collector
 from ..client.producer import Producer, mark_internal
 from ..client.strategies.partitioner import PartitionerName
 from ..cluster.topic_names import topic_name_error

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Final, TextIO
 import typer
 
 from ... import client
-from ...client.consume.collector import without_collector
+from ...client.process import without_collector
 from ...proto.errors import (
     ErrorCode,
     GroupIdNotFoundError,

@@ -5,7 +5,6 @@ Their names follow kafka-python. The cluster checks ACLs only if its nodes have 
 
 from __future__ import annotations
 
-import asyncio
 import hashlib
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
@@ -19,6 +18,7 @@ from ...proto.errors import ErrorCode, error_for
 from ...proto.scram_salt import new_salt
 from ...proto.security_pb2 import ClientQuota as Quota
 from ...proto.security_pb2 import QuotaEntityPart, ScramCredential
+from ..threads import in_thread
 
 SCRAM_MECHANISMS: Final = {"SCRAM-SHA-256": 1, "SCRAM-SHA-512": 2}
 _DIGESTS: Final = {"SCRAM-SHA-256": "sha256", "SCRAM-SHA-512": "sha512"}
@@ -204,7 +204,7 @@ class AsyncSecurityAdmin:
     ) -> None:
         salt = new_salt()
         credential = _credential(user, mechanism, iterations)
-        salted = await asyncio.to_thread(hashlib.pbkdf2_hmac, _DIGESTS[mechanism], password.encode(), salt, iterations)
+        salted = await in_thread(hashlib.pbkdf2_hmac, _DIGESTS[mechanism], password.encode(), salt, iterations)
         upsertion = pb.UserScramCredentialUpsertion(credential=credential, salt=salt, salted_password=salted)
         await self._alter(pb.AlterUserScramCredentialsRequest(upsertions=[upsertion]), timeout_ms)
 

@@ -15,6 +15,7 @@ from typing import Any, Final
 
 from ...transport.cancellation import end_tasks
 from ...transport.real_time import monotonic_s
+from ..network.closing import to_completion
 from .callers import Caller
 from .consumer_core import ConsumerCore
 from .group.consumer_group import ConsumerGroup
@@ -71,7 +72,7 @@ class AsyncMembership:
         if self.is_busy or core.is_closing:
             return False
         auto_commits = group is not None and group.offsets.auto_commits
-        core.callers.abandon_overdue(core.config.max_poll_interval_ms, warn=auto_commits)
+        core.callers.check_overdue(core.config.max_poll_interval_ms, auto_commits=auto_commits)
         if group is not None and (offsets := group.due_auto_commit()):
             group.offsets.auto_commit(offsets)
         core.allow_loops()
@@ -123,10 +124,17 @@ class AsyncMembership:
         """Runs the steps of `ConsumerCore.unsubscribe`."""
         self._start(partial(self.run, steps))
 
-    async def close(self) -> None:
-        """Ends the background tasks, and closes the core."""
-        await end_tasks(*(task for task in self._tasks if task is not asyncio.current_task()))
-        await self._core.close()
+    async def close(self, *, has_left: bool) -> None:
+        """Ends the background tasks and closes the core, also if the caller is cancelled.
+
+        :param has_left: False if the steps that leave the group were interrupted
+        """
+        others = [task for task in self._tasks if task is not asyncio.current_task()]
+        await to_completion(self._close(others, has_left=has_left))
+
+    async def _close(self, tasks: list[asyncio.Task[None]], *, has_left: bool) -> None:
+        await end_tasks(*tasks)
+        await (self._core.close() if has_left else self._core.abandon(autocommit=False))
 
     async def _join(self, group: ConsumerGroup) -> None:
         core = self._core

@@ -9,9 +9,12 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
+from collections.abc import Callable
 from typing import Any, NamedTuple, Self
 
+from ...proto.errors import IllegalStateError
 from ...proto.identifiers import TopicPartition
+from ..results.owners import has_failed
 from .positions import PartitionPosition
 from .record_loop import PollTimer, RecordLoop
 
@@ -40,6 +43,7 @@ class Caller:
         self.taken: dict[TopicPartition, Place] = {}  # where the records of its last poll begin
         self.is_polling = False
         self.has_returned = False  # True if its task has ended without an error
+        self.on_handed_back: Callable[[], None] | None = None  # called if its task returns with unfinished records
 
     def in_progress(self) -> dict[PartitionPosition, int]:
         """Returns the offset of its first unfinished record in each partition."""
@@ -67,6 +71,7 @@ class Callers:
         self.timer = PollTimer()
         self._live: dict[asyncio.Task[Any] | None, Caller] = {}
         self._ended: list[Caller] = []
+        self.last_reader: asyncio.Task[Any] | None = None  # spares a loop in one task some work for each record
 
     def of(self, task: asyncio.Task[Any] | None) -> Caller:
         """Returns the caller of a task. None stands for the thread of a blocking consumer."""
@@ -90,6 +95,11 @@ class Callers:
     def are_polling(self) -> bool:
         """True if any caller is inside a poll."""
         return any(caller.is_polling for caller in self._all())
+
+    def read_at_s(self, task: asyncio.Task[Any] | None) -> float:
+        """Returns when this task, or the thread of a blocking consumer, has read last."""
+        caller = self._live.get(task) or self._live.get(None)
+        return 0.0 if caller is None else caller.loop.read_at_s
 
     def in_progress(self) -> dict[PartitionPosition, int]:
         """Returns the offset of the first unfinished record in each partition that has one."""
@@ -115,21 +125,31 @@ class Callers:
         for caller in self._all():
             caller.finish()
 
-    def abandon_overdue(self, max_poll_interval_ms: int, *, warn: bool) -> None:
-        """Stops waiting for tasks that have failed or no longer read. They would hold back the commits for ever."""
+    def check_overdue(self, max_poll_interval_ms: int, *, auto_commits: bool) -> None:
+        """Stops waiting for tasks that no longer read. They would hold back the commits for ever.
+
+        :raises IllegalStateError: a task has failed at a record, which no automatic commit may pass
+        """
         overdue_before_s = time.monotonic() - max_poll_interval_ms / 1000
         for caller in self._all():
             if caller.loop.read_at_s >= overdue_before_s:
                 continue
-            for position, offset in caller.in_progress().items():
-                if warn and not position.is_dropped:
-                    logger.warning(
-                        "record_not_finished partition=%s offset=%d: the task that got it has not read again within "
-                        "max_poll_interval_ms=%d, so automatic commits no longer wait for it",
-                        position.topic_partition,
-                        offset,
-                        max_poll_interval_ms,
+            for position, offset in caller.in_progress().items() if auto_commits else ():
+                # The program may have committed the record itself, or have gone back to it.
+                if position.is_dropped or not position.committed_offset <= offset < (position.position or 0):
+                    continue
+                if caller in self._ended and caller.has_failed_record:
+                    raise IllegalStateError(
+                        f"a task has failed or was cancelled at offset {offset} of {position.topic_partition}, so this "
+                        "consumer cannot commit past it; catch errors inside the loop, or call commit() to skip it"
                     )
+                logger.warning(
+                    "record_not_finished partition=%s offset=%d: the task that got it has not read again within "
+                    "max_poll_interval_ms=%d, so automatic commits no longer wait for it",
+                    position.topic_partition,
+                    offset,
+                    max_poll_interval_ms,
+                )
             caller.finish()
 
     def close(self) -> None:
@@ -137,6 +157,7 @@ class Callers:
         for task in list(self._live):
             if task is not None:
                 task.remove_done_callback(self._on_task_done)
+        self.last_reader = None
         self._live.clear()
         self._ended.clear()
 
@@ -146,6 +167,7 @@ class Callers:
     def _on_task_done(self, task: asyncio.Task[Any]) -> None:
         caller = self._live.pop(task, None)
         if caller is not None:
-            # Only a task that has raised has a stack. `task.exception()` would keep asyncio from logging the error.
-            caller.has_returned = not task.cancelled() and not task.get_stack(limit=1)
+            caller.has_returned = not has_failed(task)
             self._ended.append(caller)
+            if caller.has_returned and caller.on_handed_back is not None and caller.in_progress():
+                caller.on_handed_back()

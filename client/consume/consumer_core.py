@@ -255,6 +255,11 @@ class ConsumerCore:
         self.callers.timer.expire()
         self.loop.call_soon_threadsafe(self._on_data)
 
+    def note_reader(self) -> None:
+        """Makes what the calling thread or task sends the results of this consumer's records."""
+        if self.group is not None:
+            self.group.offsets.results.note_reader()
+
     def poll_begins(self, caller: Caller) -> None:
         """Notes that the caller has finished its records and waits for more."""
         self.callers.timer.expire()
@@ -308,6 +313,8 @@ class ConsumerCore:
         """
         self.closed = True
         self.closed_reason = f"this consumer was created before a fork; {FORK_ADVICE}"
+        if self.group is not None:
+            self.group.offsets.results.close()
         self.callers.timer.expire()
 
     # --- on the event loop ----------------------------------------------------------------------------------------
@@ -507,13 +514,13 @@ class ConsumerCore:
         self.is_closing = True
         self.wake()
 
-    async def abandon(self) -> None:
-        """Closes a consumer that the program has dropped, without calling the user's functions."""
+    async def abandon(self, *, autocommit: bool = True) -> None:
+        """Closes a consumer that the program has dropped or given up, without calling the user's functions."""
         self.is_closing = True
         try:
             if self.group is not None:
                 reason = "the consumer was forgotten"
-                for step in self.group.close_steps(reason, autocommit=True, timeout_ms=ABANDON_TIMEOUT_MS):
+                for step in self.group.close_steps(reason, autocommit=autocommit, timeout_ms=ABANDON_TIMEOUT_MS):
                     if isinstance(step, OnLoop):
                         await step.call()
         except Exception:

@@ -14,11 +14,11 @@ from ...proto.build_info import IS_COMPILED
 from ...proto.errors import KafkaError
 from ...proto.identifiers import TopicPartition
 from ..consumer_record import ConsumerRecord, K, V
+from ..process import without_collector
 from ..serialization.deserializer import RecordDeserializer
 from .assignment import Assignment
 from .batch_readers import CodecReader, CursorReader
 from .callers import Caller, Place
-from .collector import without_collector
 from .config import ConsumerConfig
 from .positions import BatchReader, PartitionPosition
 

@@ -71,14 +71,18 @@ class LoopTimeout:
         # The first empty response also covers the time for which the broker has held the request.
         self._at_end_ms += min(now_ms - self._counted_until_ms, fetch_wait_ms + 2 * _CHECK_INTERVAL_MS)
         self._counted_until_ms = now_ms
-        return self._at_end_ms >= self._config.consumer_timeout_ms and answered_ms >= self._began_ms
+        return self._at_end_ms >= self._config.consumer_timeout_ms and answered_ms > self._began_ms
 
     def _is_read(self, position: PartitionPosition) -> bool:
         return not position.paused and not self._core.is_missing(position.topic_partition)
 
     def _metadata_at_ms(self, now_ms: int) -> int | None:
-        """Returns when a broker last sent metadata, and asks again. Without fetches, nothing else shows an outage."""
-        refreshed_at_ms = self._core.cluster.refreshed_at_ms
-        if refreshed_at_ms < self._began_ms or now_ms - refreshed_at_ms >= self._config.fetch_max_wait_ms:
+        """Returns when a broker last sent metadata, and asks again. Without fetches, nothing else shows an outage.
+
+        A response counts only if it was asked for during this wait. An earlier one may arrive after its broker is gone.
+        """
+        cluster = self._core.cluster
+        is_fresh = cluster.asked_at_ms > self._began_ms and cluster.refreshed_at_ms >= 0
+        if not is_fresh or now_ms - cluster.refreshed_at_ms >= self._config.fetch_max_wait_ms:
             self._core.fetcher.want_metadata()
-        return refreshed_at_ms if refreshed_at_ms >= 0 else None
+        return cluster.refreshed_at_ms if is_fresh else None

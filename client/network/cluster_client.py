@@ -32,6 +32,7 @@ from ...transport.shielding import shielded
 from ...transport.timeouts import GrowingTimeouts
 from ..config import LOOPBACK_HOSTS, CommonConfig, parse_bootstrap_servers
 from ..structs import BrokerAddress
+from ..threads import in_thread
 from .backoff import client_backoff
 from .fixture_guard import FixtureGuard, WrongClusterError
 from .metadata_cache import MetadataCache
@@ -108,6 +109,7 @@ class ClusterClient:
         self.topics: set[str] | None = set()  # the topics to keep up to date; None: all
         self.on_change: list[Callable[[], None]] = []
         self.refreshed_at_ms = -1
+        self.asked_at_ms = -1  # when the request of the last such refresh began
         self._update_took_ms = 0  # how long it took to process the last response
         self._config = config
         self._bootstrap_servers = config.bootstrap_servers
@@ -174,9 +176,11 @@ class ClusterClient:
             all_topics=topics is None,
             allow_auto_topic_creation=create,
         )
+        asked_at_ms = self.clock.monotonic_ms()
         response = await self._first_metadata(request)
         if topics is None or (self.topics is not None and topics >= self.topics):
             self.refreshed_at_ms = self.clock.monotonic_ms()
+            self.asked_at_ms = asked_at_ms
         began_ms = self.clock.monotonic_ms()
         if self.cache.update(response, asked=topics):
             self._warn_of_shared_addresses()
@@ -193,6 +197,10 @@ class ClusterClient:
                 "port of its own in listeners and advertised.listeners",
                 max(addresses, key=addresses.count),
             )
+
+    def no_answer_yet(self) -> str:
+        """Returns the reason for a timeout during the first request for metadata."""
+        return f"no broker has answered yet at {', '.join(sorted(map(str, self._candidates())))}"
 
     def notify(self) -> None:
         """Tells the listeners that the cache has changed."""
@@ -264,7 +272,7 @@ class ClusterClient:
 
         kafka_servers = ",".join(map(str, self._config.bootstrap_servers))
         try:
-            servers = await asyncio.to_thread(grpc_servers, kafka_servers, has_tls=self._config.has_tls)
+            servers = await in_thread(grpc_servers, kafka_servers, has_tls=self._config.has_tls)
         except NodeNotReadyError as error:
             logger.debug("grpc_port_not_found error=%s", error)
             return False

@@ -18,10 +18,13 @@ from pathlib import Path
 from typing import Final
 
 from ...proto.errors import IllegalStateError
+from ..process import Hooks, Part, register
 
 FORK_ADVICE: Final = (
-    "create clients only after the fork, or start the child process with multiprocessing's 'spawn' or 'forkserver'"
+    "create clients only after the fork, and not while a module is imported, or start the child process with "
+    "multiprocessing's 'spawn'"
 )
+"""It holds for multiprocessing's forkserver too, which imports the main module and then forks."""
 _GRPC_THREAD_NAMES: Final = ("grpc", "event_engine", "lifeguard")
 _PAUSE_S: Final = 0.02
 _PAUSES_MAX: Final = 100
@@ -120,5 +123,4 @@ def _after_fork_in_child() -> None:
     _refusal = f"gRPC does not work in this process, because it was running in the parent at the fork; {advice}"
 
 
-if hasattr(os, "register_at_fork"):  # Windows has no fork
-    os.register_at_fork(before=_before_fork, after_in_child=_after_fork_in_child)
+register(Part.GRPC, Hooks(before_fork=_before_fork, in_child=_after_fork_in_child))

@@ -22,6 +22,7 @@ from ...transport.channels import error_number
 from ...transport.login_metadata import LoginMessage
 from ...transport.real_time import is_wall_time_faked
 from ..security import OAUTHBEARER, Security
+from ..threads import in_thread
 from .scram import ScramLogin
 
 _TIMEOUT_SECONDS: Final = 15.0
@@ -86,13 +87,13 @@ class ClientLogin:
         user = security.sasl_plain_username or ""
         password = security.sasl_plain_password or ""
         if security.sasl_mechanism == OAUTHBEARER:
-            token = await asyncio.to_thread(_oauth_token, security.sasl_oauth_token_provider)
+            token = await in_thread(_oauth_token, security.sasl_oauth_token_provider)
             return await self._ask(stub, f"n,,\1auth=Bearer {token}\1\1".encode())
         if security.sasl_mechanism == "PLAIN":
             return await self._ask(stub, f"\0{user}\0{password}".encode())
         scram = ScramLogin(security.sasl_mechanism or "", user, password)
         result = await self._ask(stub, scram.first())
-        last = await asyncio.to_thread(scram.last, result.auth_bytes)  # takes some milliseconds, by design
+        last = await in_thread(scram.last, result.auth_bytes)  # takes some milliseconds, by design
         response = await self._ask(stub, last, result.exchange_id)
         scram.check(response.auth_bytes)
         return response

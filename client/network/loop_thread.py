@@ -16,6 +16,7 @@ from concurrent.futures import CancelledError
 from typing import Any, Final, TypeVar
 
 from ...proto.errors import IllegalStateError, KafkaTimeoutError
+from .. import process
 from .fork import inherited_client_error
 from .green_threads import refuse_green_threads
 from .locks import interrupt_safe
@@ -43,7 +44,6 @@ class LoopThread:
         refuse_green_threads()
         self.loop = _new_event_loop()
         self._pid = os.getpid()
-        self._timeout_s: float | None = None
         self._locks: set[weakref.ref[threading.RLock]] = set()
         self._thread = threading.Thread(target=self._run, name="klamm-client", daemon=True)
         self._thread.start()
@@ -55,10 +55,6 @@ class LoopThread:
                 self.loop.run_forever()
             except SystemExit, KeyboardInterrupt:  # raised by a user's callback; the other clients must continue
                 logger.exception("exit_ignored_in_background_thread")
-
-    def ends(self) -> None:
-        """Notes that the program is ending. From now on, waits are short, even if the loop is blocked."""
-        self._timeout_s = _AT_EXIT_TIMEOUT_S
 
     def waits_for(self, lock: threading.RLock) -> None:
         """Registers a lock that code on the loop may wait for. A thread that holds it must not wait for the loop."""
@@ -79,7 +75,8 @@ class LoopThread:
         except IllegalStateError:
             coroutine.close()
             raise
-        timeout_s = self._timeout_s if timeout_s is None else timeout_s
+        if timeout_s is None and process.is_exiting:
+            timeout_s = _AT_EXIT_TIMEOUT_S
         waiter = Waiter()
         tasks: list[asyncio.Task[Result]] = []
 
@@ -148,6 +145,7 @@ def is_mine(lock: threading.RLock) -> bool:
 def loop_thread() -> LoopThread:
     """Returns the loop thread of this process. It is started by the first call."""
     global _current
+    process.note_client()
     with _lock:
         if _current is None:
             started = LoopThread()
@@ -191,14 +189,13 @@ def _forget_after_fork() -> None:
     _lock = interrupt_safe(threading.RLock())  # a thread that does not exist here may have held the old lock
 
 
-if hasattr(os, "register_at_fork"):  # Windows has no fork
-    os.register_at_fork(after_in_child=_forget_after_fork)
+process.register(process.Part.LOOP_THREAD, process.Hooks(in_child=_forget_after_fork))
 
 
 def _new_event_loop() -> asyncio.AbstractEventLoop:
     try:
         import uvloop
-    except ImportError:
+    except ImportError, RuntimeError:  # uvloop 0.23 imports an executor, which fails once the main thread has returned
         return asyncio.new_event_loop()
     loop: asyncio.AbstractEventLoop = uvloop.new_event_loop()
     return loop

@@ -8,18 +8,14 @@ from __future__ import annotations
 
 import asyncio
 import math
-import os
 import re
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Any, Final
 
-# Must be set before grpc is imported. If a broker goes down, the client reports this itself, and gRPC should not print
-# it on the user's terminal. A value that the user has set is kept.
-os.environ.setdefault("GRPC_VERBOSITY", "ERROR")
-# gRPC's handlers for a fork do not make grpc.aio work in the child, and can crash or block a child that never uses it.
-os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
+from .. import process  # noqa: F401  # sets gRPC's variables, which must happen first
 
+# isort: split
 import grpc
 import grpc.aio
 

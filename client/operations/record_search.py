@@ -9,7 +9,7 @@ from functools import partial
 from typing import Any, Final
 
 from ...proto.exact_json import parse_json
-from ..consume.collector import without_collector
+from ..process import without_collector
 from ..structs import ConsumerRecord
 from .field_filter import Condition
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
@@ -115,7 +116,8 @@ def copy_to_topic(admin: Admin, producer: Producer, entry: SetAsideInfo, topic: 
     sent: list[DeliveryFuture] = []
 
     def wait() -> None:
-        producer.flush()
+        with suppress(KafkaError):  # the futures have the errors
+            producer.flush()
         while sent:
             sent.pop().get()
 

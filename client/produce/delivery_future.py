@@ -16,6 +16,7 @@ from ...proto.errors import IllegalStateError, KafkaError, KafkaTimeoutError
 from ...proto.identifiers import TopicPartition
 from ..network.loop_thread import check_locks, check_loop, on_loop_thread, running_loop
 from ..network.waiter import Waiter
+from ..results.owners import note_callback
 from ..structs import RecordMetadata
 from .producer_batch import ProducerBatch
 
@@ -36,14 +37,13 @@ class BaseDeliveryFuture:
 
     # Create one with `delivery_future`. The class has no `__init__`, because that would double the time to create it:
     # `ProducerCore.try_send` creates one per record and sets the fields itself.
-    __slots__ = ("_added", "_batch", "_header_size", "_key_size", "_token", "_value_size")
+    __slots__ = ("_added", "_batch", "_header_size", "_key_size", "_value_size")
 
     _batch: ProducerBatch
     _added: Any  # an AddedRecord or the codec's own object; not read before somebody asks for the result
     _key_size: int  # -1: the record has no key
     _value_size: int
     _header_size: int
-    _token: object  # see `Futures`
 
     @property
     def is_done(self) -> bool:
@@ -68,7 +68,7 @@ class BaseDeliveryFuture:
         return self._result() if self.succeeded() else None
 
     def get(self, timeout: float | None = None) -> RecordMetadata:
-        """Waits until the record is written.
+        """Waits until the record is written. Its failure is then yours to handle, even if it comes after the timeout.
 
         :param timeout: the longest time to wait, in seconds. By default there is no limit.
         :return: the partition, offset and timestamp that the record has got
@@ -78,6 +78,7 @@ class BaseDeliveryFuture:
         :raises KafkaError: the record failed; after a delivery timeout, it may or may not have been written
         """
         if not self.is_done:
+            self._ask()
             self._wait(timeout)
         return self._result()
 
@@ -110,7 +111,7 @@ class BaseDeliveryFuture:
         :param args: passed to the callback before the metadata
         :param kwargs: passed to the callback as keyword arguments
         """
-        self._listen(partial(self._on_success, callback, args, kwargs))
+        self._listen(partial(copy_context().run, self._on_success, callback, args, kwargs))
         return self
 
     def add_errback(self, errback: Callable[..., Any], *args: Any, **kwargs: Any) -> Self:
@@ -123,7 +124,8 @@ class BaseDeliveryFuture:
         :param args: passed to the errback before the error
         :param kwargs: passed to the errback as keyword arguments
         """
-        self._listen(partial(self._on_failure, errback, args, kwargs))
+        self._ask()
+        self._listen(partial(copy_context().run, self._on_failure, errback, args, kwargs))
         return self
 
     def add_both(self, callback: Callable[..., Any], *args: Any, **kwargs: Any) -> Self:
@@ -137,6 +139,7 @@ class BaseDeliveryFuture:
 
     def __await__(self) -> Generator[Any, None, RecordMetadata]:
         if not self.is_done:
+            self._ask()
             yield from self._waiter()
         return self._result()
 
@@ -153,31 +156,39 @@ class BaseDeliveryFuture:
         return (batch, index) if batch.parts is None else batch.part_of(index)
 
     def _seen_error(self) -> KafkaError | None:
-        """Returns the error, if there is one, and notes that the program has looked at it."""
-        batch, index = self._place()
-        error = batch.error
-        if error is not None and batch.mark_seen is not None:
-            batch.mark_seen(index)
-            self._token = None
+        """Returns the error, if there is one, and notes that the program knows it."""
+        error = self._place()[0].error
+        if error is not None:
+            self._ask()
         return error
 
+    def _ask(self) -> None:
+        """Leaves the record's failure to the program, also if it comes later."""
+        self._batch.owners.ask(self._added.offset)
+
     def _listen(self, listener: Callable[[], None]) -> None:
-        """Calls `listener` when the batch of this record is finished or split."""
+        """Calls `listener` when the batch of this record is finished or split.
+
+        A user's callback needs the context of the code that has added it, so that its sends have that owner.
+        """
         self._place()[0].add_listener(listener)
 
     def _on_success(self, callback: Callable[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:
         batch, index = self._place()
         if not batch.done:  # the batch was split, and the record is in one of its parts
-            batch.add_listener(partial(self._on_success, callback, args, kwargs))
+            self.add_callback(callback, *args, **kwargs)
         elif batch.error is None:
+            note_callback()
             _guarded(callback, *args, self._metadata(batch, index), **kwargs)
 
     def _on_failure(self, errback: Callable[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:
-        batch, _ = self._place()
+        batch, index = self._place()
         if not batch.done:
-            batch.add_listener(partial(self._on_failure, errback, args, kwargs))
-        elif batch.error is not None and _guarded(errback, *args, batch.error, **kwargs):
-            self._seen_error()  # an errback that raises has not dealt with the failure
+            self.add_errback(errback, *args, **kwargs)
+        elif batch.error is not None:
+            note_callback()
+            if not _guarded(errback, *args, batch.error, **kwargs) and batch.failure is not None:
+                batch.failure.enter(range(index, index + 1), can_be_asked=False)  # the errback has not dealt with it
 
     def _on_done(self, listener: Callable[[], None]) -> None:
         batch, _ = self._place()
@@ -205,6 +216,8 @@ class BaseDeliveryFuture:
         batch, index = self._place()
         error = self._seen_error()
         if error is not None:
+            if batch.failure is not None:
+                batch.failure.note_raised(index)
             raise error.with_traceback(None)
         return self._metadata(batch, index)
 
@@ -340,7 +353,6 @@ def delivery_future(batch: ProducerBatch, index: int) -> DeliveryFuture:
     future = DeliveryFuture()
     future._batch = batch
     future._added = AddedRecord(index, -1)
-    future._token = None
     future._key_size = future._value_size = future._header_size = -1
     return future
 
@@ -353,7 +365,6 @@ def held_future(partition: TopicPartition, loop: asyncio.AbstractEventLoop) -> A
     future = AsyncDeliveryFuture()
     future._batch = batch
     future._added = AddedRecord(0, -1)
-    future._token = None
     future._key_size = future._value_size = future._header_size = -1
     return future
 
@@ -364,7 +375,7 @@ def shared_its_batch(future: BaseDeliveryFuture) -> bool:
 
 
 def observe(future: BaseDeliveryFuture, observer: Callable[[RecordMetadata | KafkaError], None]) -> None:
-    """Calls `observer` with the result. Unlike with `add_both`, a failure does not count as looked at."""
+    """Calls `observer` with the result. Unlike with `add_both`, that does not count as asking for a failure."""
 
     def report() -> None:
         error = future._place()[0].error

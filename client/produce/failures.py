@@ -1,20 +1,19 @@
 """Makes sure that no record fails without a trace, although many programs never look at the future that `send` returns.
 
-Every failure is logged. `flush` and `close` raise one whose future the program has dropped unseen, and the end of a
-producer's `with` block raises any unseen one. `results/watch.py` keeps automatic commits from passing it.
+Every failure is logged, and entered into the producer's ledger (`results/`).
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from typing import Final
 
 from ...proto.errors import KafkaError
 from ...proto.identifiers import TopicPartition
-from ..results.futures import Futures
-from ..results.unseen import Failure, Unseen, UnseenFailures
+from ..results.ledger import FailedBatch, Ledger
+from .producer_batch import ProducerBatch
 
 logger = logging.getLogger(__name__)
 
@@ -25,46 +24,25 @@ _LINES_PER_INTERVAL_MAX: Final = 10
 class Failures:
     """The failed records of one producer. They are added on its event loop, and any thread can ask for them."""
 
-    def __init__(self, observers: Callable[[], Iterable[UnseenFailures]] = tuple) -> None:
-        """`observers` returns who else must learn of a failure that happens now."""
+    def __init__(self, ledger: Ledger, concerns_owners: Callable[[], bool]) -> None:
+        """For `concerns_owners`, see `FailedBatch`."""
+        self.ledger = ledger
         self.count = 0
-        """How many records have failed, looked at or not. Compare two readings to learn of a failure between them."""
+        """How many records have failed, asked for or not. Compare two readings to learn of a failure between them."""
         self.last_error: KafkaError | None = None
-        self.unseen = UnseenFailures()
-        self._observers = observers
+        self._concerns_owners = concerns_owners
         self._logged: set[tuple[str, type[KafkaError]]] = set()  # the topics and errors of this interval
         self._unlogged_count = 0
         self._interval: asyncio.TimerHandle | None = None
 
-    def add(self, partition: TopicPartition, record_count: int, error: KafkaError, futures: Futures) -> Failure:
+    def add(self, batch: ProducerBatch, error: KafkaError, *, can_be_asked: bool = True) -> None:
         """Counts and logs the failure of a batch."""
         self.last_error = error
-        self.count += record_count
-        self._log(partition, record_count, error)
-        failure = Failure(partition, record_count, error, futures)
-        for observer in (self.unseen, *self._observers()):
-            observer.add(failure)
-        return failure
-
-    def dismiss(self) -> None:
-        """Keeps the producer from raising the failures so far, because the program has learned of them."""
-        self.unseen = UnseenFailures()
-
-    def raise_error_of(self, unseen: Unseen | None) -> None:
-        """Raises the error of these records, if there are any, and dismisses all failures."""
-        if unseen is None:
-            return
-        self.dismiss()
-        unseen.error.add_note(
-            f"This is the error of a record for topic {unseen.partition.topic!r}, "
-            f"partition {unseen.partition.partition}. "
-            f"Failed records whose futures the program has not looked at: {unseen.record_count}."
-        )
-        raise unseen.error.with_traceback(None)
-
-    def raise_unseen(self) -> None:
-        """Raises the error of a record that nobody has looked at, if there is one."""
-        self.raise_error_of(self.unseen.all())
+        self.count += batch.record_count
+        self._log(batch.topic_partition, batch.record_count, error)
+        failure = FailedBatch(self.ledger, batch.owners, batch.topic_partition, error, self._concerns_owners())
+        failure.enter(range(batch.record_count), can_be_asked=can_be_asked)
+        batch.failure = failure
 
     def end_log_interval(self) -> None:
         """Logs how many failures had no line of their own. The producer also calls this when it closes."""

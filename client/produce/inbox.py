@@ -59,7 +59,7 @@ async def find_inbox(cluster: ClusterClient, inbox: str, timeout_ms: float) -> N
     """
     topic = inbox.removesuffix(INBOX_SUFFIX)
     looks = 0
-    reason = "no broker has answered yet"
+    reason = cluster.no_answer_yet()
     try:
         async with asyncio.timeout(max(1.0, timeout_ms) / 1000):
             while looks < _LOOKS:

@@ -3,19 +3,18 @@
 from __future__ import annotations
 
 import asyncio
-import atexit
 import logging
-import os
-import sys
 import weakref
 from contextlib import suppress
-from functools import cache
+from functools import partial
 from typing import Final, NamedTuple
 
 from ...proto.errors import IllegalStateError, KafkaError, KafkaTimeoutError
 from ...transport.background import start_task
+from ..network.closing import to_completion
 from ..network.loop_thread import LoopThread
-from ..results.unseen import Unseen
+from ..process import Hooks, Part, note_client, register
+from ..results.owners import Opener
 from ..results.watch import abandon, sources
 from .config import ProducerConfig
 from .producer_core import ProducerCore
@@ -39,26 +38,28 @@ _closing: Final[dict[ProducerCore, asyncio.Task[None]]] = {}  # an event loop do
 _inherited: Final[list[ProducerCore]] = []  # to free their channels, gRPC would wait for a thread of the parent
 
 
-def open_core(producer: object, config: ProducerConfig, thread: LoopThread | None = None) -> ProducerCore:
+def open_core(
+    producer: object, config: ProducerConfig, opener: Opener, thread: LoopThread | None = None
+) -> ProducerCore:
     """Returns a new core on the running loop. If `producer` is freed, the core sends its records and closes."""
     for stranded in list(_open):
         if stranded.loop.is_closed():
             _give_up(stranded)
-    core = ProducerCore(config, is_async=thread is None)
+    core = ProducerCore(config, opener, is_async=thread is None)
     finalizer = weakref.finalize(producer, _close_soon, core)
     finalizer.atexit = False
     _open[core] = _OpenCore(thread, finalizer)
     sources[core] = None
+    note_client()
     if thread is not None:
         thread.waits_for(core.lock)
-    _flush_at_end_of_child(os.getpid())
     return core
 
 
-async def close_core(core: ProducerCore, timeout_s: float | None) -> Unseen | None:
+async def close_core(core: ProducerCore, timeout_s: float | None) -> bool:
     """Flushes for up to `timeout_s`, or aborts the open transaction, and closes the connections.
 
-    Returns the failed records whose futures were dropped unseen, without those that the timeout has cut off.
+    Returns True if the program must be told of a failed record, apart from those that the timeout has cut off.
     """
     core.refuse()
     try:
@@ -70,10 +71,14 @@ async def close_core(core: ProducerCore, timeout_s: float | None) -> Unseen | No
     except KafkaTimeoutError:
         logger.warning("producer_closed_with_records_under_way timeout_s=%s", timeout_s)
     finally:
-        dropped = core.dropped_failures()
-        await core.close(IllegalStateError(_CLOSED_EARLY))
-        _forget(core)
-    return dropped
+        has_unreported = core.reports_failures and core.ledger.has_unreported
+        await to_completion(_disconnect(core))
+    return has_unreported
+
+
+async def _disconnect(core: ProducerCore) -> None:
+    await core.close(IllegalStateError(_CLOSED_EARLY))
+    _forget(core)
 
 
 async def flush_core(core: ProducerCore, timeout_s: float | None) -> None:
@@ -130,8 +135,6 @@ def _finish_all(*, closes: bool = True) -> None:
         if thread is None:
             _give_up(core)
             continue
-        if closes:
-            thread.ends()
         try:
             try:
                 if not is_interrupted and not (closes and core.transactions is not None):
@@ -167,17 +170,6 @@ async def _is_flushed_within(core: ProducerCore, timeout_s: float) -> bool:
     return True
 
 
-@cache  # once in each process
-def _flush_at_end_of_child(_pid: int) -> None:
-    """Makes up for `atexit`, which the forked children of multiprocessing skip."""
-    multiprocessing = sys.modules.get("multiprocessing")
-    if multiprocessing is not None and multiprocessing.parent_process() is not None:
-        from multiprocessing.util import Finalize
-
-        # The producers stay open, because this runs before the child waits for its other threads.
-        Finalize(None, _finish_all, kwargs={"closes": False}, exitpriority=0)
-
-
 def _forget_after_fork() -> None:
     for core in list(_open):
         _inherited.append(core)
@@ -185,6 +177,6 @@ def _forget_after_fork() -> None:
         core.forget_after_fork()
 
 
-atexit.register(_finish_all)
-if hasattr(os, "register_at_fork"):  # Windows has no fork
-    os.register_at_fork(after_in_child=_forget_after_fork)
+# At the end of a child, the producers stay open, because its other threads may still send.
+_flush_all = partial(_finish_all, closes=False)
+register(Part.PRODUCERS, Hooks(in_child=_forget_after_fork, at_exit=_finish_all, at_end_of_child=_flush_all))

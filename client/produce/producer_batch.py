@@ -14,7 +14,7 @@ from typing import Any, Final
 from ...proto.errors import KafkaError
 from ...proto.identifiers import TopicPartition
 from ...proto.records.codec import new_builder, read_batch
-from ..results.futures import Futures
+from ..results.batch_owners import BatchOwners
 
 logger = logging.getLogger(__name__)
 
@@ -36,12 +36,13 @@ class ProducerBatch:
         "data",
         "done",
         "error",
-        "futures",
+        "failure",
         "leader_epoch",
         "listeners",
         "log_append_time_ms",
         "loop",
-        "mark_seen",
+        "owner",
+        "owners",
         "parts",
         "place",
         "producer_epoch",
@@ -75,8 +76,9 @@ class ProducerBatch:
         self.base_offset = -1
         self.log_append_time_ms = -1
         self.error: KafkaError | None = None
-        self.futures = Futures()  # the parts of a split batch share them
-        self.mark_seen: Callable[[int], None] | None = None  # after a failure, see `Failure.mark_seen`
+        self.owners = BatchOwners()
+        self.owner: object = None  # that of the last run in `owners`
+        self.failure: Any = None  # a `FailedBatch`, once the producer has counted the error
         self.done = False
         self.parts: list[tuple[int, ProducerBatch]] | None = None  # (index of the first record, batch) after a split
         self.listeners: deque[Listener] = deque()
@@ -160,8 +162,8 @@ def split_batch(batch: ProducerBatch) -> list[tuple[int, ProducerBatch]]:
         (first, ProducerBatch(batch.topic_partition, new_builder(batch.size_bytes + 1024), 0, batch.created_ms))
         for first in (0, half)
     ]
-    for _, part in parts:
-        part.futures = batch.futures
+    for (first, part), end in zip(parts, (half, batch.record_count), strict=True):
+        part.owners = BatchOwners(batch.owners, range(first, end))
     for number, record in enumerate(read_batch(bytes(batch.data))):
         part = parts[0 if number < half else 1][1]
         added = part.builder.append(part.record_count, record.timestamp, record.key, record.value, record.headers)

@@ -8,11 +8,13 @@ from __future__ import annotations
 import asyncio
 import logging
 import threading
+import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import chain
 from operator import index as as_integer
+from threading import get_ident
 from typing import Any, Final, TypeVar
 
 from ...proto.errors import (
@@ -36,8 +38,10 @@ from ..network.fork import inherited_client_error
 from ..network.locks import interrupt_safe
 from ..network.loop_thread import INTERRUPTED, is_mine
 from ..network.waiter import Waiter
-from ..results.unseen import Unseen, UnseenFailures
-from ..results.watch import Pending, failure_observers
+from ..results.batch_owners import Run
+from ..results.ledger import Ledger
+from ..results.owners import Opener, Owner, current_owner, loop_of_thread, owner_of_context
+from ..results.watch import Pending, ResultWatch
 from ..strategies.partitioner import DEFAULT_PARTITIONER, KeyHashes, StickyPartition
 from .accumulator import BUSY, Accumulator, QueueForgottenError
 from .config import ProducerConfig
@@ -85,7 +89,7 @@ class _Topic:
 class ProducerCore:
     """The state of one producer. It must be created on its event loop, but `try_send` can be called from any thread."""
 
-    def __init__(self, config: ProducerConfig, *, is_async: bool = False) -> None:
+    def __init__(self, config: ProducerConfig, opener: Opener | None = None, *, is_async: bool = False) -> None:
         self.config = config
         self._is_async = is_async
         self.cluster = ClusterClient(config)
@@ -110,7 +114,8 @@ class ProducerCore:
             lock=interrupt_safe(threading.RLock()),
             loop=self.loop,
         )
-        self.failures = Failures(self._failure_observers)
+        self.ledger = Ledger(opener or Opener())
+        self.failures = Failures(self.ledger, self._concerns_owners)
         self.runs_service = False
         self.is_internal = False  # True if a part of Klamm uses it, and tells the program of every failure
         self.knows_cluster = False  # True after `find_cluster`
@@ -120,7 +125,7 @@ class ProducerCore:
             else TransactionManager(
                 config,
                 self.cluster,
-                self.failures,
+                self.ledger,
                 accept=self._accept,
                 flush=self.flushed,
                 drop=self._drop,
@@ -186,6 +191,10 @@ class ProducerCore:
         else:
             sticky = known.sticky
             queue = known.sticky_queue
+        # For an `AsyncProducer`, the user's call has set the owner. A thread that has one needs no call to find it.
+        owner = owner_of_context()
+        if owner is None or not (self._is_async or (owner.thread == get_ident() and loop_of_thread() is None)):
+            owner = current_owner()
         accumulator = self._accumulator
         if accumulator.limit_bytes < 0:
             self._refuse_to_nest()
@@ -204,6 +213,8 @@ class ProducerCore:
                     builder = batch.builder
                     if builder is not None:
                         index = batch.record_count
+                        if batch.owner is not owner:
+                            self._begin_run(batch, index, owner)
                         added = builder.append(index, timestamp_ms, key, value, record_headers)
                 if added is not None:
                     size = added.size
@@ -215,6 +226,7 @@ class ProducerCore:
                     wake = before < accumulator.batch_size <= after
                 else:
                     batch, added = accumulator.begin_batch(queue, timestamp_ms, key, value, record_headers)
+                    self._begin_run(batch, 0, owner)
                     size = added.size
                     wake = True
                 if sticky is not None:
@@ -224,7 +236,6 @@ class ProducerCore:
                     # for it, while the sender has not been woken yet.
                     self._sender.wake()
                 future: BaseDeliveryFuture = AsyncDeliveryFuture() if self._is_async else DeliveryFuture()
-                future._token = batch.futures.token  # before the batch can fail
                 accumulator.limit_bytes = accumulator.memory_bytes_max
                 lock.release()
                 future._batch = batch
@@ -247,6 +258,16 @@ class ProducerCore:
             raise
         self.check_accepts()
         return None
+
+    def _begin_run(self, batch: ProducerBatch, index: int, owner: Owner) -> None:
+        """Notes that the batch's records from `index` on belong to this owner. Needs the lock."""
+        if self.ledger not in owner.accounts:
+            self.ledger.note_sender(owner)
+        if self.transactions is not None and (watched := self.transactions.watched) is not None:
+            watched.add(owner)
+        batch.owner = None  # in case Ctrl-C interrupts the next lines
+        batch.owners.runs.append(Run(index, owner, time.monotonic()))
+        batch.owner = owner
 
     def check_record(
         self,
@@ -309,31 +330,44 @@ class ProducerCore:
         """True if other code of Klamm handles its failures, so that they concern neither `flush` nor a consumer."""
         return self.runs_service or self.is_internal
 
-    def dropped_failures(self) -> Unseen | None:
-        """Returns the failed records that `flush` and `close` must report. In a transaction, the commit does that."""
-        if self.is_supervised or self.closed or (self.transactions is not None and not self.ends):
-            return None
-        return self.failures.unseen.dropped()
+    @property
+    def reports_failures(self) -> bool:
+        """True if `flush` and `close` raise the errors of records. In a transaction, the commit does that."""
+        return not (self.is_supervised or self.closed or (self.transactions is not None and not self.ends))
 
-    def pending_results(self, *, is_urgent: bool) -> Pending | None:
+    def pending_results(self, watch: ResultWatch, *, is_urgent: bool) -> Pending | None:
         """Implements `ResultSource`."""
         if self.is_supervised:
             return None
         if self.transactions is not None:
-            return self.transactions.pending_results()
+            return self.transactions.pending_results(watch)
+        batches = [batch for batch in self._batches_without_outcome() if watch in self._watches_of(batch)]
         flush = Flush()
-        with self._accumulator.lock, self._accumulator.busy:
-            batches = [*self._accumulator.unfinished(), *self._sender.failing]
-            if is_urgent:
-                self._accumulator.flushes.add(flush)
         if batches and is_urgent:
+            with self._accumulator.lock, self._accumulator.busy:
+                self._accumulator.flushes.add(flush)
             with suppress(RuntimeError):  # the loop is closed, so these records never get an outcome
                 self._sender.wake()
-        return partial(_has_unfinished, batches, flush)
+        return partial(_has_unfinished, batches, self._sender.failing, flush)
 
-    def _failure_observers(self) -> list[UnseenFailures]:
-        # For a transaction, only its end counts.
-        return [] if self.is_supervised or self.transactions is not None else failure_observers()
+    def waiting_watches(self) -> set[ResultWatch]:
+        """Implements `ResultSource`."""
+        if self.is_supervised:
+            return set()
+        if self.transactions is not None:
+            return set(self.transactions.watched.watches if self.transactions.watched is not None else ())
+        return {watch for batch in self._batches_without_outcome() for watch in self._watches_of(batch)}
+
+    def _batches_without_outcome(self) -> list[ProducerBatch]:
+        with self._accumulator.lock, self._accumulator.busy:
+            return [*self._accumulator.unfinished(), *self._sender.failing]
+
+    def _watches_of(self, batch: ProducerBatch) -> set[ResultWatch]:
+        owners = {run.owner for run, _ in batch.owners.runs_of(range(batch.record_count))}
+        return {watch for owner in owners for watch in self.ledger.watches_of(owner)}
+
+    def _concerns_owners(self) -> bool:
+        return not self.is_supervised and self.transactions is None  # for a transaction, only its end counts
 
     def knows(self, topic: str) -> bool:
         """Returns True if a record for the topic can be appended without asking a broker."""
@@ -438,7 +472,7 @@ class ProducerCore:
         """
         deadline_ms = self.cluster.clock.monotonic_ms() + timeout_ms
         backoff = client_backoff(self.cluster.random, initial_ms=25)
-        reason = "no broker has answered yet"
+        reason = self.cluster.no_answer_yet()
         while not self.knows(topic):
             if self.ends:
                 raise IllegalStateError(self.closed_reason)
@@ -536,7 +570,8 @@ class ProducerCore:
         self._accumulator.forget_after_fork(interrupt_safe(threading.RLock()))
         self.closed_reason = str(inherited_client_error())
         self.is_inherited = True
-        self.failures.dismiss()  # the parent reports them
+        self.ledger.is_closed = True
+        self.ledger.dismiss()  # the parent reports them
 
     async def flushed(self) -> None:
         """Sends all records now, and returns when each is written or has failed."""
@@ -582,6 +617,7 @@ class ProducerCore:
             self.closed = True
             self._refuse()
         await self._sender.close(error)
+        self.ledger.is_closed = True
         await self.cluster.close()
 
     def _on_release(self) -> None:
@@ -625,9 +661,9 @@ def _until_done(batch: ProducerBatch) -> Iterator[DeliveryFuture]:
         index += part.record_count - place
 
 
-def _has_unfinished(batches: list[ProducerBatch], _flush: Flush) -> bool:
+def _has_unfinished(batches: list[ProducerBatch], failing: set[ProducerBatch], _flush: Flush) -> bool:
     """Returns True if one of the batches has no outcome yet. It removes finished ones from the list."""
-    while batches and batches[-1].done:
+    while batches and batches[-1].done and batches[-1] not in failing:
         parts = batches.pop().parts
         if parts is not None:
             batches.extend([part for _, part in parts])

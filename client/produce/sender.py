@@ -127,7 +127,7 @@ class Sender:
         self._has_unsent = False  # whether the last run of `_pump` has left batches waiting
         self._looked_at_s = 0.0
         self._completed: list[Callable[[], None]] = []
-        self.failing: set[ProducerBatch] = set()  # failed batches that have left their queues, but are not done yet
+        self.failing: set[ProducerBatch] = set()  # those that have left their queues, until their errbacks have run
         self._loop = asyncio.get_running_loop()
         self.closed = False
         cluster.on_change.append(self.wake_here)
@@ -431,7 +431,8 @@ class Sender:
         self, queue: PartitionQueue, batch: ProducerBatch, code: ErrorCode, response: PartitionProduceResponse
     ) -> None:
         message = response.error_message or code.message
-        queue.last_error = f"{code.name}: {message}"
+        if code is not ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER or queue.is_oldest(batch):
+            queue.last_error = f"{code.name}: {message}"  # a later batch only waits for one that has the real reason
         logger.info(
             "produce_failed partition=%s broker=%d attempt=%d error=%s",
             queue.topic_partition,
@@ -516,14 +517,13 @@ class Sender:
             self._transactions.failed(error)
 
     def _report_failure(self, batch: ProducerBatch, error: KafkaError) -> None:
-        failure = self._failures.add(batch.topic_partition, batch.record_count, error, batch.futures)
-        batch.mark_seen = failure.mark_seen
-        self.failing.discard(batch)
+        self._failures.add(batch, error)
         batch.fail(error)
+        self.failing.discard(batch)  # only now, because its errbacks may have sent other results in its place
 
     def _report_loss(self, batch: ProducerBatch, error: KafkaError) -> None:
         """Reports a failure with acks=0. The futures cannot show it, because they succeeded when the batch was sent."""
-        self._failures.add(batch.topic_partition, batch.record_count, error, batch.futures)
+        self._failures.add(batch, error, can_be_asked=False)
 
     def _deliver(self) -> None:
         """Completes the finished batches. The lock is not held, because a user's callback may send the next record."""

@@ -20,7 +20,7 @@ class Outcome(NamedTuple):
 
 
 class Tally:
-    """The results of one thread's records. It must get every record of their producer, and looks at their failures."""
+    """The results of one thread's records. It must get every record of their producer, and asks for their failures."""
 
     def __init__(self) -> None:
         self._count = 0
@@ -49,19 +49,17 @@ class Tally:
         last = self._last_batches.get(batch.topic_partition)
         if last is None or last[0] is not batch:
             last = self._last_batches[batch.topic_partition] = batch, []
-            batch.add_listener(partial(self._on_done, batch, last[1], -future._added.offset, future))
+            batch.add_listener(partial(self._on_done, batch, last[1], -future._added.offset))
         self._batch, self._labels = last
 
-    def _on_done(self, batch: ProducerBatch, labels: list[int], start: int, future: BaseDeliveryFuture) -> None:
+    def _on_done(self, batch: ProducerBatch, labels: list[int], start: int) -> None:
         """Notes the failure of a batch, or follows its parts.
 
         :param start: the place in `labels` of the batch's first record, or negative if their records begin later
-        :param future: one of the batch. The producer raises a failure itself if nobody holds a future for it.
         """
         for index, part in batch.parts or ():
-            part.add_listener(partial(self._on_done, part, labels, start + index, future))
+            part.add_listener(partial(self._on_done, part, labels, start + index))
         if batch.error is not None:
             self._failures.append((labels, slice(max(0, start), max(0, start + batch.record_count)), batch.error))
-            if batch.mark_seen is not None:
-                for index in range(batch.record_count):
-                    batch.mark_seen(index)
+            for index in range(batch.record_count):
+                batch.owners.ask(index)

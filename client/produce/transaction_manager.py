@@ -44,9 +44,9 @@ from ...proto.identifiers import NONE_ID, TopicPartition
 from ..network.cluster_client import ClusterClient
 from ..network.coordinator import CoordinatorClient
 from ..network.deleted_topics import DeletedTopics
-from ..results.watch import Pending, WatchedTransaction, note_loss
+from ..results.ledger import Ledger
+from ..results.watch import Pending, ResultWatch, WatchedTransaction
 from .config import ProducerConfig
-from .failures import Failures
 from .producer_session import ProducerSession
 
 logger = logging.getLogger(__name__)
@@ -84,7 +84,7 @@ class TransactionManager:
         self,
         config: ProducerConfig,
         cluster: ClusterClient,
-        failures: Failures,
+        ledger: Ledger,
         *,
         accept: Callable[[bool], None],
         flush: Callable[[], Awaitable[None]],
@@ -103,12 +103,12 @@ class TransactionManager:
         self.state = State.NEW
         self.maybe_committed = False  # the coordinator may have been asked to commit, and has not answered
         self._config = config
-        self._failures = failures
+        self._ledger = ledger
         self._accept = accept
         self._flush = flush
         self._drop = drop
         self._is_supervised = is_supervised
-        self._watched: WatchedTransaction | None = None  # the open transaction, if automatic commits wait for it
+        self.watched: WatchedTransaction | None = None  # the open transaction, if automatic commits wait for it
         self._coordinator = CoordinatorClient(cluster, config.transactional_id, is_transactional=True)
         self._session = ProducerSession(self._coordinator, self._heartbeat, cluster.random)
         self._groups: dict[str, CoordinatorClient] = {}
@@ -155,20 +155,20 @@ class TransactionManager:
         """The reason why the open transaction can only be aborted, if there is one."""
         return self._error
 
-    def pending_results(self) -> Pending | None:
+    def pending_results(self, watch: ResultWatch) -> Pending | None:
         """Returns the test for the end of the open transaction. It can be called from any thread."""
-        watched = self._watched
-        return None if watched is None else lambda: self._watched is watched
+        watched = self.watched
+        return None if watched is None or watch not in watched.watches else lambda: self.watched is watched
 
     def discard_results(self, reason: str) -> None:
         """Stops automatic commits, because the open transaction is about to be aborted without an exception."""
-        if self._watched is not None:
-            note_loss(reason)
+        if self.watched is not None:
+            self.watched.discarded(reason)
 
     def _end_watch_after_failure(self) -> None:
-        if self._watched is not None:
-            self._watched.failed()
-        self._watched = None
+        if self.watched is not None:
+            self.watched.failed()
+        self.watched = None
 
     def sends(self) -> tuple[int, int]:
         """Notes that a batch is about to be sent. Returns its producer id and epoch."""
@@ -201,7 +201,7 @@ class TransactionManager:
             self._accept(False)
             self._drop(TransactionAbortedError("the transaction was aborted"))
             if not self._closed:
-                self._failures.dismiss()  # the program does not want these records any more
+                self._ledger.dismiss()  # the program does not want these records any more
 
     def _drop_the_rest(self, producer_epoch: int, error: KafkaError) -> None:
         if self._error is not None and self.producer_epoch == producer_epoch:
@@ -234,7 +234,7 @@ class TransactionManager:
             elif self.state is not State.READY:
                 await self._abort()
             self.state = State.OPEN
-            self._watched = None if has_consumer or self._is_supervised() else WatchedTransaction()
+            self.watched = None if has_consumer or self._is_supervised() else WatchedTransaction(self._ledger)
             self._accept(True)
 
     async def commit(self) -> None:
@@ -430,7 +430,7 @@ class TransactionManager:
         except _FENCED:
             self.state = State.FENCED
             self._end_watch_after_failure()
-            self._failures.dismiss()  # this error tells the program
+            self._ledger.dismiss()  # this error tells the program
             self._accept(False)
             raise self._fenced_error() from None
         self.producer_id, self.producer_epoch = response.producer_id, response.producer_epoch
@@ -466,12 +466,12 @@ class TransactionManager:
 
     def _ready(self) -> None:
         self.state = State.READY
-        self._watched = None
+        self.watched = None
         self.maybe_committed = self._reached_brokers = False
         self._error = None
 
     def _abortable_error(self) -> TransactionAbortableError:
-        self._failures.dismiss()  # this error tells the program
+        self._ledger.dismiss()  # this error tells the program
         error = TransactionAbortableError(
             f"the transaction cannot be committed: {self._error}; abort it, then send its records again"
         )

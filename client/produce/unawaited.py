@@ -13,6 +13,7 @@ from functools import wraps
 from typing import Any, Final, cast
 
 from ...proto.errors import IllegalStateError
+from ..results.owners import current_owner
 
 _Send = Coroutine[Any, Any, Any]
 
@@ -42,10 +43,11 @@ _current_call: Final[ContextVar[_HandlerCall | None]] = ContextVar("klamm_handle
 
 
 def must_be_awaited[Method: Callable[..., _Send]](method: Method) -> Method:
-    """Lets a `WatchedHandler` see the calls of a producer's async method."""
+    """Lets a `WatchedHandler` see the calls of a producer's async method, and makes the caller the record's owner."""
 
     @wraps(method)
     def noting(producer: object, /, *arguments: Any, **keywords: Any) -> _Send:
+        current_owner()  # here, because `gather` runs the coroutine in another task
         send = method(producer, *arguments, **keywords)
         call = _current_call.get()
         if call is not None:

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from typing import Final, TypeVar
 
 from ...transport.shielding import shielded
+from ..threads import in_thread
 
 _KEPT_MAX: Final = 10_000
 
@@ -38,6 +39,6 @@ class Lookups(dict[_Key, _Result]):
             return self[key]
         loop = asyncio.get_running_loop()
         if running is None or running.get_loop() is not loop:
-            running = self._running[key] = loop.run_in_executor(None, self.__getitem__, key)
+            running = self._running[key] = in_thread(self.__getitem__, key)
             running.add_done_callback(lambda _: self._running.pop(key, None))
         return await shielded(running)

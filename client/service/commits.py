@@ -9,6 +9,7 @@ from ..consume.group.consumer_group import ConsumerGroup
 from ..consume.group.offset_messages import Offsets, commit_request
 from ..consume.group.transactional_reads import TransactionalReads
 from ..produce.producer_core import ProducerCore
+from ..results.owners import owner_of_context
 from ..transactions import is_rebalance
 
 
@@ -24,13 +25,13 @@ class PlainCommits:
     async def take_over(self) -> None:
         """Turns off the consumer's automatic commits.
 
-        :raises KafkaError: a send has failed before the service began, and the program has not looked at it
+        :raises KafkaError: a send has failed before the service began, and the program has not asked its future
         """
         await self._reads.take_over_commits()
         if self._producer is not None:
             await self._producer.flushed()
             self._failure_count = self._producer.failures.count
-            self._producer.failures.raise_unseen()
+            self._producer.ledger.raise_unreported(owner_of_context())
 
     async def prepare(self) -> None:
         """Does what must happen before records are read."""
@@ -48,11 +49,12 @@ class PlainCommits:
         if failures.count == self._failure_count:
             return None
         self._failure_count = failures.count
-        failures.dismiss()
+        self._producer.ledger.dismiss()
         return failures.last_error
 
     async def commit(self, offsets: Offsets) -> None:
         """Commits the offsets. `flush` must have succeeded."""
+        await self._group.offsets.results_stored()
         commit = self._group.offsets.begin(offsets)
         await asyncio.wait([commit])
         if commit.cancelled():
@@ -112,6 +114,7 @@ class TransactionalCommits:
         return self._manager.failure
 
     async def commit(self, offsets: Offsets) -> None:
+        await self._group.offsets.results_stored()
         member = self._group.member.metadata_for_commit()
         self._sent_offsets = offsets
         try:

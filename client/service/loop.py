@@ -48,12 +48,13 @@ class ServiceLoop(ABC):
         """Claims the clients for a service."""
         assert core.reads is not None
         self._core = core
+        self._group = group
+        self._results = group.offsets.results
         self._progress = Progress(core)
         with _claim_lock:
             options.check(core)
             producer = self._producer = options.producer_core()
             self._mark_clients(runs_service=True)
-        self._group = group
         self._clock = core.cluster.clock
         self._commits: PlainCommits | TransactionalCommits
         if producer is None or producer.transactions is None:
@@ -109,6 +110,7 @@ class ServiceLoop(ABC):
 
     def _mark_clients(self, *, runs_service: bool) -> None:
         self._core.runs_service = runs_service
+        self._results.mark_service(is_running=runs_service)
         self._core.stalled_seconds = self._progress.stalled_seconds if runs_service else None
         if self._producer is not None:
             self._producer.runs_service = runs_service

@@ -129,6 +129,7 @@ class SerialLoop(ServiceLoop):
         self._watchdog.blocked_ms = 0
         now_ms = self._show_life()
         commit_at_ms = now_ms + COMMIT_INTERVAL_MS
+        self._results.end_of_call()
         while self._handled_count < len(records) and now_ms < commit_at_ms and self._may_work:
             offered = records[self._handled_count : self._handled_count + self._records_per_call]
             called = list(takewhile(self._backlog.is_active, offered))
@@ -140,6 +141,7 @@ class SerialLoop(ServiceLoop):
             except Exception as error:  # noqa: BLE001  # a handler can raise anything
                 yield from self._settle(called, error)
                 return
+            self._results.end_of_call()
             now_ms = self._show_life()
             self._attempts.note_duration(called, now_ms - began_ms)
             self._handled_count += count
@@ -168,7 +170,9 @@ class SerialLoop(ServiceLoop):
         self._handled_count = 0
         self._show_life()
         await asyncio.sleep(0)  # a task that the last handler has left behind shows itself before the commit
-        send_failure = await self._commits.flush()
+        # The last call may have ended with the error of an earlier record's result, from another producer.
+        error_of_earlier = self._results.go_on()
+        send_failure = await self._commits.flush() or error_of_earlier
         self._attempts.watched.check_no_late_send()
         if send_failure is not None or (self._is_transactional and has_failed):
             await self._commits.abort()

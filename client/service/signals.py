@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import signal
 import sys
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any, Final
+
+from ..process import Hooks, Part, register
 
 _stops: Final[list[Callable[[], None]]] = []  # an event loop can run several services, and one signal ends them all
 _replaced_handlers: Final[dict[signal.Signals, Any]] = {}
@@ -75,5 +76,4 @@ def _after_fork_in_child() -> None:
     _unblock_signals()
 
 
-if hasattr(os, "register_at_fork"):  # Windows has no fork
-    os.register_at_fork(before=_block_signals, after_in_parent=_unblock_signals, after_in_child=_after_fork_in_child)
+register(Part.SIGNALS, Hooks(before_fork=_block_signals, in_parent=_unblock_signals, in_child=_after_fork_in_child))

@@ -7,10 +7,8 @@ Callers wake the background loop only if something is due earlier than its timer
 from __future__ import annotations
 
 import asyncio
-import atexit
 import logging
 import math
-import os
 import threading
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future
@@ -26,6 +24,7 @@ from ...transport.shielding import shielded
 from ..network.locks import interrupt_safe
 from ..network.loop_thread import loop_thread
 from ..network.system_clock import SystemClock
+from ..process import Hooks, Part, register
 from ..structs import LostJob
 from .config import ShareConsumerConfig
 from .idle import wait_while_idle
@@ -328,11 +327,8 @@ class ShareRuntime:
 
 def _close_at_exit() -> None:
     for runtime in list(_open):
-        runtime.thread.ends()
         with suppress(KafkaTimeoutError):  # each outcome that was not stored is in the log
             runtime.thread.run(runtime.close(ABANDONED_TIMEOUT_MS))
 
 
-atexit.register(_close_at_exit)
-if hasattr(os, "register_at_fork"):  # Windows has no fork
-    os.register_at_fork(after_in_child=_open.clear)
+register(Part.SHARE_CONSUMERS, Hooks(in_child=_open.clear, at_exit=_close_at_exit))

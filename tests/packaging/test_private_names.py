@@ -53,6 +53,7 @@ def test_the_files_of_the_inventory_exist() -> None:
 @pytest.mark.parametrize(
     ("module", "names"),
     [
+        ("asyncio", {"_get_running_loop"}),
         ("aiokafka.codec", {"snappy_encode"}),
         ("aiokafka.record.default_records", {"DefaultRecordBatch", "DefaultRecordBatchBuilder"}),
         ("django.contrib.admin.utils", {"display_for_value"}),

@@ -96,3 +96,13 @@ def test_the_architecture_page_says_what_becomes_of_each_task_of_a_broker() -> N
     }
     paths = [path for path in modules_in("broker", "cluster") if not path.is_relative_to(ROOT / "broker" / "faults")]
     assert listed == {task for path in paths for task in named_tasks(path.read_text(encoding="utf-8"))}
+
+
+def test_the_sdk_uses_no_executor_of_an_event_loop() -> None:
+    """Ruff bans the other ways to an executor in `client/ruff.toml`, but it does not see methods."""
+    users = [
+        path.name
+        for path in modules_in("client")
+        if re.search(r"run_in_executor|loop\.getaddrinfo", path.read_text("utf-8"))
+    ]
+    assert users == []

@@ -33,6 +33,7 @@ from ...network.backoff import client_backoff
 from ...network.cluster_client import ClusterClient
 from ...network.coordinator import CoordinatorClient
 from ...network.deleted_topics import DeletedTopics
+from ...results.owners import Task
 from ...results.watch import ResultWatch
 from ...structs import ConsumerGroupMetadata, OffsetAndMetadata
 from ..assignment import Assignment
@@ -47,8 +48,10 @@ logger = logging.getLogger(__name__)
 CommitCallback = Callable[[dict[TopicPartition, OffsetAndMetadata], KafkaError | None], Any]
 
 _Offsets = dict[TopicPartition, OffsetAndMetadata]
-_Wait = Callable[[], Awaitable[None]]
+_Wait = Callable[[float], Awaitable[None]]
 
+_GRACE_S: Final = 0.05
+"""Lets a commit end at its own timeout, because its error has the reason."""
 _NOT_OF_THE_GENERATION: Final = frozenset({ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.ILLEGAL_GENERATION})
 
 
@@ -105,11 +108,11 @@ class GroupOffsets:
         self.has_dropped_partitions = False  # True once the program has given up partitions that it had read
         self._unsent: list[_Offsets] = []  # of the automatic commits that wait for the results of their records
         self._periodic: _Offsets = {}  # those of the last periodic one
-        self._results = ResultWatch(self._has_uncommitted, self._progress, self._wake_reader)
+        self.results = ResultWatch(self, config.max_poll_interval_ms / 1000)
 
     async def close(self) -> None:
         """Cancels all running operations."""
-        self._results.close()
+        self.results.close()
         tasks = [*self._tasks, *([self._looking] if self._looking is not None else [])]
         await end_tasks(*tasks)
 
@@ -147,17 +150,22 @@ class GroupOffsets:
         :raises IllegalStateError: a result of a record that is not committed yet may be lost
         """
         if self.auto_commits:
-            self._results.check()
+            self.results.check_read()
 
-    def _has_uncommitted(self) -> bool:
+    async def results_stored(self) -> None:
+        """Waits for what the handlers of a service have sent through other producers. See `ResultWatch.wait`."""
+        await self.results.wait(self._config.default_api_timeout_ms, is_urgent=True)
+
+    def has_uncommitted(self) -> bool:
+        """Implements `Reading`."""
         if not self.auto_commits:
-            return False
+            return self.results.has_service
         positions = list(self._positions.values())
         has_moved = any(position.is_uncommitted or position.has_left_uncommitted for position in positions)
         return has_moved or self.has_dropped_partitions or bool(self._unsent)
 
-    def _progress(self) -> dict[TopicPartition, int]:
-        """Returns the end of the finished records in the partitions that have any. It takes no lock."""
+    def progress(self) -> dict[TopicPartition, int]:
+        """Implements `Reading`. It takes no lock."""
         if not self.auto_commits:
             return {}
         in_progress = self._callers.in_progress()
@@ -173,7 +181,12 @@ class GroupOffsets:
                 ends[position.topic_partition] = end
         return ends
 
-    def _wake_reader(self) -> None:
+    def read_at_s(self, task: Task | None) -> float:
+        """Implements `Reading`."""
+        return self._callers.read_at_s(task)
+
+    def wake_reader(self) -> None:
+        """Implements `Reading`."""
         self._callers.timer.expire()
         with suppress(RuntimeError):  # the loop is closed, so nobody reads
             self._loop.call_soon_threadsafe(self._on_found)
@@ -207,6 +220,7 @@ class GroupOffsets:
             committed
         :raises KafkaError: the coordinator refused the commit
         """
+        self.results.go_on()
         return self._begin_commit(dict(offsets), timeout_ms, callback, None)
 
     def begin_automatic(self, offsets: Offsets, timeout_ms: float | None = None) -> asyncio.Task[None]:
@@ -259,8 +273,8 @@ class GroupOffsets:
             self.completed.append(CompletedCommit(callback, offsets, error))
             self._on_found()
 
-    async def commit_or_warn(self, offsets: Offsets, timeout_ms: float) -> None:
-        """Makes an automatic commit, and only logs a failure.
+    async def commit_or_warn(self, offsets: Offsets, timeout_ms: float) -> BaseException | None:
+        """Makes an automatic commit. A failure is logged, and returned if finished records remain uncommitted.
 
         If the caller is cancelled, the commit continues. Asking for the same commit again, without another one in
         between, waits for the running one. Otherwise, a program that often cancels its polls would never finish a
@@ -271,7 +285,11 @@ class GroupOffsets:
         if self._resumable is None or self._resumable[0] != request:
             task = self.begin_automatic(offsets, timeout_ms)
             self._resumable = request, task
-        await asyncio.wait([self._resumable[1]], timeout=timeout_ms / 1000)
+        task = self._resumable[1]
+        await asyncio.wait([task], timeout=timeout_ms / 1000 + _GRACE_S)
+        if task.cancelled() or not self.progress():
+            return None
+        return task.exception() if task.done() else KafkaTimeoutError(f"commit: no response within {timeout_ms:g} ms")
 
     async def answered(self) -> None:
         """Returns when all commits that were started have ended, which they do at their timeouts."""
@@ -285,8 +303,10 @@ class GroupOffsets:
         """
         self._resumable = None
         self._drop_periodic()
-        if self._tasks:
-            await asyncio.wait(tuple(self._tasks), timeout=timeout_ms / 1000)
+        with suppress(TimeoutError):
+            async with asyncio.timeout(timeout_ms / 1000):
+                while self._tasks:  # a later commit can take the offsets of one that is being waited for
+                    await asyncio.wait(tuple(self._tasks))
 
     def auto_commit(self, offsets: Offsets) -> None:
         """Starts a commit, unless the last automatic one is still running. The next one will include these offsets."""
@@ -303,8 +323,8 @@ class GroupOffsets:
     def _forget_unsent(self, offsets: _Offsets) -> None:
         self._unsent = [unsent for unsent in self._unsent if unsent is not offsets]
 
-    async def _wait_for_results(self, offsets: _Offsets, *, is_urgent: bool) -> None:
-        await self._results.wait(is_urgent=is_urgent, is_wanted=lambda: bool(offsets))
+    async def _wait_for_results(self, offsets: _Offsets, timeout_ms: float, *, is_urgent: bool) -> None:
+        await self.results.wait(timeout_ms, is_urgent=is_urgent, is_wanted=lambda: bool(offsets))
         self._forget_unsent(offsets)
 
     async def _commit(
@@ -315,13 +335,7 @@ class GroupOffsets:
         wait_for_results: _Wait | None,
     ) -> None:
         if wait_for_results is not None:
-            try:
-                async with asyncio.timeout(self._remaining_ms(deadline_ms) / 1000):
-                    await wait_for_results()
-            except TimeoutError:
-                raise KafkaTimeoutError(
-                    "commit: a producer of this process still has records without an outcome, or an open transaction"
-                ) from None
+            await wait_for_results(self._remaining_ms(deadline_ms))
         if not offsets:
             return
         if isinstance(group_metadata, CommitFailedError):

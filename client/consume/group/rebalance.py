@@ -20,7 +20,7 @@ from collections.abc import Callable, Collection, Coroutine, Generator
 from dataclasses import dataclass
 from typing import Any, Final
 
-from ....proto.errors import KafkaError
+from ....proto.errors import CommitFailedError, KafkaError, UnknownTopicOrPartitionError
 from ....proto.identifiers import TopicPartition
 from ...network.system_clock import SystemClock
 from ...structs import ConsumerRebalanceListener
@@ -75,6 +75,7 @@ class Rebalance:
         self._on_assigned = on_assigned
         self.listener: ConsumerRebalanceListener | None = None
         self.is_announcing = False  # True while the listener is told of a new assignment
+        self._last_commit_error: BaseException | None = None
         self._failure: BaseException | None = None  # an exception from the user's listener
         # Assigned partitions that the listener has not been told about completely, as the poll of an AsyncConsumer can
         # be cancelled.
@@ -119,7 +120,7 @@ class Rebalance:
 
         lost = self._member.lost
         if autocommit and not lost:
-            yield from self._commit(owned, timeout_ms)
+            self._last_commit_error = yield from self._commit(owned, timeout_ms)
         if owned and self._member.topics is not None:
             yield from self._call_listener("on_partitions_lost" if lost else "on_partitions_revoked", owned)
         self._drop(list(self._assignment.positions))
@@ -127,6 +128,13 @@ class Rebalance:
         yield OnLoop(lambda: self._offsets.settle(self._limit_ms(remaining_ms())))
         yield OnLoop(lambda: self._member.leave(reason, remaining_ms()))
         self._raise_failure()
+
+    def raise_unless_committed(self) -> None:
+        """Raises the error if `leave` could not commit finished records that were still this member's."""
+        error, self._last_commit_error = self._last_commit_error, None
+        if error is not None and not isinstance(error, (CommitFailedError, UnknownTopicOrPartitionError)):
+            error.add_note("The consumer is closed. The records since its last commit will be read again.")
+            raise error
 
     def completed_commits(self) -> Steps:
         """Calls the callbacks of finished asynchronous commits."""
@@ -197,15 +205,18 @@ class Rebalance:
         if self._owns_assignment:
             self._assignment.drop(partitions)
 
-    def _commit(self, partitions: Collection[TopicPartition], timeout_ms: float | None = None) -> Steps:
-        """Commits the offsets of all finished records. A failure does not stop the rebalance; some records are then
-        read again.
+    def _commit(
+        self, partitions: Collection[TopicPartition], timeout_ms: float | None = None
+    ) -> Generator[OnLoop, Any, BaseException | None]:
+        """Commits the offsets of all finished records. A failure is returned, and does not stop the rebalance; some
+        records are then read again.
         """
         offsets = self._offsets.finished(partitions)
         if not offsets:
-            return
+            return None
         limit_ms = self._limit_ms(timeout_ms)
-        yield OnLoop(lambda: self._offsets.commit_or_warn(offsets, limit_ms))
+        error: BaseException | None = yield OnLoop(lambda: self._offsets.commit_or_warn(offsets, limit_ms))
+        return error
 
     def _limit_ms(self, timeout_ms: float | None) -> float:
         return min(_COMMIT_TIMEOUT_MS, self._config.max_poll_interval_ms / 2) if timeout_ms is None else timeout_ms

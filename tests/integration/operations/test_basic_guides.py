@@ -36,6 +36,15 @@ def test_the_producers_write_their_records(klamm: Kit, tmp_path: Path) -> None:
     assert [record.text for record in klamm.topic("purchases").records()] == ["tea", "milk", "bread", "salt"]
 
 
+def test_a_loop_with_an_errback_goes_on_after_a_refused_result(klamm: Kit, tmp_path: Path) -> None:
+    klamm.topic("purchases").seed([b"tea"])
+    klamm.topic("receipts")
+    klamm.on("Produce", topic="receipts").error("INVALID_RECORD")
+    variables = {"KLAMM_BOOTSTRAP_SERVERS": klamm.grpc_bootstrap_servers}
+    assert "no receipt for offset 0 " in run_python(sample("consumer-results"), tmp_path, variables)
+    klamm.group("receipts").wait_caught_up()
+
+
 def test_a_group_shows_its_lag_and_is_reset(klamm: Kit) -> None:
     klamm.topic("orders").seed(range(40))
     partition = TopicPartition("orders", 0)

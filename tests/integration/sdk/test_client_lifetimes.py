@@ -242,3 +242,63 @@ def test_green_threads_are_refused(library: str, patch: str) -> None:
         in_child(work)
     """)
     assert ended.stdout.count(library) == 8
+
+
+LATE_WORK = """
+import asyncio, atexit, threading
+
+def work():
+    global producer
+    from klamm.client import Producer, async_read
+
+    async def read_back():
+        print([record.value async for record in async_read("mails")])
+
+    producer = Producer(linger_ms=100_000)
+    producer.send("mails", b"flushed")
+    producer.flush()
+    asyncio.run(read_back())
+    producer.send("mails", b"never flushed")
+
+def after_main_thread():
+    threading.main_thread().join()
+    work()
+"""
+
+
+@pytest.mark.parametrize("start", ["threading.Thread(target=after_main_thread).start()", "atexit.register(work)"])
+def test_a_client_that_is_first_created_after_the_main_thread_has_returned_works(klamm: Kit, start: str) -> None:
+    ended = subprocess.run([sys.executable, "-c", LATE_WORK + start], capture_output=True, text=True, timeout=60)
+    assert (ended.stdout, ended.stderr) == ("[b'flushed']\n", "")
+    assert values(klamm) == [b"flushed", b"never flushed"]
+
+
+@needs_linux
+def test_the_advice_for_a_forkserver_works(klamm: Kit, tmp_path) -> None:
+    program = """
+        import multiprocessing, sys
+        from klamm.client import Consumer, IllegalStateError, Producer
+
+        if sys.argv[2] == "import" or __name__ == "__main__":
+            mails = Consumer("mails", group_id="mailers")
+
+        def work():
+            with Producer() as producer:
+                producer.send("mails", sys.argv[1].encode())
+
+        if __name__ == "__main__":
+            with multiprocessing.get_context(sys.argv[1]).Pool(1) as pool:
+                try:
+                    pool.apply(work)
+                except IllegalStateError as error:
+                    print(error)
+    """
+    path = tmp_path / "service.py"
+    path.write_text(dedent(program), encoding="utf-8")
+    outputs = [
+        subprocess.run([sys.executable, path, *way], capture_output=True, text=True, timeout=60, check=True).stdout
+        for way in [("forkserver", "import"), ("forkserver", "main"), ("spawn", "import")]
+    ]
+    assert "not while a module is imported" in outputs[0] and "forkserver" not in outputs[0]
+    assert outputs[1:] == ["", ""]
+    assert values(klamm) == [b"forkserver", b"spawn"]

@@ -158,7 +158,6 @@ def test_who_awaited_on_an_event_loop_that_is_closed_holds_no_other_up(cluster: 
 def test_a_producer_that_a_function_made_and_forgot_is_flushed_at_the_end(
     cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(loop_thread(), "_timeout_s", None)  # restored after the test
 
     def work() -> DeliveryFuture:
         producer = Producer(bootstrap_servers=cluster.bootstrap_servers, linger_ms=60_000)
@@ -175,7 +174,6 @@ def test_a_producer_that_a_function_made_and_forgot_is_flushed_at_the_end(
 def test_a_consumer_that_a_function_made_and_forgot_leaves_its_group(
     cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(loop_thread(), "_timeout_s", None)  # restored after the test
     fill(cluster, 0, 5)
 
     def work() -> int:
@@ -270,7 +268,6 @@ def test_a_closed_producer_says_so(cluster: FakeCluster) -> None:
 def test_only_a_consumer_that_was_closed_commits_the_last_records(
     cluster: FakeCluster, ending: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(loop_thread(), "_timeout_s", None)  # restored after the test
     fill(cluster, 0, 5)
     consumer = Consumer(
         "orders", bootstrap_servers=cluster.bootstrap_servers, group_id="g", auto_offset_reset="earliest"

@@ -152,6 +152,33 @@ def test_a_loop_ends_at_the_end_and_raises_if_the_brokers_are_gone(topic, group_
     run(body, partitions=1)
 
 
+def test_metadata_that_was_asked_for_before_a_loop_began_does_not_end_it() -> None:
+    async def body(world: World) -> None:
+        consumer = await world.consumer("missing", group_id=None, consumer_timeout_ms=10, default_api_timeout_ms=1000)
+        assert await loop_over(consumer) == []
+        cluster = consumer._core.cluster
+        ask = cluster._first_metadata
+        is_on_its_way = asyncio.Event()
+        has_loop_begun = asyncio.Event()
+
+        async def ask_with_a_late_response(request):
+            response = await ask(request)
+            is_on_its_way.set()
+            await has_loop_begun.wait()
+            return response
+
+        cluster._first_metadata = ask_with_a_late_response
+        consumer._core.fetcher.want_metadata()
+        await is_on_its_way.wait()
+        for broker in world.cluster.brokers:
+            await broker.kill()
+        asyncio.get_running_loop().call_later(0.005, has_loop_begun.set)
+        with pytest.raises(KafkaTimeoutError, match="have not responded"):
+            await loop_over(consumer)
+
+    run(body, partitions=1)
+
+
 def test_paused_and_missing_partitions_do_not_keep_a_loop_waiting() -> None:
     async def body(world: World) -> None:
         consumer = await plain(world, consumer_timeout_ms=10)

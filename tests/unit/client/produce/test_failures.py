@@ -1,4 +1,4 @@
-"""A record that fails is logged, and the producer raises its error unless the program has looked at its future."""
+"""A record that fails is logged, and the producer raises its error unless the program has asked its future."""
 
 from __future__ import annotations
 
@@ -14,8 +14,11 @@ from harness.fake_orders import cluster_with_orders
 from klamm.client import AsyncProducer, DeliveryFuture, Producer, TopicPartition, tracing
 from klamm.client.network.loop_thread import loop_thread
 from klamm.client.produce.failures import Failures
-from klamm.client.results.futures import Futures
-from klamm.client.results.unseen import Failure
+from klamm.client.produce.producer_batch import ProducerBatch
+from klamm.client.results.accounts import Count
+from klamm.client.results.batch_owners import Run
+from klamm.client.results.ledger import Ledger
+from klamm.client.results.owners import Opener, Owner
 from klamm.proto.errors import (
     ErrorCode,
     IllegalStateError,
@@ -99,13 +102,13 @@ def test_a_look_counts_only_for_its_record_and_only_after_the_failure(cluster: F
         first = producer.send("orders", b"x", partition=2)
         second = producer.send("orders", b"y", partition=2)
         assert not first.failed()
-        producer.flush()
+        loop_thread().run(producer._core.flushed())
         assert second.failed() and second.failed()
 
 
 @pytest.mark.parametrize("method", ["flush", "close"])
 @pytest.mark.parametrize("keeps_the_last", [False, True])
-def test_flush_and_close_raise_the_error_of_a_dropped_future(cluster, method, keeps_the_last):
+def test_flush_and_close_raise_the_error_of_a_future_that_was_not_asked(cluster, method, keeps_the_last):
     async def send_with_asyncio():
         producer = AsyncProducer(bootstrap_servers=cluster.bootstrap_servers, linger_ms=60_000)
         await producer.start()
@@ -115,7 +118,7 @@ def test_flush_and_close_raise_the_error_of_a_dropped_future(cluster, method, ke
             await getattr(producer, method)()
         await producer.close()
 
-    expected = f"not looked at: {2 if keeps_the_last else 3}"
+    expected = "not asked: 3"
     refuse_all(cluster)
     producer = Producer(bootstrap_servers=cluster.bootstrap_servers, linger_ms=60_000)
     futures = [producer.send("orders", b"x", partition=0) for _ in range(3)]
@@ -126,23 +129,23 @@ def test_flush_and_close_raise_the_error_of_a_dropped_future(cluster, method, ke
     loop_thread().run(send_with_asyncio())
 
 
-def test_a_program_can_look_at_its_futures_after_flush_and_close(cluster):
+def test_futures_keep_their_errors_after_flush_has_raised(cluster):
     refuse_all(cluster)
     producer = Producer(bootstrap_servers=cluster.bootstrap_servers, linger_ms=60_000)
     futures = [producer.send("orders", b"x", partition=0) for _ in range(3)]
-    producer.flush()
+    with pytest.raises(InvalidRecordError):
+        producer.flush()
     assert futures[0].failed()
     producer.close()
     assert [type(future.exception) for future in futures] == [InvalidRecordError] * 3
 
 
-def test_a_future_that_was_looked_at_does_not_hide_a_dropped_one_of_its_batch(cluster):
+def test_a_future_that_was_looked_at_does_not_hide_another_one_of_its_batch(cluster):
     refuse_all(cluster)
     producer = Producer(bootstrap_servers=cluster.bootstrap_servers, linger_ms=60_000)
     futures = [producer.send("orders", b"x", partition=0) for _ in range(2)]
-    producer.flush()
+    loop_thread().run(producer._core.flushed())
     assert futures[0].failed()
-    del futures[1]
     with pytest.raises(InvalidRecordError):
         producer.close()
 
@@ -207,6 +210,29 @@ def test_a_transaction_reports_its_own_failures(cluster: FakeCluster) -> None:
             producer.commit_transaction()
 
 
+@pytest.mark.job("sdk")
+def test_batches_behind_a_refused_one_name_its_reason(cluster):
+    held = asyncio.Event()
+    full = ProduceFault(error=ErrorCode.KAFKA_STORAGE_ERROR, message="the disk is full", held=held)
+    behind = ProduceFault(error=ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER)
+    arguments = {"linger_ms": 0, "retry_backoff_ms": 60_000, "delivery_timeout_ms": 500, "batch_size": 1}
+    with Producer(bootstrap_servers=cluster.bootstrap_servers, **arguments) as producer:
+        producer.send("orders", b"x", partition=0).get()  # the first batch travels alone
+        cluster.faults += [full, behind]
+        futures = [producer.send("orders", b"x", partition=0) for _ in range(2)]
+        assert not futures[0].wait(0.1)
+        loop_thread().loop.call_soon_threadsafe(held.set)
+        assert ["the disk is full" in str(future.wait() and future.exception) for future in futures] == [True, True]
+
+
+def test_a_timeout_before_the_first_response_names_the_addresses(cluster):
+    cluster.metadata_takes_s = 0.5
+    with Producer(bootstrap_servers=cluster.bootstrap_servers, max_block_ms=1) as producer:
+        for delay in (None, 1):
+            with pytest.raises(KafkaTimeoutError, match=f"answered yet at .*127.0.0.1:{cluster.brokers[0].port}"):
+                producer.send("orders", b"x", delay=delay)
+
+
 def test_an_abort_is_no_failure(cluster: FakeCluster, caplog: pytest.LogCaptureFixture) -> None:
     with Producer(bootstrap_servers=cluster.bootstrap_servers, transactional_id="shop", linger_ms=60_000) as producer:
         producer.begin_transaction()
@@ -226,17 +252,20 @@ def test_a_transaction_that_nobody_ends_is_reported(cluster: FakeCluster, caplog
 
 @pytest.mark.job("slow")
 def test_many_failures_fill_neither_the_log_nor_the_memory(caplog: pytest.LogCaptureFixture) -> None:
-    failures = Failures()
+    failures = Failures(Ledger(Opener()), lambda: True)
     error = InvalidRecordError("no key")
 
     async def fail() -> None:
         for number in range(5000):
-            failures.add(TopicPartition(f"topic-{number}", 0), 1, error, Futures())
+            batch = ProducerBatch(TopicPartition(f"topic-{number}", 0), None, 0, 0)
+            batch.record_count = 1
+            batch.owners.runs.append(Run(0, Owner(), 0.0))
+            failures.add(batch, error)
         failures.end_log_interval()
 
     asyncio.run(fail())
     assert len(logged(caplog)) == 11
     assert "records=4990" in logged(caplog)[-1]
-    assert not any(type(alive) is Failure and alive.error is error for alive in gc.get_objects())
+    assert sum(type(alive) is Count and alive.first.error is error for alive in gc.get_objects()) == 1
     with pytest.raises(InvalidRecordError, match="5000"):
-        failures.raise_unseen()
+        failures.ledger.raise_unreported(None)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from klamm.client.produce.delivery_future import delivery_future
 from klamm.client.produce.producer_batch import ProducerBatch
 from klamm.client.produce.tally import Tally
@@ -40,9 +42,10 @@ def test_a_batch_can_fail_before_its_record_is_added():
     tally = Tally()
     batch = new_batch()
     seen = []
-    batch.mark_seen = seen.append
     tally.add(append(batch), 1)
     late = append(batch)
+    for index in (0, 1):
+        batch.owners.when_asked(index, partial(seen.append, index))
     batch.fail(ERROR)
     tally.add(late, 2)
     assert (tally.outcome(), seen) == ((0, 2, (1, ERROR)), [0, 1])

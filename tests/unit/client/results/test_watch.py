@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 
 import pytest
 from harness.fake_broker import ProduceFault
@@ -28,6 +28,11 @@ async def start(world, *, interval_ms=1, **arguments):
 async def committed(world):
     observer = await world.consumer("invoices", group_id="billing", enable_auto_commit=False)
     return await observer.committed(INPUT) or 0
+
+
+async def close(consumer, *, can_commit):
+    with nullcontext() if can_commit else pytest.raises(IllegalStateError, match="will be read again"):
+        await consumer.close()
 
 
 async def read_until(consumer, condition):
@@ -91,7 +96,7 @@ def test_after_an_unseen_failure_reads_raise_and_nothing_is_committed(keeps_futu
             with pytest.raises(IllegalStateError, match=r"invoices-0.*enable_auto_commit=False") as raised:
                 await read_for_ever(consumer)
         assert isinstance(raised.value.__cause__, InvalidRecordError)
-        await consumer.close()
+        await close(consumer, can_commit=False)
         assert await committed(world) == 0
 
     run(body, records=3)
@@ -105,7 +110,7 @@ def test_the_error_of_flush_or_close_does_not_let_the_consumer_commit(method):
         await producer.send("invoices", b"0")
         with pytest.raises(InvalidRecordError):
             await getattr(producer, method)()
-        await consumer.close()
+        await close(consumer, can_commit=False)
         assert await committed(world) == 0
 
     run(body, records=1)
@@ -130,23 +135,6 @@ def test_a_failure_that_somebody_has_handled_stops_nothing(handling):
     run(body, records=3)
 
 
-def test_each_failure_may_stay_unseen_until_the_next_commit():
-    async def body(world):
-        producer, consumer = await start(world, interval_ms=60_000)
-        offsets = consumer._core.group.offsets
-        for _ in range(3):
-            world.cluster.faults.append(ProduceFault(error=REFUSAL))
-            future = await producer.send("invoices", b"0")
-            await producer.flush()
-            with pytest.raises(IllegalStateError, match="so nothing is committed"):
-                await offsets.begin_automatic(offsets.finished())
-            assert future.failed()
-        await consumer.close()
-        assert await committed(world) == 1
-
-    run(body, records=1)
-
-
 def test_a_seek_past_a_record_does_not_hide_the_failure_of_an_earlier_result():
     async def body(world):
         world.cluster.faults.append(ProduceFault(error=REFUSAL))
@@ -155,7 +143,7 @@ def test_a_seek_past_a_record_does_not_hide_the_failure_of_an_earlier_result():
         consumer.seek(INPUT, 2)
         with pytest.raises(InvalidRecordError):
             await producer.flush()
-        await consumer.close()
+        await close(consumer, can_commit=False)
         assert await committed(world) == 0
 
     run(body, records=3)
@@ -187,7 +175,7 @@ def test_a_record_whose_event_loop_has_ended_stops_only_the_consumers_of_that_ti
         await consumer.getone()
         if is_a_result:
             stranded.append(await asyncio.to_thread(asyncio.run, send()))
-        await consumer.close()
+        await close(consumer, can_commit=bool(expected))
         assert await committed(world) == expected
 
     run(body, records=1)
@@ -214,7 +202,7 @@ def test_a_transaction_that_is_aborted_in_silence_stops_the_consumer(end):
         await getattr(producer, end)()
         with pytest.raises(IllegalStateError, match="enable_auto_commit=False"):
             await consumer.getone()
-        await consumer.close()
+        await close(consumer, can_commit=False)
         assert await committed(world) == 0
 
     run(body, records=3)
@@ -230,7 +218,7 @@ def test_a_failed_block_holds_back_only_the_records_that_were_finished_in_it(rea
                 if reads_in_block:
                     await consumer.getone()
                 raise ZeroDivisionError
-        await consumer.close()
+        await close(consumer, can_commit=bool(expected))
         assert await committed(world) == expected
 
     run(body, records=3)
@@ -245,7 +233,7 @@ def test_a_seek_does_not_hide_the_records_that_were_finished_in_a_failed_block()
                 consumer.seek(INPUT, 2)
                 await consumer.getone()
                 raise ZeroDivisionError
-        await consumer.close()
+        await close(consumer, can_commit=False)
         assert await committed(world) == 0
 
     run(body, records=3)

@@ -8,11 +8,11 @@ import sys
 import threading
 
 import pytest
-from klamm.client.consume.collector import without_collector
+from klamm.client.process import without_collector
 
 FORKS = """
 import gc, os
-from klamm.client.consume.collector import without_collector
+from klamm.client.process import without_collector
 
 def fork():
     assert not gc.isenabled()
