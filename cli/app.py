@@ -88,9 +88,9 @@ SECTIONS: Final = {
 """All commands, under their headings in `klamm --help`."""
 COMMANDS: Final = tuple(command for section in SECTIONS.values() for command in section)
 _SIGNALS: Final = tuple(getattr(signal, name) for name in ("SIGTERM", "SIGHUP") if hasattr(signal, name))
+"""Windows has no SIGHUP."""
 _SAME_SIGNAL_S: Final = 0.2
 """`timeout` and shells send a signal twice at once. The second one must not interrupt what the first one began."""
-"""Windows has no SIGHUP."""
 
 
 class _TopLevelCommands(Commands):

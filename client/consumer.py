@@ -43,7 +43,7 @@ from .network.loop_thread import loop_thread
 from .network.waiter import Waiter
 from .process import Hooks, Part, register
 from .producer import Producer
-from .results.owners import adopt, running_task
+from .results.owners import current_owner
 from .serialization.conversion import refuse_async
 from .service.options import RunOptions
 from .service.serial_loop import SerialLoop
@@ -88,8 +88,9 @@ class Consumer(ConsumerBase, Generic[V, K]):
         self._caller = self._core.callers.of(None)
         self._reading_thread: threading.Thread | None = None
         self._steps_lock = interrupt_safe(threading.RLock())  # another thread may close the consumer
-        if self._core.group is not None and running_task() is not None:
-            adopt(self._core.group.offsets.results)  # a task can only read through a thread, but may send the results
+        creator = current_owner()  # so a thread that creates it never reads for the task that has started that thread
+        if self._core.group is not None and creator.task is not None:
+            creator.adopt(self._core.group.offsets.results)  # it can only read through a thread, but may send results
         _open_consumers.add(self)
         self._forgotten = weakref.finalize(self, abandon, self._core)
         self._forgotten.atexit = False  # `_close_at_exit` does it
@@ -304,7 +305,8 @@ class Consumer(ConsumerBase, Generic[V, K]):
     def commit(self, offsets: GivenOffsets | None = None, timeout_ms: float | None = None) -> None:
         """Stores how far the group has read, and waits until that is done.
 
-        To commit one record, pass `{TopicPartition(record.topic, record.partition): record.offset + 1}`.
+        To commit one record, pass `{TopicPartition(record.topic, record.partition): record.offset + 1}`. It does not
+        wait for records that you have sent, so flush their producer first.
 
         :param offsets: for each partition, the offset of the next record to read, as a number or an
             `OffsetAndMetadata`. The default is the positions after all records that were returned.

@@ -23,7 +23,7 @@ from .produce.inbox import find_inbox, knows_inbox, to_inbox
 from .produce.lifetime import close_core, flush_core, open_core
 from .produce.producer_core import ProducerCore
 from .produce.unawaited import must_be_awaited
-from .results.owners import Opener, Owner, acting_owner
+from .results.owners import Opener, Owner, acting_owner, called_by_owner, owner_of_context
 from .serialization.conversion import refuse_async
 from .structs import Headers, RecordMetadata
 from .transactions import AsyncTransactionMethods, TransactionMethods, Transactions
@@ -249,7 +249,7 @@ class Producer(TransactionMethods, Generic[V, K]):
             producer is closed.
         """
         if self._close(timeout):
-            _report_in_close(self._core)
+            _report_in_close(self._core, acting_owner())
 
     def _close(self, timeout: float | None) -> bool:
         """Returns the result of `close_core`."""
@@ -431,6 +431,7 @@ class AsyncProducer(AsyncTransactionMethods, Generic[V, K]):
         """
         return await (await self.send(topic, value, key, headers, partition, timestamp_ms, delay, at))
 
+    @called_by_owner
     async def flush(self, timeout: float | None = None) -> None:
         """Sends all records now, and waits until each is acknowledged or has failed.
 
@@ -442,7 +443,7 @@ class AsyncProducer(AsyncTransactionMethods, Generic[V, K]):
         core = self._started()
         await flush_core(core, timeout)
         await asyncio.sleep(0)  # the callbacks of the last futures may be scheduled behind this task
-        _report_in_flush(core, acting_owner())
+        _report_in_flush(core, owner_of_context() or acting_owner())
 
     async def partitions_for(self, topic: str) -> set[int]:
         """Returns the numbers of a topic's partitions.
@@ -456,6 +457,7 @@ class AsyncProducer(AsyncTransactionMethods, Generic[V, K]):
             await core.wait_for_topic(topic, self._config.max_block_ms)
         return core.partitions_for(topic) or set()
 
+    @called_by_owner
     async def close(self, timeout: float | None = None) -> None:
         """Sends the remaining records and stops. An open transaction is aborted.
 
@@ -469,7 +471,7 @@ class AsyncProducer(AsyncTransactionMethods, Generic[V, K]):
             with outside_cancel_scopes():
                 has_unreported = await close_core(core, timeout)
             if has_unreported:
-                _report_in_close(core)
+                _report_in_close(core, owner_of_context())
 
     stop = close
 
@@ -518,6 +520,6 @@ def _report_in_flush(core: ProducerCore, caller: Owner) -> None:
         core.ledger.raise_in_flush(caller)
 
 
-def _report_in_close(core: ProducerCore) -> None:
+def _report_in_close(core: ProducerCore, caller: Owner | None) -> None:
     if sys.exception() is None:
-        core.ledger.raise_unreported(acting_owner())
+        core.ledger.raise_unreported(caller)

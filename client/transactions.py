@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from contextlib import nullcontext
 from functools import partial
 from types import TracebackType
 from typing import TYPE_CHECKING, Final
@@ -371,7 +372,7 @@ class AsyncTransactionBlock(TransactionBlock):
     async def __aexit__(
         self, exc_type: type[BaseException] | None, exc: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        with outside_cancel_scopes():
+        with nullcontext() if exc is None else outside_cancel_scopes():  # a timeout of anyio may end a commit
             self.committed = await self._transactions.end(exc)
 
 

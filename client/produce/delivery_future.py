@@ -8,6 +8,7 @@ import asyncio
 import logging
 import time
 from collections.abc import Callable, Generator
+from contextlib import contextmanager
 from contextvars import Context, copy_context
 from functools import partial
 from typing import Any, Final, NamedTuple, Self
@@ -16,7 +17,8 @@ from ...proto.errors import IllegalStateError, KafkaError, KafkaTimeoutError
 from ...proto.identifiers import TopicPartition
 from ..network.loop_thread import check_locks, check_loop, on_loop_thread, running_loop
 from ..network.waiter import Waiter
-from ..results.owners import note_callback
+from ..results.accounts import Failure
+from ..results.owners import Owner, note_callback, owner_of_context
 from ..structs import RecordMetadata
 from .producer_batch import ProducerBatch
 
@@ -78,8 +80,8 @@ class BaseDeliveryFuture:
         :raises KafkaError: the record failed; after a delivery timeout, it may or may not have been written
         """
         if not self.is_done:
-            self._ask()
-            self._wait(timeout)
+            with self._asking():
+                self._wait(timeout)
         return self._result()
 
     def wait(self, timeout: float | None = None) -> bool:
@@ -139,8 +141,8 @@ class BaseDeliveryFuture:
 
     def __await__(self) -> Generator[Any, None, RecordMetadata]:
         if not self.is_done:
-            self._ask()
-            yield from self._waiter()
+            with self._asking():
+                yield from self._waiter()
         return self._result()
 
     def _waiter(self) -> asyncio.Future[None]:
@@ -165,6 +167,32 @@ class BaseDeliveryFuture:
     def _ask(self) -> None:
         """Leaves the record's failure to the program, also if it comes later."""
         self._batch.owners.ask(self._added.offset)
+
+    @contextmanager
+    def _asking(self) -> Generator[None]:
+        """Asks, and holds back commits for the error that ends the wait, before the caller has woken up to get it."""
+        caller = owner_of_context()
+        is_waiting = True
+        self._on_done(lambda: self._note_raised(caller) if is_waiting else None)
+        self._ask()
+        try:
+            yield
+        except KafkaTimeoutError as error:  # the record may still fail, and this may end the program
+            self._note_timeout(caller, error)
+            raise
+        finally:
+            is_waiting = False
+
+    def _note_raised(self, caller: Owner | None) -> None:
+        batch, index = self._place()
+        if batch.failure is not None:
+            batch.failure.note_raised(index, caller)
+
+    def _note_timeout(self, caller: Owner | None, error: KafkaError) -> None:
+        batch, index = self._place()
+        [(run, _)] = batch.owners.runs_of(range(index, index + 1))
+        for watch in () if caller is None else caller.reads:
+            watch.note_future_error(caller, Failure(batch.topic_partition, error, run.sent_s))
 
     def _listen(self, listener: Callable[[], None]) -> None:
         """Calls `listener` when the batch of this record is finished or split.
@@ -214,11 +242,10 @@ class BaseDeliveryFuture:
 
     def _result(self) -> RecordMetadata:
         batch, index = self._place()
-        error = self._seen_error()
-        if error is not None:
-            if batch.failure is not None:
-                batch.failure.note_raised(index)
-            raise error.with_traceback(None)
+        if batch.error is not None:
+            self._note_raised(owner_of_context())
+            self._ask()
+            raise batch.error.with_traceback(None)
         return self._metadata(batch, index)
 
     def _metadata(self, batch: ProducerBatch, index: int) -> RecordMetadata:

@@ -14,6 +14,7 @@ from ...transport.background import start_task
 from ..network.closing import to_completion
 from ..network.loop_thread import LoopThread
 from ..process import Hooks, Part, note_client, register
+from ..results import accounts
 from ..results.owners import Opener
 from ..results.watch import abandon, sources
 from .config import ProducerConfig
@@ -53,6 +54,7 @@ def open_core(
     note_client()
     if thread is not None:
         thread.waits_for(core.lock)
+        thread.waits_for(accounts.lock)
     return core
 
 

@@ -350,6 +350,12 @@ class ProducerCore:
                 self._sender.wake()
         return partial(_has_unfinished, batches, self._sender.failing, flush)
 
+    def end_runs(self) -> None:
+        """Implements `ResultSource`."""
+        if self.transactions is not None:  # only these note their consumers when a run begins
+            for batch in self._batches_without_outcome():
+                batch.owner = None
+
     def waiting_watches(self) -> set[ResultWatch]:
         """Implements `ResultSource`."""
         if self.is_supervised:

@@ -9,7 +9,7 @@ from ...proto.errors import KafkaError
 from ...proto.identifiers import TopicPartition
 from .accounts import Account, Count, Failure, continued, lock, withdraw_one
 from .batch_owners import BatchOwners
-from .owners import Opener, Owner, Watches, owner_of_context
+from .owners import Opener, Owner, Watches
 
 
 class Ledger:
@@ -54,7 +54,7 @@ class Ledger:
 
     def raise_in_flush(self, caller: Owner) -> None:
         """Raises what `flush` must. A caller that has sent nothing can only mean the records of others."""
-        self.raise_unreported(caller, of_all=self not in caller.accounts or self.opener.is_calling)
+        self.raise_unreported(caller, of_all=self not in caller.accounts or self.opener.is_owner(caller))
 
     def raise_unreported(self, caller: Owner | None, *, of_all: bool = True) -> None:
         """Raises the error of a record that the caller has not learned of, if there is one.
@@ -62,7 +62,7 @@ class Ledger:
         :param of_all: also for the records of others that nobody has learned of. Their own `flush` still raises them.
         """
         with lock:
-            reported = [] if caller is None else [*self._take_own(caller), *self._take_results(caller)]
+            reported = [] if caller is None else [*self._take_own(caller), *self._take_results(caller, of_all)]
             if of_all:
                 reported += [(total.first, total.records) for total in self._totals.values() if total.records]
                 self.dismiss()
@@ -84,11 +84,11 @@ class Ledger:
                 count.clear()
         return own
 
-    def _take_results(self, caller: Owner) -> list[tuple[Failure, int]]:
+    def _take_results(self, caller: Owner, of_all: bool) -> list[tuple[Failure, int]]:
         """Settles the lost results of others that the caller's reads raise for. Nothing else could end that."""
         results: dict[Owner, list[tuple[Failure, int]]] = {}
         for watch in caller.reads:
-            for owner in watch.due_owners(caller):
+            for owner in watch.failed_owners() if of_all else watch.due_owners(caller):
                 if lost := watch.settle(owner, self, caller):
                     results[owner] = lost
                     for account in owner.accounts.get(self, {}).values():
@@ -122,9 +122,9 @@ class FailedBatch(NamedTuple):
                 for index in own if can_be_asked else ():
                     self.owners.when_asked(index, withdraw)
 
-    def note_raised(self, index: int) -> None:
-        """Notes that the future of a record raises the error."""
+    def note_raised(self, index: int, caller: Owner | None) -> None:
+        """Notes that the future of a record raises the error in the caller."""
         if self.concerns_owners:
             [(run, _)] = self.owners.runs_of(range(index, index + 1))
             for watch in self.ledger.watches_of(run.owner):
-                watch.note_future_error(owner_of_context(), Failure(self.partition, self.error, run.sent_s))
+                watch.note_future_error(caller, Failure(self.partition, self.error, run.sent_s))

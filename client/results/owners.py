@@ -7,12 +7,15 @@ request is an owner of its own.
 from __future__ import annotations
 
 import asyncio
+import inspect
 import threading
 import weakref
 from asyncio import current_task
+from collections.abc import Callable, Coroutine
 from contextvars import ContextVar
+from functools import wraps
 from threading import get_ident
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, cast
 
 from .accounts import Account
 
@@ -24,7 +27,6 @@ type Task = asyncio.Task[Any]
 type Watches = tuple[ResultWatch, ...]
 
 _owner: Final[ContextVar[Owner | None]] = ContextVar("klamm_owner", default=None)
-_inherited: Final[ContextVar[Watches]] = ContextVar("klamm_watches", default=())
 _is_callback: Final[ContextVar[bool]] = ContextVar("klamm_is_callback", default=False)
 owner_of_context: Final = _owner.get
 """Returns the last owner that this context has seen, which may be the task that has started the caller."""
@@ -32,18 +34,27 @@ loop_of_thread: Final = asyncio._get_running_loop
 """Returns the running loop or None. The public function raises instead, which takes as long as a whole send."""
 
 
+class _Adopted:
+    """The consumers that an owner passes on. Its tasks refer to this and not to the owner, so that no chain grows."""
+
+    __slots__ = ("watches",)
+
+    def __init__(self, watches: Watches = ()) -> None:
+        self.watches = watches
+
+
 class Owner:
     """A thread or a task that sends or reads."""
 
-    __slots__ = ("accounts", "is_flushing", "reads", "task_reference", "thread", "watches")
+    __slots__ = ("_adopted", "_of_starter", "accounts", "is_flushing", "reads", "task_reference", "thread")
 
-    def __init__(self, task: Task | None = None) -> None:
+    def __init__(self, task: Task | None = None, starter: Owner | None = None) -> None:
         self.task_reference = None if task is None else weakref.ref(task)  # the task's context refers to this object
         self.thread = get_ident()
-        self.watches = _inherited.get()
-        """The consumers whose results its records are."""
+        self._adopted = _Adopted(() if starter is None else starter.watches)
+        self._of_starter = self._adopted if starter is None else starter._adopted  # which may begin to read later
         self.reads: Watches = ()
-        """Those of them that it reads itself."""
+        """The consumers that it reads itself."""
         self.accounts: dict[Ledger, dict[type, Account]] = {}
         """Has each producer that it has used. Needs the lock."""
         self.is_flushing = False
@@ -54,14 +65,20 @@ class Owner:
         return None if self.task_reference is None else self.task_reference()
 
     @property
+    def watches(self) -> Watches:
+        """The consumers whose results its records are."""
+        own, inherited = self._adopted.watches, self._of_starter.watches
+        return own if own is inherited else tuple(dict.fromkeys((*own, *inherited)))
+
+    @property
     def may_ask(self) -> bool:
         """True if it may be about to learn of its failures: it is in `flush`, or is a task that has not ended."""
         task = self.task
         return self.is_flushing or (task is not None and not task.done())
 
     def adopt(self, watch: ResultWatch) -> None:
-        """Makes its own records results of this consumer."""
-        self.watches = including(self.watches, watch)
+        """Makes its records, and those of the tasks that it starts, results of this consumer."""
+        self._adopted.watches = including(self._adopted.watches, watch)
 
 
 class Opener:
@@ -93,6 +110,10 @@ class Opener:
         """True in that thread or task."""
         return self._caller is not None and self._caller() is _thread_or_task()
 
+    def is_owner(self, owner: Owner) -> bool:
+        """Returns True if that thread or task is this owner, for which another one may be calling."""
+        return self.is_calling or (owner.task is not None and self._caller is not None and self._caller() is owner.task)
+
 
 def current_owner() -> Owner:
     """Returns the owner of what the caller sends. A callback acts for the code that has added it."""
@@ -108,7 +129,7 @@ def current_owner() -> Owner:
             return owner
     if owner is not None and _is_callback.get():
         return owner
-    owner = Owner(task)
+    owner = Owner(task, owner)
     _owner.set(owner)
     return owner
 
@@ -126,11 +147,15 @@ def acting_owner() -> Owner:
     return current_owner()
 
 
-def adopt(watch: ResultWatch) -> None:
-    """Makes the records of the caller, and of the tasks that it starts from now on, results of this consumer."""
-    acting_owner().adopt(watch)
-    if watch not in _inherited.get():
-        _inherited.set(including(_inherited.get(), watch))
+def called_by_owner[Method: Callable[..., Coroutine[Any, Any, Any]]](method: Method) -> Method:
+    """Lets `owner_of_context` in an async method return its caller, although `gather` runs it in another task."""
+
+    @wraps(method)
+    def noting(*arguments: Any, **keywords: Any) -> Coroutine[Any, Any, Any]:
+        current_owner()
+        return method(*arguments, **keywords)
+
+    return cast("Method", inspect.markcoroutinefunction(noting))
 
 
 def including(watches: Watches, watch: ResultWatch) -> Watches:

@@ -12,7 +12,7 @@ from ...proto.errors import IllegalStateError, KafkaError, KafkaTimeoutError
 from ...proto.identifiers import TopicPartition
 from .accounts import Count, Failure, continued, lock
 from .ledger import Ledger
-from .owners import Owner, Task, Watches, acting_owner, adopt, has_failed, including, owner_of_context
+from .owners import Owner, Task, Watches, acting_owner, has_failed, including, owner_of_context
 
 _FIRST_PAUSE_S: Final = 0.001
 _PAUSE_S_MAX: Final = 0.05
@@ -39,6 +39,9 @@ class ResultSource(Protocol):
 
         If `is_urgent`, its batches do not linger for as long as the caller keeps the result.
         """
+
+    def end_runs(self) -> None:
+        """Makes the next record of each batch look at its owner again, which has another consumer now."""
 
     def waiting_watches(self) -> Iterable[ResultWatch]:
         """Returns the consumers that have results without an outcome."""
@@ -157,6 +160,10 @@ class ResultWatch:
         if began_s is not None and failure.sent_s <= began_s:
             self._note_told(caller, failure)
 
+    def failed_owners(self) -> list[Owner]:
+        """Returns all owners with failures. Needs the lock."""
+        return list(self._failed)
+
     def due_owners(self, caller: Owner | None) -> list[Owner]:
         """Returns the owners with unreported failures, except others that may still ask for them. Needs the lock."""
         overdue_before_s = time.monotonic() - self._patience_s
@@ -191,11 +198,12 @@ class ResultWatch:
 
     def note_reader(self) -> None:
         """Notes that the calling thread or task reads."""
-        adopt(self)
         owner = acting_owner()
         if self not in owner.reads:
+            owner.adopt(self)
             owner.reads = including(owner.reads, self)
             for source in sources.copy():
+                source.end_runs()
                 opener = source.ledger.opener
                 if opener.is_calling:
                     opener.watches = including(opener.watches, self)
@@ -351,5 +359,5 @@ def _raise_if_lost(lost: _Lost) -> None:
 def _stop(reason: str) -> IllegalStateError:
     return IllegalStateError(
         f"this consumer commits nothing more, because {reason}; a new one continues at the last commit. "
-        "To decide yourself which records are finished, pass enable_auto_commit=False and call commit()"
+        "To decide yourself which records are finished, pass enable_auto_commit=False, and call flush() and commit()"
     )

@@ -23,6 +23,13 @@ def has_left(cluster):
     return not cluster.groups.groups["g"].members
 
 
+async def other_tasks_end():
+    """Those of gRPC end a moment after their channel is closed."""
+    async with asyncio.timeout(30):
+        while others := asyncio.all_tasks() - {asyncio.current_task()}:
+            await asyncio.wait(others)
+
+
 def test_a_cancel_scope_does_not_interrupt_the_close(cluster):
     async def main():
         servers = {"bootstrap_servers": cluster.bootstrap_servers}
@@ -40,7 +47,7 @@ def test_a_cancel_scope_does_not_interrupt_the_close(cluster):
                 await asyncio.Event().wait()
         assert scope.cancelled_caught
         assert future.succeeded()
-        assert asyncio.all_tasks() == {asyncio.current_task()}
+        await other_tasks_end()
 
     asyncio.run(main())
     assert cluster.groups.offsets["g", "orders", 0][0] == 1
@@ -58,9 +65,7 @@ def test_a_close_that_is_cancelled_again_and_again_ends_in_the_background(cluste
             await asyncio.sleep(0)
         for _ in iter(closing.cancel, False):
             await asyncio.sleep(0)
-        async with asyncio.timeout(30):
-            while others := asyncio.all_tasks() - {asyncio.current_task()}:
-                await asyncio.wait(others)
+        await other_tasks_end()
 
     asyncio.run(main())
     assert has_left(cluster)

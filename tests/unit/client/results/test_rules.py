@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from contextvars import copy_context
@@ -153,6 +154,133 @@ def test_a_task_can_hand_its_read_or_its_send_to_another(shop, way):
     with pytest.raises(IllegalStateError, match="has not asked its future"):
         asyncio.run(main())
     assert shop.committed() <= 3
+
+
+@pytest.mark.parametrize("way", ["worker starts first", "helper reads"])
+def test_the_tasks_of_a_reader_send_results_whenever_they_have_started(shop, way):
+    async def pipeline(producer):
+        waiting = asyncio.Queue()
+
+        async def work():
+            while True:
+                await (await producer.send("invoices", invoice(await waiting.get()))).settled()
+                waiting.task_done()
+
+        async def take():
+            return await orders.getone()
+
+        async with shop.consumer(AsyncConsumer, max_poll_interval_ms=500) as orders:
+            worker = asyncio.create_task(work())
+            for _ in range(10):
+                waiting.put_nowait(await (asyncio.create_task(take()) if way == "helper reads" else take()))
+                await waiting.join()
+            worker.cancel()
+
+    async def main():
+        async with shop.producer(AsyncProducer) as producer:
+            await asyncio.create_task(pipeline(producer))
+
+    with pytest.raises(IllegalStateError, match="has not asked its future"):
+        asyncio.run(main())
+    assert shop.committed() <= 3
+
+
+def test_a_loop_in_a_thread_does_not_read_for_the_task_that_has_started_it(shop):
+    async def main():
+        def read():
+            with shop.consumer(auto_commit_interval_ms=NEVER_MS) as orders:
+                for _ in orders:
+                    loop.call_soon_threadsafe(has_read.set)
+                    has_clicked.wait()
+
+        loop, has_read, has_clicked = asyncio.get_running_loop(), asyncio.Event(), threading.Event()
+        async with shop.producer(AsyncProducer) as producer:
+            reading = asyncio.create_task(asyncio.to_thread(read))
+            await has_read.wait()
+            await (await producer.send("invoices", REFUSED)).settled()
+            has_clicked.set()
+            await reading
+
+    with pytest.raises(MessageSizeTooLargeError):
+        asyncio.run(main())
+    assert shop.committed() == 10
+
+
+def test_a_flush_in_a_task_of_its_own_acts_for_its_caller(shop):
+    async def main():
+        async def request(value, turn):
+            await producer.send("invoices", value)
+            await turn.wait()
+            try:
+                await asyncio.gather(producer.flush())
+            except KafkaError as error:
+                return type(error)
+            finally:
+                second.set()
+
+        first, second = asyncio.Barrier(2), asyncio.Event()
+        async with shop.producer(AsyncProducer, linger_ms=NEVER_MS, batch_size=100) as producer:
+            await producer.partitions_for("invoices")
+            return await asyncio.gather(request(REFUSED, second), request(STORED, first), first.wait())
+
+    assert asyncio.run(main())[:2] == [MessageSizeTooLargeError, None]
+
+
+def test_the_openers_flush_tells_of_the_results_of_a_task_that_is_still_running(shop):
+    async def main():
+        async def work(order):
+            await producer.send("invoices", invoice(order))
+            sent.put_nowait(order)
+            await asyncio.Future()
+
+        sent, workers = asyncio.Queue(), []
+        async with shop.producer(AsyncProducer) as producer, shop.consumer(AsyncConsumer) as orders:
+            async for order in orders:
+                workers.append(asyncio.create_task(work(order)))
+                await sent.get()
+                with suppress(MessageSizeTooLargeError):
+                    await producer.flush()
+
+    asyncio.run(main())
+    assert shop.committed() == 10
+
+
+def test_a_transaction_has_the_results_of_a_consumer_that_begins_after_its_first_record(shop):
+    producer = shop.producer(transactional_id="till", linger_ms=NEVER_MS)
+    with producer, pytest.raises(KafkaTimeoutError), producer.transaction():
+        producer.send("invoices", b"header")
+        orders = shop.consumer(auto_commit_interval_ms=NEVER_MS)
+        for _ in orders:
+            producer.send("invoices", STORED)
+        orders.close(timeout_ms=200)
+    assert shop.committed() == 0
+
+
+def test_the_timeout_of_an_earlier_future_holds_commits_too(shop):
+    with pytest.raises(KafkaTimeoutError), shop.producer(linger_ms=NEVER_MS) as producer:  # noqa: SIM117
+        with shop.consumer(auto_commit_interval_ms=NEVER_MS, max_poll_records=1) as orders:
+            next(orders)
+            earlier = producer.send("invoices", b"x" * 990)
+            next(orders)
+            earlier.get(0)
+    assert shop.committed() == 0
+
+
+def test_commits_are_held_before_the_caller_of_a_future_wakes_up(shop):
+    async def main():
+        async with shop.consumer(AsyncConsumer, auto_commit_interval_ms=NEVER_MS) as orders:
+            await orders.getone()
+            earlier = producer.send("invoices", b"x" * 990)
+            await orders.getone()
+            next(waiting := earlier.__await__())  # and nothing resumes it
+            settle(producer)
+            with pytest.raises(IllegalStateError, match="has got the error of a result"):
+                await orders.close()
+            waiting.close()
+
+    with shop.producer(linger_ms=NEVER_MS) as producer:
+        asyncio.run(main())
+    assert shop.committed() == 0
 
 
 def test_a_record_that_an_errback_sends_is_a_result_too(shop):

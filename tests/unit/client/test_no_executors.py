@@ -1,0 +1,11 @@
+"""ruff bans executors in the SDK, but cannot see a method of an event loop. `client/threads.py` has the reason."""
+
+from __future__ import annotations
+
+from harness.repository import ROOT
+
+
+def test_the_sdk_does_not_use_the_executor_of_a_loop() -> None:
+    calls = (".run_in_executor(", "loop.getaddrinfo(", "loop().getaddrinfo(")
+    sources = {path: path.read_text(encoding="utf-8") for path in (ROOT / "client").rglob("*.py")}
+    assert [path for path, source in sources.items() if any(call in source for call in calls)] == []
