@@ -2,7 +2,8 @@
 
     PYTHONPATH=tests .venv/bin/python scripts/write_release_archive.py 1.2.3
 
-The archive has the folders of three secure nodes, one of which was killed, and the cluster's bucket and a backup.
+The archive has the folders of three secure nodes, one of which was killed, the cluster's bucket and a backup, an
+Iceberg table of the sink, and a Django site with its results.
 It goes into tests/releases, with the baseline of the gRPC contracts and the checksums of both. The archive of a build
 that is no release is named after the level at which it writes, as in metadata-version-36.
 
@@ -27,7 +28,7 @@ import sys
 import tarfile
 import tempfile
 from base64 import b64encode
-from contextlib import closing
+from contextlib import chdir, closing
 from datetime import timedelta
 from pathlib import Path
 from typing import Any, Final
@@ -43,9 +44,11 @@ from klamm.client import Admin, ClientQuota, Consumer, NewTopic, Producer, Share
 from klamm.deploy.local import LocalCluster
 from klamm.deploy.machine.client_settings import settings_path
 from klamm.deploy.machine.security_files import create_secrets, user_folder, write_private
+from klamm.tables.iceberg.sink import sink
+from pyiceberg.catalog.sql import SqlCatalog
 
 CHECKSUMS: Final = RELEASES / "SHA256SUMS"
-KEPT: Final = ("quorum-id", "quorum-formed", "node-*/data", "node-*/metadata", "bucket", "backup")
+KEPT: Final = ("quorum-id", "quorum-formed", "node-*/data", "node-*/metadata", "bucket", "backup", "warehouse", "site")
 """The other files of a cluster have its keys, paths and ports, and the test writes them again."""
 
 DUE_S: Final = 60
@@ -69,6 +72,22 @@ SETTINGS: Final = {
 FOREVER: Final = {"retention.ms": "-1"}
 TIERED: Final = {**FOREVER, "remote.storage.enable": "true", "local.retention.ms": "1000"}
 COMPACTED: Final = {"cleanup.policy": "compact", "max.compaction.lag.ms": "1", "delete.retention.ms": str(CENTURY_MS)}
+SITE: Final = {
+    "settings.py": """\
+SECRET_KEY = "archive"
+INSTALLED_APPS = ["klamm.tasks.django", "klamm.tasks.django.results", "sums"]
+DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "db.sqlite3"}}
+DATABASES["default"]["OPTIONS"] = {"transaction_mode": "IMMEDIATE"}
+TASKS = {"default": {"BACKEND": "klamm.tasks.django.KlammBackend"}}
+""",
+    "sums/tasks.py": """\
+from django.tasks import task
+
+@task
+def add(left, right):
+    return left + right
+""",
+}
 
 Login = dict[str, Any]
 
@@ -144,6 +163,44 @@ def consume(cluster: LocalCluster, login: Login) -> None:
         given_back.give_back().get(WAIT_S)
 
 
+def leave_a_dead_letter(cluster: LocalCluster, admin: Admin, login: Login) -> None:
+    admin.ensure_queue("printers", topics=["labels"], partitions=1, delays=False)
+    with Producer(**login) as producer:
+        producer.send("labels", b"smudged", b"parcel").get(WAIT_S)
+    with ShareConsumer("labels", group_id="printers", **login) as worker:
+        next(worker).reject("no ink").get(WAIT_S)
+
+    def is_written() -> bool:
+        (end,) = admin.list_offsets({TopicPartition("dlq.printers", 0): -1}).values()
+        return end.offset == 1
+
+    cluster.wait_until(is_written, timeout_s=WAIT_S, what="the dead letter")
+
+
+def fill_a_table(folder: Path, login: Login) -> None:
+    """Leaves a table that lacks the last order. Its paths are relative, so that it can be read in any folder."""
+    (folder / "warehouse").mkdir()
+    with chdir(folder), SqlCatalog("shop", uri="sqlite:///warehouse/catalog.db", warehouse="warehouse") as catalog:
+        catalog.create_namespace("default")
+        sink("orders", catalog, raw=True, until_end=True, **login)
+
+
+def run_django_tasks(cluster: LocalCluster) -> None:
+    """Leaves a task that has succeeded, and one that waits."""
+    site = cluster.data_folder / "site"
+    (site / "sums").mkdir(parents=True)
+    for name, text in SITE.items():
+        (site / name).write_text(text, encoding="utf-8")
+    environment = {**environment_of_admin(cluster), "DJANGO_SETTINGS_MODULE": "settings"}
+    for arguments in (
+        ["migrate"],
+        ["shell", "-c", "from sums.tasks import add; add.enqueue(1, 2)"],
+        ["klamm_worker", "--burst", "--threads", "1"],
+        ["shell", "-c", "from sums.tasks import add; add.enqueue(3, right=4)"],
+    ):
+        subprocess.run([sys.executable, "-B", "-m", "django", *arguments], cwd=site, env=environment, check=True)
+
+
 async def join_a_streams_group(cluster: LocalCluster, login: Login) -> None:
     """Leaves a streams group with a member. No client for Python speaks its protocol."""
     heartbeat = request_of(
@@ -196,11 +253,13 @@ def leave_a_transaction_open(producer: Producer) -> None:
 
 
 def back_up(cluster: LocalCluster) -> None:
-    folder = cluster.data_folder
-    command = [sys.executable, "-P", "-m", "klamm.cli", "backup", str(folder / "backup"), "--with-credentials"]
-    command += ["--bootstrap-servers", cluster.bootstrap_servers]
-    login_file = settings_path(folder, "klamm", "admin")
-    subprocess.run(command, env={**os.environ, "KLAMM_CLIENT_CONFIG": str(login_file)}, check=True)
+    command = [sys.executable, "-P", "-m", "klamm.cli", "backup", str(cluster.data_folder / "backup")]
+    subprocess.run([*command, "--with-credentials"], env=environment_of_admin(cluster), check=True)
+
+
+def environment_of_admin(cluster: LocalCluster) -> dict[str, str]:
+    login_file = settings_path(cluster.data_folder, "klamm", "admin")
+    return {**os.environ, "KLAMM_CLIENT_CONFIG": str(login_file), "KLAMM_BOOTSTRAP_SERVERS": cluster.bootstrap_servers}
 
 
 def write_cluster(folder: Path) -> None:
@@ -213,7 +272,10 @@ def write_cluster(folder: Path) -> None:
             create_topics_and_users(cluster, admin)
             write_records(cluster, admin, login)
             consume(cluster, login)
+            leave_a_dead_letter(cluster, admin, login)
             register_schemas(cluster, login)
+            fill_a_table(folder, login)
+            run_django_tasks(cluster)
             asyncio.run(join_a_streams_group(cluster, login))
 
             till = Producer(**login, transactional_id="till", transaction_timeout_ms=1000 * DUE_S)

@@ -7,7 +7,7 @@ import re
 
 from harness.repository import RELEASES, ROOT
 
-BEFORE_RELEASES = ("metadata-version-35", "metadata-version-36")
+BEFORE_RELEASES = ("metadata-version-35", "metadata-version-36", "metadata-version-37")
 """The archives of development builds, whose data must stay readable too."""
 FILES = [*RELEASES.glob("*.tar.xz"), *RELEASES.glob("*.binpb")]
 

@@ -17,6 +17,7 @@ import subprocess
 import sys
 import tarfile
 from base64 import b64encode
+from contextlib import chdir
 from pathlib import Path
 from typing import Any
 from urllib.request import Request, urlopen
@@ -31,9 +32,11 @@ from klamm.deploy.local import LocalCluster
 from klamm.deploy.machine.client_settings import settings_path
 from klamm.deploy.machine.security_files import create_secrets, user_folder, write_private
 from klamm.proto.errors import TopicAuthorizationFailedError
+from klamm.tables.iceberg.sink import sink
+from pyiceberg.catalog.sql import SqlCatalog
 
 ARCHIVES = sorted(RELEASES.glob("*.tar.xz"))
-LEVELS = {"metadata-version-35": 35, "metadata-version-36": 36}
+LEVELS = {"metadata-version-35": 35, "metadata-version-36": 36, "metadata-version-37": 37}
 """The metadata.version at which each archive was written."""
 CENTURY_MS = 100 * 365 * 86_400_000
 SETTINGS = {
@@ -63,7 +66,7 @@ pytestmark = pytest.mark.parametrize("archive", ARCHIVES, ids=lambda path: path.
 
 
 def test_a_cluster_starts_from_the_folders_of_a_release(archive: Path, tmp_path: Path) -> None:
-    with new_cluster(archive, tmp_path, "node-", "quorum-", "bucket") as cluster:
+    with new_cluster(archive, tmp_path, "node-", "quorum-", "bucket", "warehouse", "site") as cluster:
         check_content(archive, cluster, [*ORDERS, LAST_ORDER])
         login = admin_login(cluster)
         assert b"open" in [record.value for record in read(login, "payments", "read_uncommitted")]
@@ -71,6 +74,13 @@ def test_a_cluster_starts_from_the_folders_of_a_release(archive: Path, tmp_path:
             kinds = {group.group_id: group.type for group in admin.list_consumer_groups(complete=True)}
             assert admin.describe_cluster().metadata_version == level_of(archive)  # a start finalizes nothing
         assert kinds.items() >= GROUPS.items()
+        if level_of(archive) >= 37:
+            check_table(tmp_path, login)
+            check_django_results(cluster)
+        klamm(cluster, "features", "upgrade")
+        with Admin(**login) as admin:
+            wait_for(lambda: admin.describe_cluster().metadata_version >= max(LEVELS.values()))
+        check_records(cluster, login, [*ORDERS, LAST_ORDER])
         for node in cluster.layout.brokers:
             assert not UNREADABLE.findall(node.log_path.read_text(encoding="utf-8"))
 
@@ -89,7 +99,7 @@ def test_the_backup_of_a_release_is_restored(archive: Path, tmp_path: Path) -> N
 
 
 def test_the_week_that_a_backup_has_inherited_is_not_restored(archive: Path, tmp_path: Path) -> None:
-    """The archives were written without a retention, so this gives the topics the default of their release."""
+    """The archives were written without a retention, so this gives the topics the default of the older releases."""
     with new_cluster(archive, tmp_path, "backup") as cluster:
         backup = Archive(tmp_path / "backup")
         manifest = backup.read()
@@ -130,7 +140,6 @@ def new_cluster(archive: Path, folder: Path, *prefixes: str, settings: dict[str,
     create_secrets(folder, "127.0.0.1")
     write_private(user_folder(folder, "admin") / "password", "password-of-admin")
     with tarfile.open(archive) as files:
-        files.extraction_filter = getattr(tarfile, "data_filter", None)  # Python has it since 3.11.4
         files.extractall(folder, [member for member in files if member.name.startswith(prefixes)])
     for node_folder in folder.glob("node-*"):
         (node_folder / "node.properties").touch()  # or the cluster takes the folder for somebody else's
@@ -175,6 +184,8 @@ def check_content(archive: Path, cluster: LocalCluster, orders: list[Any]) -> No
         check_settings_and_users(admin, login)
     if level_of(archive) >= 36:  # its bucket has these records in a merged object
         assert [record.value for record in read(login, "readings")] == [b"cold", b"mild", b"warm", b"hot"]
+    if level_of(archive) >= 37:
+        check_dead_letter(login)
     check_schemas(cluster, login)
     klamm(cluster, "verify")  # the replicas agree, so the killed node has caught up
 
@@ -228,6 +239,44 @@ def check_queue(cluster: LocalCluster, admin: Admin, login: Login) -> None:
             with job:
                 jobs[job.record.offset] = job.value
     assert jobs == {1: b"given back", 3: b"waiting", 4: b"delayed"}
+
+
+def check_dead_letter(login: Login) -> None:
+    (letter,) = read(login, "dlq.printers")
+    assert (letter.key, letter.value) == (b"parcel", b"smudged")
+    headers = dict(letter.headers)
+    names = ("topic", "partition", "offset", "group", "message")
+    assert [headers[f"__dlq.errors.{name}"] for name in names] == [b"labels", b"0", b"0", b"printers", b"no ink"]
+
+
+def check_table(folder: Path, login: Login) -> None:
+    """The sink goes on where the table ends, which is before the last order."""
+    with chdir(folder), SqlCatalog("shop", uri="sqlite:///warehouse/catalog.db", warehouse="warehouse") as catalog:
+        sink("orders", catalog, raw=True, until_end=True, **login)
+        rows = catalog.load_table("default.orders").scan().to_arrow().to_pylist()
+    assert sorted((row["partition"], row["offset"], row["value"]) for row in rows) == [
+        (partition, offset, value) for partition, offset, _, _, value, _ in [*ORDERS, LAST_ORDER]
+    ]
+
+
+def check_django_results(cluster: LocalCluster) -> None:
+    """One task has succeeded, and today's worker runs the one that waits."""
+    environment = {
+        **os.environ,
+        "DJANGO_SETTINGS_MODULE": "settings",
+        "KLAMM_BOOTSTRAP_SERVERS": cluster.bootstrap_servers,
+        "KLAMM_CLIENT_CONFIG": str(settings_path(cluster.data_folder, "klamm", "admin")),
+    }
+
+    def manage(*arguments: str) -> str:
+        command = [sys.executable, "-m", "django", *arguments, "--verbosity", "0"]
+        return subprocess.check_output(command, cwd=cluster.data_folder / "site", env=environment, text=True)
+
+    manage("migrate")
+    manage("klamm_worker", "--burst", "--threads", "1")
+    results = "map(add.get_result, StoredResult.objects.values_list('id', flat=True))"
+    code = f"from sums.tasks import add; print(sorted((each.return_value, each.attempts) for each in {results}))"
+    assert manage("shell", "-c", code).strip() == "[(3, 1), (7, 1)]"
 
 
 def setting(admin: Admin, kind: str, name: str, key: str) -> str | None:
