@@ -16,9 +16,9 @@ from dataclasses import KW_ONLY, dataclass, field, replace
 from typing import Final
 
 from ..cluster.security.principal_rules import DEFAULT_RULES, PrincipalRule
-from ..cluster.settings.config_errors import PROTECTS_NOTHING, ConfigErrors
-from ..cluster.settings.kafka_names import PROTOCOL_MAP
-from ..cluster.settings.nearest_name import with_nearest_names
+from ..cluster.settings.config_errors import ConfigErrors
+from ..cluster.settings.kafka_names import KAFKA_BROKER_SETTINGS, PROTOCOL_MAP
+from ..cluster.settings.nearest_name import nearest_name, with_nearest_names
 from ..cluster.settings.node_config import Address, ConfigDefinition, ConfigValues, parse_int
 from ..cluster.settings.node_network_keys import NodeNetworkConfig
 from ..cluster.settings.node_protection_keys import PROTOCOL, prefix_of
@@ -32,7 +32,7 @@ from ..cluster.settings.tls_keys import (
     UnusableTlsError,
     tls_config,
 )
-from ..cluster.settings.unknown_keys import warn
+from ..cluster.settings.unknown_keys import is_of_security, warn
 from ..proto.errors import KafkaConfigurationError
 from ..proto.identifiers import GRPC_LISTENER, GRPC_LISTENERS, KAFKA_LISTENER, NODES_LISTENER
 from ..transport.node_identity import NodeRole
@@ -352,7 +352,12 @@ def _special_properties(
             idle.append(key)
         elif own not in _AFTER_PREFIX:
             shown = with_nearest_names([own], _AFTER_PREFIX)
-            warn(f"listener {name} has no such setting, so this {PROTECTS_NOTHING}: {shown}", properties, errors)
+            text = f"listener {name} has no such setting, so this protects nothing: {shown}"
+            meant = None if own in KAFKA_BROKER_SETTINGS else nearest_name(own, _AFTER_PREFIX)
+            if meant is not None and is_of_security(meant) and not properties.get(key.removesuffix(own) + meant):
+                errors.add(text)
+            else:
+                warn(text, properties, errors)
         else:
             special[name][own] = value
     if idle:

@@ -134,9 +134,11 @@ def _disk_as_json(broker_id: int, folder: LogDirInfo) -> dict[str, object]:
 def _disk_state(folder: LogDirInfo) -> str:
     if folder.failure is not None:
         return "failed"
+    state = folder.disk_state or "ok"
     if not folder.future_sizes:
-        return "ok"
-    return f"{count_of(len(folder.future_sizes), 'replica')} coming, {sum(folder.future_sizes.values())} bytes copied"
+        return state
+    moves = f"{count_of(len(folder.future_sizes), 'replica')} coming, {sum(folder.future_sizes.values())} bytes copied"
+    return moves if state == "ok" else f"{state}, {moves}"
 
 
 @commands.command("replace")

@@ -315,6 +315,7 @@ class LogDirInfo(NamedTuple):
     log_sizes: dict[TopicPartition, int]
     future_sizes: Mapping[TopicPartition, int] = MappingProxyType({})  # logs on their way here: what was copied so far
     failure: str | None = None  # why the broker does not use it; then it lists no logs
+    disk_state: str | None = None  # as in `BrokerInfo`
 
 
 class SetAsideInfo(NamedTuple):

@@ -28,12 +28,9 @@ METADATA_VERSION_FEATURE: Final = "metadata.version"
 KAFKA_METADATA_VERSION: Final = 33
 """The level of the Apache Kafka whose protocol Klamm speaks: 4.4-IV2."""
 FIRST_METADATA_VERSION: Final = 35
-"""The oldest level whose data can be read. Metadata with a lower level are refused."""
+"""The oldest level whose data can be read. Below level 37, all nodes of a cluster must have the same build."""
 MERGED_OBJECTS_VERSION: Final = 36
-"""From this level on, uploads merge small objects (rule B15).
-
-Earlier versions can read a merged object, but after `klamm recover` they may go back to the objects that it replaced.
-"""
+"""From this level on, uploads merge small objects (rule B15)."""
 KEPT_MARKS_VERSION: Final = 36
 """From this level on, AlterConfigs also keeps `klamm.delays.paused` and `delay.topic.id` if it does not name them."""
 SYNCED_LEADERS_VERSION: Final = 37

@@ -363,6 +363,8 @@ class TopicConfig:
     """Compaction keeps only the last record of each key. Every record needs a key then."""
     deleted: bool = field(init=False)
     """Inactive segments are deleted by age and size."""
+    syncs_markers: bool = True
+    """The end of a transaction is synced whatever flush.messages says, because the brokers' own syncs are on."""
     log_append_time: bool = field(init=False)
     """Records get the time at which the broker appends them."""
 
@@ -530,6 +532,7 @@ def _resolve(
     values = {name: _resolved(frozen.get(key.name, key), topic, cluster) for name, key in _KEYS_BY_FIELD.items()}
     if values["remote_storage_enable"] and "cleanup.policy" not in topic:  # a new default must not compact its history
         values["cleanup_policy"] = str(values["cleanup_policy"]).removeprefix("compact").lstrip(",")
+    values["syncs_markers"] = _resolved(_KEYS_BY_FIELD["flush_messages"], {}, cluster) == 1
     config = TopicConfig(**values)  # type: ignore[arg-type]
     max_lag = TOPIC_CONFIG_KEYS["max.compaction.lag.ms"]
     is_max_lag_set = max_lag.name in topic or max_lag.broker_synonym in cluster

@@ -50,8 +50,8 @@ from .decisions.file_settings import file_records
 from .decisions.limits import ENTRIES_PER_COMMAND_MAX
 from .decisions.reassignment import is_target_damaged
 from .decisions.security import SECRET_BYTES
-from .decisions.topics import with_replication_advice
 from .history_check import HistoryCheck
+from .late_brokers import expect_brokers, with_replication_advice
 from .mutation_quota import FREE, MutationQuota
 from .proposer import Proposer
 from .raft.contract import COMMAND_BYTES_MAX, NotRaftLeaderError, OutcomeUnknownError, RaftRole, VoterChangeError
@@ -91,6 +91,9 @@ class Raft(Protocol):
 
     @property
     def decision_version_of_all(self) -> int: ...
+
+    @property
+    def voters(self) -> Mapping[NodeId, Voter]: ...
 
     async def propose(self, command: bytes, *, timeout_ms: int) -> bytes: ...
 
@@ -207,6 +210,9 @@ class ActiveController:
         timeout_ms = max(1, min(timeout_ms, PROPOSE_TIMEOUT_MS_MAX))
         if kind in VOTER_CHANGES:
             return await self._change_voters(command, timeout_ms)
+        by_default = set()
+        if kind == "create_topics":
+            by_default = expect_brokers(command.create_topics, self.image, len(self._raft.voters))
         charge = FREE
         if self._machine.state.responses.get(command.request_id) is None:  # a repeated command counts once
             partitions = int({**self._file_settings, **self.image.cluster_defaults()}.get("num.partitions", 1))
@@ -218,8 +224,8 @@ class ActiveController:
             response = await self._propose_past_shutdowns(command, timeout_ms)
         if kind == "unregister_broker" and not response.error_code:
             await self._publish_file_settings()
-        if kind == "create_topics":
-            response = with_replication_advice(command.create_topics, response, self.image)
+        if by_default:
+            response = with_replication_advice(response, by_default)
         pause_ms = charge.settle(response, self._clock.monotonic_ms())
         response.throttle_time_ms = charge.refused_ms if command.refuses_excess else pause_ms
         return response

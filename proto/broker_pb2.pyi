@@ -1737,12 +1737,14 @@ class LogDirDescription(_message.Message):
     TOTAL_BYTES_FIELD_NUMBER: _builtins.int
     USABLE_BYTES_FIELD_NUMBER: _builtins.int
     FAILURE_FIELD_NUMBER: _builtins.int
+    STATE_FIELD_NUMBER: _builtins.int
     path: _builtins.str
     total_bytes: _builtins.int
     """of the disk; -1: unknown"""
     usable_bytes: _builtins.int
     failure: _builtins.str
     """"": it works"""
+    state: _controller_pb2.DiskState.ValueType
     def __init__(
         self,
         *,
@@ -1750,10 +1752,11 @@ class LogDirDescription(_message.Message):
         total_bytes: _builtins.int = ...,
         usable_bytes: _builtins.int = ...,
         failure: _builtins.str = ...,
+        state: _controller_pb2.DiskState.ValueType = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["failure", b"failure", "path", b"path", "total_bytes", b"total_bytes", "usable_bytes", b"usable_bytes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["failure", b"failure", "path", b"path", "state", b"state", "total_bytes", b"total_bytes", "usable_bytes", b"usable_bytes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

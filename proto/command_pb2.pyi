@@ -1534,6 +1534,7 @@ class CreatableTopic(_message.Message):
     ASSIGNMENTS_FIELD_NUMBER: _builtins.int
     CONFIGS_FIELD_NUMBER: _builtins.int
     TOPIC_ID_FIELD_NUMBER: _builtins.int
+    COUNTS_BROKERS_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     num_partitions: _builtins.int
     """-1: the default"""
@@ -1541,6 +1542,8 @@ class CreatableTopic(_message.Message):
     """-1: the default, min(3, brokers)"""
     topic_id: _builtins.bytes
     """set by the active controller"""
+    counts_brokers: _builtins.bool
+    """no setting has chosen replication_factor, which is the number of brokers so far"""
     @_builtins.property
     def assignments(self) -> _containers.RepeatedCompositeFieldContainer[Global___ReplicaAssignment]:
         """then the two above are -1"""
@@ -1556,10 +1559,11 @@ class CreatableTopic(_message.Message):
         assignments: _abc.Iterable[Global___ReplicaAssignment] | None = ...,
         configs: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         topic_id: _builtins.bytes = ...,
+        counts_brokers: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["assignments", b"assignments", "configs", b"configs", "name", b"name", "num_partitions", b"num_partitions", "replication_factor", b"replication_factor", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["assignments", b"assignments", "configs", b"configs", "counts_brokers", b"counts_brokers", "name", b"name", "num_partitions", b"num_partitions", "replication_factor", b"replication_factor", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

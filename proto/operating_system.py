@@ -2,15 +2,22 @@
 
 from __future__ import annotations
 
+import errno
 import functools
+import os
 import socket
 import sys
 from typing import Final
+
+if sys.platform != "win32":
+    import fcntl
 
 USE_WSL: Final = (
     "Klamm's servers do not run on Windows; use WSL (`wsl --install`), and install Klamm there. Clients on Windows "
     "reach a cluster in WSL at 127.0.0.1"
 )
+_FULL_SYNC: Final[int | None] = None if sys.platform == "win32" else getattr(fcntl, "F_FULLFSYNC", None)
+HAS_FULL_SYNC: Final = _FULL_SYNC is not None
 
 
 def can_run_servers() -> bool:
@@ -38,6 +45,23 @@ def can_share_held_port() -> bool:
     return True
 
 
+def sync_fully(descriptor: int, /) -> None:
+    """Returns once a file or folder is on disk, with all its attributes.
+
+    On macOS, fsync leaves the data in the drive's cache. Only F_FULLFSYNC empties that, which some network file systems
+    do not offer.
+    """
+    if _FULL_SYNC is None:
+        os.fsync(descriptor)
+        return
+    try:
+        fcntl.fcntl(descriptor, _FULL_SYNC)
+    except OSError as error:
+        if error.errno not in (errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOTTY, errno.EINVAL):
+            raise
+        os.fsync(descriptor)
+
+
 def lock_file(descriptor: int) -> None:
     """Locks a file until it is closed, or the process ends.
 
@@ -51,6 +75,4 @@ def lock_file(descriptor: int) -> None:
         except PermissionError as error:
             raise BlockingIOError(*error.args) from None
     else:
-        import fcntl
-
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)

@@ -148,7 +148,7 @@ _FAULTS: Final = {
         "Give the cleaner more bandwidth or memory, or read the broker's log.",
     ),
     ProblemKind.DISK_IS_FULL: Urgency(
-        CRITICAL, "operations/disks.md#a-full-disk", "Enlarge the disk, delete topics, or shorten their retention."
+        CRITICAL, "operations/disks.md#a-full-disk", "Enlarge the disk, or trim or delete topics."
     ),
     ProblemKind.RECORDS_MISSING: Urgency(
         WARNING, "internals/durability.md#a-log-that-has-lost-its-end", "Start the brokers of the other replicas."
@@ -229,7 +229,7 @@ _NOTICES: Final = {
         is_of_cluster=True,
     ),
     ProblemKind.DISK_FILLS_UP: Urgency(
-        WARNING, "operations/disks.md#a-full-disk", "Enlarge the disk, delete topics, or shorten their retention."
+        WARNING, "operations/disks.md#a-full-disk", "Enlarge the disk, or trim or delete topics."
     ),
     ProblemKind.NODE_STALLS: Urgency(
         WARNING,

@@ -77,7 +77,7 @@ class _ProblemKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ProblemKi
     RECORDS_LOST: _ProblemKind.ValueType  # 25
     """the same, and the leader does not have those records either"""
     BUCKET_AHEAD: _ProblemKind.ValueType  # 26
-    """the bucket has a restore point that the metadata do not know, so the nodes have older folders"""
+    """the bucket has a restore point that the metadata or a leader's log lack, so a node has older folders"""
     SWEEP_FAILS: _ProblemKind.ValueType  # 27
     """objects that are no longer needed cannot be deleted from the bucket"""
     TOKEN_KEYS_MISSING: _ProblemKind.ValueType  # 28
@@ -117,7 +117,7 @@ class _ProblemKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ProblemKi
     DISK_FILLS_UP: _ProblemKind.ValueType  # 45
     """less than a tenth of a broker's disk is free"""
     NODE_STALLS: _ProblemKind.ValueType  # 46
-    """a node's event loop is blocked for seconds, again and again"""
+    """a node's event loop or its disk is blocked for seconds, again and again"""
     FEW_DESCRIPTORS: _ProblemKind.ValueType  # 47
     """a node has used all or nearly all of its file descriptors"""
     ISR_UNSTABLE: _ProblemKind.ValueType  # 48
@@ -218,7 +218,7 @@ RECORDS_MISSING: ProblemKind.ValueType  # 24
 RECORDS_LOST: ProblemKind.ValueType  # 25
 """the same, and the leader does not have those records either"""
 BUCKET_AHEAD: ProblemKind.ValueType  # 26
-"""the bucket has a restore point that the metadata do not know, so the nodes have older folders"""
+"""the bucket has a restore point that the metadata or a leader's log lack, so a node has older folders"""
 SWEEP_FAILS: ProblemKind.ValueType  # 27
 """objects that are no longer needed cannot be deleted from the bucket"""
 TOKEN_KEYS_MISSING: ProblemKind.ValueType  # 28
@@ -258,7 +258,7 @@ RECORDS_IN_DOUBT: ProblemKind.ValueType  # 44
 DISK_FILLS_UP: ProblemKind.ValueType  # 45
 """less than a tenth of a broker's disk is free"""
 NODE_STALLS: ProblemKind.ValueType  # 46
-"""a node's event loop is blocked for seconds, again and again"""
+"""a node's event loop or its disk is blocked for seconds, again and again"""
 FEW_DESCRIPTORS: ProblemKind.ValueType  # 47
 """a node has used all or nearly all of its file descriptors"""
 ISR_UNSTABLE: ProblemKind.ValueType  # 48

@@ -67,7 +67,7 @@ class ReplicaPosition(_message.Message):
     throttled: _builtins.bool
     """no records for now, unless this replica is in sync; another position will follow"""
     wants_log_start: _builtins.bool
-    """with `remove`: its disk is full, and it must be sent only the log start, once"""
+    """with `remove`: its disk is full, so it has only log_start_offset, and is sent only the log start, once"""
     clean_below: _builtins.int
     """its log has nothing that a tombstone or an abort marker below this removes (rule 41)"""
     is_recopying: _builtins.bool

@@ -85,6 +85,19 @@ def report_failure(error: Exception, *, name: str, subject: object = None) -> No
         watcher(name, error)
 
 
+class FailedRequestError(Exception):
+    """Tells a watcher of a request that has ended in an unexpected error, which is its cause."""
+
+
+def note_failed_request(name: str, error: Exception) -> None:
+    """Passes a request's unexpected error to the watcher. The server that has got the request logs it."""
+    watcher = _watchers.get(asyncio.get_running_loop())
+    if watcher is not None:
+        failure = FailedRequestError(repr(error))
+        failure.__cause__ = error
+        watcher(name, failure)
+
+
 @contextmanager
 def watch_failures(loop: asyncio.AbstractEventLoop, watcher: Watcher) -> Iterator[None]:
     """Passes each failure of a task of this event loop to `watcher`. A loop can have only one watcher."""

@@ -36,6 +36,7 @@ from ..groups.group_request import (
     TransactionOffsetCommitRequest,
 )
 from ..groups.share_request import DescribedShareGroup, ShareHeartbeatRequest, ShareHeartbeatResult
+from .failed_requests import reports_failures
 
 if TYPE_CHECKING:
     from ..groups.coordinator import GroupCoordinator
@@ -45,6 +46,7 @@ if TYPE_CHECKING:
 _TOPIC: Final = ErrorCode.TOPIC_AUTHORIZATION_FAILED
 
 
+@reports_failures("group-requests")
 class ClientGroups:
     """Has the methods of `GroupCoordinator` that clients may call."""
 

@@ -23,6 +23,7 @@ from ..transactions.requests import (
     TransactionFilter,
     TransactionList,
 )
+from .failed_requests import reports_failures
 
 if TYPE_CHECKING:
     from ..transactions.coordinator import TransactionCoordinator
@@ -31,6 +32,7 @@ if TYPE_CHECKING:
     from .client import Client
 
 
+@reports_failures("transaction-requests")
 class ClientTransactions:
     """Has the methods of `TransactionCoordinator` and `MarkerWriter` that clients may call."""
 

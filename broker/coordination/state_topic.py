@@ -85,6 +85,7 @@ class StateTopic:
             num_partitions=config.partition_count,
             replication_factor=factor,
             configs=config.configs,
+            counts_brokers=config.replication_factor is None,
         )
         response = await self._submit(Command(create_topics=CreateTopicsCommand(topics=[topic])), _CREATE_TIMEOUT_MS)
         code, message = ErrorCode.of(response.error_code), response.error_message

@@ -8,6 +8,7 @@ Background work does not, because a healthy disk may need a long time to sync a 
 from __future__ import annotations
 
 import asyncio
+import time
 from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -16,6 +17,7 @@ from itertools import count
 from typing import Final
 
 from ...cluster.process.file_system import FileSystem
+from ...cluster.process.stalls import Stalls
 
 THREADS_MAX: Final = 32
 """Enough for 3,000 syncs a second on a disk that needs 10 ms for each. They are started when they are needed."""
@@ -32,14 +34,23 @@ class DiskCalls:
         self._running: dict[int, Callable[[], int] | None] = {}
         self._oldest: tuple[int, int] | None = None  # its number and its progress
         self._oldest_since_ms = 0
+        self._stalls = Stalls()
+
+    @property
+    def are_slow(self) -> bool:
+        """True if clients have often waited for seconds lately, although each call has returned."""
+        return self._stalls.are_frequent(time.monotonic())
 
     def run(self, call: Step) -> None:
         """Makes a call that a client waits for. Its thread must not be one that background work can occupy."""
         number = self.begin()
+        began_s = time.monotonic()
         try:
             call()
         finally:
             self.end(number)
+            now_s = time.monotonic()
+            self._stalls.waited(now_s, now_s - began_s)
 
     def begin(self, progress: Callable[[], int] | None = None) -> int:
         """Notes the beginning of a call, and returns its number for `end`. Any thread may call both.

@@ -56,6 +56,21 @@ class DiskGauge:
         return self.state == DISK_FULL
 
     @property
+    def is_short(self) -> bool:
+        """True if the disk is full, or nearly so."""
+        return self.state in (DISK_FULL, DISK_NEARLY_FULL)
+
+    @property
+    def spare_bytes(self) -> int:
+        """What compaction may use. The rest is left to the coordinators, and to a controller on the same disk."""
+        return self.free_bytes - self.reserve_bytes // 8
+
+    def would_alarm(self, space: DiskSpace) -> bool:
+        """Returns True if this measurement would begin a warning, or is close to the reserve."""
+        begins_warning = not self.is_short and _state_if_not_full(space, self.state) == DISK_NEARLY_FULL
+        return begins_warning or space.free_bytes < 2 * self._reserve_of(space)
+
+    @property
     def has_nothing_left(self) -> bool:
         """True if a write has failed, and the system still reports next to no space."""
         return self.is_exhausted and self.space is not None and self.space.free_bytes < self.reserve_bytes // 8
@@ -63,9 +78,12 @@ class DiskGauge:
     @property
     def reserve_bytes(self) -> int:
         """The free space at which records of clients are refused."""
+        return self._reserve_of(self.space)
+
+    def _reserve_of(self, space: DiskSpace | None) -> int:
         if self._reserved_bytes is not None:
             return self._reserved_bytes
-        return 0 if self.space is None else min(self.space.total_bytes // 20, RESERVE_BYTES_MAX)
+        return 0 if space is None else min(space.total_bytes // 20, RESERVE_BYTES_MAX)
 
     @property
     def is_crowded(self) -> bool:

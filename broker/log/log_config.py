@@ -23,6 +23,7 @@ class LogConfig:
     retention_ms: int | None = 7 * _DAY_MS
     retention_bytes: int | None = None
     flush_messages: int | None = None
+    syncs_markers: bool = False
     flush_ms: int | None = None
     file_delete_delay_ms: int = 60_000
     compacted: bool = False
@@ -53,6 +54,7 @@ class LogConfig:
             retention_ms=kept_ms if drops and kept_ms >= 0 else None,
             retention_bytes=kept_bytes if drops and kept_bytes >= 0 else None,
             flush_messages=None if topic_config.flush_messages > _NEVER else topic_config.flush_messages,
+            syncs_markers=topic_config.syncs_markers,
             flush_ms=None if topic_config.flush_ms > _NEVER else topic_config.flush_ms,
             file_delete_delay_ms=topic_config.file_delete_delay_ms,
             compacted=topic_config.compacted,

@@ -27,16 +27,19 @@ def has_expired_segments(log: PartitionLog, now_ms: int | None, high_watermark: 
 
 
 def pass_expired_segments(
-    log: PartitionLog, now_ms: int | None, high_watermark: Offset, finished_below: int = 0
+    log: PartitionLog, now_ms: int | None, high_watermark: Offset, finished_below: int = 0, *, is_urgent: bool = False
 ) -> bool:
     """Moves the log start past the expired segments, and returns True if there are any.
 
     If `now_ms` is None, no segment expires because of its age. In a log that keeps jobs, only those below
     `finished_below` do.
+
+    :param is_urgent: a disk is full, so the high watermark may never move. An expired segment that reaches past it is
+        passed up to there.
     """
-    count = _count_deletable(log, now_ms, high_watermark, finished_below)
+    count = _count_deletable(log, now_ms, log.log_end_offset if is_urgent else high_watermark, finished_below)
     if count:
-        _pass_segments(log, count, now_ms)
+        _pass_segments(log, count, now_ms, high_watermark)
     return count > 0
 
 
@@ -54,7 +57,7 @@ def delete_expired_segments(log: PartitionLog, now_ms: int, high_watermark: Offs
         log.storage.check_descriptors(log.segments.active.path)
         if count == len(log.segments):
             log.begin_segment(log.log_end_offset, now_ms, to_delete=True)
-        _pass_segments(log, count, now_ms)
+        _pass_segments(log, count, now_ms, high_watermark)
         log.state.store_log_start(log.log_start_offset)
         if log.config.is_tiered and not (count := _keep_producers(log, count)):
             return 0
@@ -116,8 +119,8 @@ def _count_deletable(log: PartitionLog, now_ms: int | None, high_watermark: Offs
     )
 
 
-def _pass_segments(log: PartitionLog, count: int, now_ms: int | None) -> None:
-    end = log.segments.ends(log.log_end_offset)[count - 1]
+def _pass_segments(log: PartitionLog, count: int, now_ms: int | None, high_watermark: Offset) -> None:
+    end = min(log.segments.ends(log.log_end_offset)[count - 1], high_watermark)
     bytes_max = log.config.retention_bytes
     if end > log.log_start_offset:
         is_for_size = (

@@ -186,6 +186,7 @@ class PartitionLog:
 
         self._flush_messages = config.flush_messages
         self._is_full_flush_wanted = False
+        self._marker_end: int = self.log_end_offset  # the last process may have left a marker unsynced
         self._flush_at = self._next_flush_offset()
         # These steps failed on disk and must be repeated, although the log in memory looks as if they were done.
         self._owes_log_start = False  # write the log start to a checkpoint
@@ -461,6 +462,8 @@ class PartitionLog:
         return appended
 
     def _record_marker(self, header: RecordBatchHeader, offset: int, batch: Buffer) -> None:
+        self._marker_end = offset + 1
+        self._flush_at = self._next_flush_offset()
         aborted = self.producer_states.record_marker(header, offset, read_marker(batch, header))
         if aborted is not None:
             self.aborted.add(self.segments.active.base_offset, aborted)
@@ -1082,8 +1085,14 @@ class PartitionLog:
         return self.log_end_offset >= self._flush_at
 
     def _next_flush_offset(self) -> int:
-        limit = self._flush_messages
-        return 2**63 if limit is None else self.flusher.recovery_point + limit
+        """Returns the log end at which a flush is owed.
+
+        The coordinator sends a marker only once. If a power cut took it away, the transaction would stay open, or count
+        as part of its producer's next one.
+        """
+        synced_to = self.flusher.recovery_point
+        offset = 2**63 if self._flush_messages is None else synced_to + self._flush_messages
+        return min(offset, self._marker_end) if self._marker_end > synced_to and self.config.syncs_markers else offset
 
     async def flush(self, *, is_awaited: bool = False) -> None:
         """Returns once the log's current content is on disk. Only then does the recovery point move.
@@ -1104,7 +1113,7 @@ class PartitionLog:
         """Begins the flush that is due, as `Flusher.begin` does. After a roll, that may leave out the new segment."""
         target = self.log_end_offset if self._needs_full_flush() else Offset(self.segments.active.base_offset)
         self._is_full_flush_wanted = False
-        self.flusher.begin(target, ended, self._flush_messages is not None)
+        self.flusher.begin(target, ended, self._flush_messages is not None or self.owes_flush)
 
     def note_flushed(self) -> None:
         """Lets the requests go on that have waited for the recovery point (`StorageListener`)."""

@@ -43,6 +43,10 @@ _DISK_HANGS: Final = (
     "A read or a sync of its disk does not return, so it has stopped its heartbeats, and other brokers take over. "
     "It returns by itself when the disk responds."
 )
+_DISK_IS_SLOW: Final = (
+    "Reads or syncs of its disk take seconds, again and again, and clients wait for them. Check the disk, or move the "
+    "broker's replicas away."
+)
 _NO_BUCKET: Final = "The broker has no bucket, but other nodes or tiered topics do. Set remote.log.storage.url."
 
 
@@ -128,6 +132,8 @@ class BrokerChecks:
     def _check_disk_calls(self) -> Iterable[Finding]:
         if self._log_dirs.disk_calls.stuck_ms(self._partitions.clock.monotonic_ms()) > self._config.disk_hang_ms:
             yield Finding(ProblemKind.NODE_STALLS, _DISK_HANGS, detail="disk")
+        elif self._log_dirs.disk_calls.are_slow:
+            yield Finding(ProblemKind.NODE_STALLS, _DISK_IS_SLOW, detail="disk")
 
     async def _check_transactions(self) -> list[Finding]:
         return await self._transactions.check(self._partitions.clock.monotonic_ms())

@@ -7,20 +7,30 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 from ...cluster.problems import LARGEST_TOPICS, MESSAGE_LENGTH_MAX, Finding
+from ...cluster.topic_names import is_internal_topic
 from ...proto.controller_pb2 import DISK_FULL, DISK_NEARLY_FULL
 from ...proto.problems_pb2 import ProblemKind
 from ..log.disks.log_dirs import LogDirs
 from ..log.folder.manager import LogManager
+from ..log.log_config import LogConfig
 
 _REASON_LENGTH_MAX: Final = 150
 _DISK_PROBLEMS: Final = (
     (DISK_FULL, ProblemKind.DISK_IS_FULL, "is full, so clients cannot write to its replicas."),
     (DISK_NEARLY_FULL, ProblemKind.DISK_FILLS_UP, "has only about a tenth of its space left, or less."),
 )
-_MAKE_SPACE: Final = (
-    "Enlarge it, move replicas away, delete topics, or delete their older records with `klamm topics alter TOPIC "
-    "--config retention.ms=7d`."
+_MAKE_SPACE: Final = "Enlarge it, move replicas away, or delete topics."
+_TRIM: Final = (
+    "`klamm topics trim TOPIC --offset end` deletes all records at once, and `--timestamp=-1h` the older ones."
 )
+_OF_PLAIN: Final = f"{_TRIM} Then give the topic a retention that fits the disk."
+_OF_JOBS: Final = f"Retention keeps unfinished jobs, so run their workers, or give them up: {_TRIM}"
+_OF_COMPACTED: Final = (
+    "Compaction needs room for the last record of each key. To give up old keys, run `klamm topics alter TOPIC "
+    "--config cleanup.policy=compact,delete --config retention.ms=-1`, and then "
+    "`klamm topics trim TOPIC --timestamp=-1h`."
+)
+_OF_TIERED: Final = "`klamm topics alter TOPIC --config local.retention.ms=1s` drops what the bucket has."
 _TOPICS_NAMED_MAX: Final = 3
 
 
@@ -29,7 +39,7 @@ def check_log_dirs(log_dirs: LogDirs) -> Iterator[Finding]:
     for state, kind, consequence in _DISK_PROBLEMS:
         if affected := [log_dir for log_dir in log_dirs.working if log_dir.disk.gauge.state == state]:
             folders = " and of ".join(log_dir.folder for log_dir in affected)
-            yield Finding(kind, _with_largest_topics(f"The disk of {folders} {consequence} {_MAKE_SPACE}", affected))
+            yield Finding(kind, _with_advice(f"The disk of {folders} {consequence} {_MAKE_SPACE}", affected))
     failures = log_dirs.failures
     if failures and log_dirs.has_several:
         reasons = "; ".join(f"{path} has failed ({reason[:_REASON_LENGTH_MAX]})" for path, reason in failures.items())
@@ -40,15 +50,30 @@ def check_log_dirs(log_dirs: LogDirs) -> Iterator[Finding]:
         )
 
 
-def _with_largest_topics(message: str, log_dirs: Iterable[LogManager]) -> str:
-    """Adds as many names as fit. Sizes are left out, because each new text is sent to the controllers."""
+def _with_advice(message: str, log_dirs: Iterable[LogManager]) -> str:
+    """Adds what helps with the largest topics, and their names, as far as they fit.
+
+    Sizes are left out, because each new text is sent to the controllers.
+    """
     sizes: Counter[str] = Counter()
+    configs: dict[str, LogConfig] = {}
     for log_dir in log_dirs:
         for log in log_dir.logs.values():
             sizes[log.topic_partition.topic] += log.size_bytes
+            configs[log.topic_partition.topic] = log.config
     names = [name for name, size_bytes in sizes.most_common(_TOPICS_NAMED_MAX) if size_bytes]
     for count in range(len(names), 0, -1):
-        longer = f"{message}{LARGEST_TOPICS}{', '.join(names[:count])}."
+        large = [name for name in names[:count] if not is_internal_topic(name) and 10 * sizes[name] >= sizes[names[0]]]
+        advice = dict.fromkeys(_advice_for(configs[name]) for name in large)
+        longer = f"{' '.join((message, *advice))}{LARGEST_TOPICS}{', '.join(names[:count])}."
         if len(longer) <= MESSAGE_LENGTH_MAX:
             return longer
     return message
+
+
+def _advice_for(config: LogConfig) -> str:
+    if config.is_tiered:
+        return _OF_TIERED
+    if config.compacted:
+        return _OF_COMPACTED
+    return _OF_JOBS if config.keeps_jobs else _OF_PLAIN

@@ -6,6 +6,7 @@ fields, but only `Partition` calls the methods.
 
 from __future__ import annotations
 
+from ...proto.identifiers import Offset
 from ...transport.backoff import Backoff
 
 
@@ -21,6 +22,8 @@ class EpochState:
         """The follower's pauses between failed fetches, or None if the last fetch succeeded."""
         self.waits_for_space = False
         """True while a follower copies nothing because its disk is full."""
+        self.leaders_log_start = Offset(0)
+        """As the follower has last heard it while it waited for space."""
         self.waits_for_flush = False
         """True while a follower must send its position as soon as its log is flushed."""
         self.offers_role = False
@@ -50,6 +53,9 @@ class EpochState:
     def disk_filled(self, *, is_follower: bool) -> None:
         """Makes a follower wait for space. A leader goes on, and refuses new records."""
         self.waits_for_space = is_follower
+
+    def heard_log_start(self, offset: Offset) -> None:
+        self.leaders_log_start = offset
 
     def stop_waiting_for_space(self) -> None:
         self.waits_for_space = False

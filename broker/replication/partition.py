@@ -560,11 +560,23 @@ class Partition:
                 LogRepair(log).lower_start(response.log_start_offset, self.host.clock.wall_ms())
 
     def _apply_log_start_only(self, data: ReplicaPartitionData, response: LeaderResponse) -> Action:
-        """Applies only the log start offset of a response, for a follower that has withdrawn its position."""
+        """Applies only the log start offset of a response, for a follower that has withdrawn its position.
+
+        Its own high watermark stands still, so it follows the leader's start past that, as far as its log goes.
+        """
         is_current = data.is_log_start_only and response.leader_epoch == self.leader_epoch
         if is_current and self.guard.waits_for is None and self.guard.explains_log_start(data):
-            self.log.advance_log_start_to(min(response.log_start_offset, self._high_watermark))
+            start = min(response.log_start_offset, self.log.log_end_offset)
+            self._high_watermark = max(self._high_watermark, start)
+            self.log.advance_log_start_to(start)
+            self.epoch_state.heard_log_start(response.log_start_offset)
         return Discard()
+
+    @property
+    def deleted_below(self) -> Offset:
+        """The offset below which a follower without a position has no record left, even after a power cut."""
+        start = self.log.stored_start_offset
+        return max(start, self.epoch_state.leaders_log_start) if start == self.log.log_end_offset else start
 
     def _take_producers(self, data: ReplicaPartitionData, offset: Offset) -> None:
         """Gives an empty log the leader's producer states, because it has no batches to learn them from."""

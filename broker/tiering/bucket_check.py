@@ -11,6 +11,7 @@ Nodes that start from older copies of their folders find their marker, but would
 a broker first lists the restore points. The number of each was claimed in the metadata before its upload, and if the
 metadata lack such a claim, they went back. The broker then leaves the bucket alone and refuses its producers' records,
 until `klamm recover` has begun a new history. No broker claims a number in that time, so a restart finds the same.
+It does the same if it leads a log that lacks records of the newest restore point (`older_logs.py`).
 """
 
 from __future__ import annotations
@@ -26,12 +27,15 @@ from ...cluster.problems import Finding
 from ...proto.command_pb2 import Command, CreateTopicsCommand, SetBucketMarkerCommand
 from ...proto.identifiers import BrokerEpoch
 from ...proto.problems_pb2 import ProblemKind
+from ...proto.rounds_pb2 import Round
 from ..bucket.bucket import WAS_REPLACED, Bucket
-from ..bucket.round_objects import MARKERS, RESTORE_POINTS, restore_point_names, restore_point_of_tail
-from ..bucket.store import BucketError, MissingObjectError
+from ..bucket.round_objects import MARKERS, RESTORE_POINTS, decode, restore_point_names, restore_point_of_tail
+from ..bucket.store import BucketError, MissingObjectError, UnreadableObjectError
 from ..membership.metadata_follower import MetadataFollower
+from ..replication.leader_replica import PartitionKey
 from ..replication.partitions import Partitions
 from ..replication.streams.command_sender import Submit
+from .older_logs import OlderLogs
 
 logger = logging.getLogger(__name__)
 
@@ -48,6 +52,7 @@ _REPLACED_MESSAGE: Final = (
     f"The broker refuses writes, because {WAS_REPLACED}. Point all clients at the new cluster. Read what you still "
     "need from this one, and then stop it."
 )
+_NOT_CHECKED: Final = "the bucket is not checked yet"
 _WENT_BACK: Final = "the bucket has a newer state of this cluster than its nodes have; see `klamm status`"
 _WENT_BACK_MESSAGE: Final = (
     "The bucket has a newer state of this cluster, so the nodes have started from older copies of their folders. The "
@@ -55,6 +60,7 @@ _WENT_BACK_MESSAGE: Final = (
     "`klamm restore` with the bucket's URL and empty folders. To give those records up and go on from the older "
     "state, stop all nodes and run `klamm recover`."
 )
+_UNCHECKED: Final = " It accepts writes, although it has not checked that its folders are no older copies."
 
 
 class BucketCheck:
@@ -84,7 +90,8 @@ class BucketCheck:
         self._first_probe = ""  # its key, until it is proposed as the marker
         self._reported = ""
         self._went_back_in: int | None = None  # the offset of the last recovery when the bucket was found to be ahead
-        bucket.refusal = "the bucket is not checked yet"
+        self._older_logs: OlderLogs | None = None  # None until the newest restore point was read
+        bucket.refusal = _NOT_CHECKED
         bucket.was_checked.clear()
 
     async def run(self) -> None:
@@ -109,19 +116,26 @@ class BucketCheck:
         marker = self._metadata.image.bucket_marker
         bucket.marker = marker
         await self._step("read", bucket.read_marker())
-        if self._went_back:
-            raise BucketError(_WENT_BACK)
+        if self._older_logs is not None:
+            self._older_logs.compare_all()
+        self._require_no_older_state()
         is_new = not marker and not self._metadata.image.restore_point_number
         if is_new and not self._first_probe:  # before the listing, as SeaweedFS creates a bucket at its first put
             self._first_probe = await self._put_probe()
         if bucket.refusal:
-            await self.require_current(await self._list(bucket.prefix + RESTORE_POINTS))
+            keys = await self._list(bucket.prefix + RESTORE_POINTS)
+            await self.require_current(keys)
+            if self._older_logs is None:
+                self._older_logs = OlderLogs(self._partitions, await self._newest_restore_point(keys))
+                self._older_logs.compare_all()
+            self._require_no_older_state()
         if not marker.startswith(bucket.prefix):
             probe = self._first_probe or await self._put_probe()
             self._first_probe = ""
             await self._commit_marker(probe, replaces=marker)
             bucket.marker = self._metadata.image.bucket_marker
             await self._step("read", bucket.read_marker())
+        self._require_no_older_state()  # a leadership may have begun meanwhile
         bucket.refusal = ""
         bucket.was_checked.set()
 
@@ -141,7 +155,46 @@ class BucketCheck:
 
     @property
     def _went_back(self) -> bool:
-        return self._went_back_in == self._metadata.image.recovery.offset
+        has_older_logs = self._older_logs is not None and bool(self._older_logs.lacking)
+        return has_older_logs or self._went_back_in == self._metadata.image.recovery.offset
+
+    def _require_no_older_state(self) -> None:
+        if self._went_back:
+            self._bucket.refusal = _WENT_BACK
+            self._report(_WENT_BACK)
+            raise BucketError(_WENT_BACK)
+
+    def leadership_began(self, key: PartitionKey) -> None:
+        """Compares a log with the newest restore point, before it takes records."""
+        if self._older_logs is not None:
+            self._older_logs.compare(key)
+            with suppress(BucketError):
+                self._require_no_older_state()
+
+    def require_compared(self) -> None:
+        """Checks that this broker's logs may be part of a new restore point, which would replace the older ones.
+
+        :raises BucketError: they went back, or that is not known yet.
+        """
+        if self._older_logs is None or self._went_back:
+            raise BucketError(self._bucket.refusal or _NOT_CHECKED)
+
+    def report_unchecked(self) -> None:
+        """Reports that the broker begins to serve without a check."""
+        self._report(self._bucket.refusal)
+
+    async def _newest_restore_point(self, keys: Sequence[str]) -> Round:
+        """Returns the newest one that can be read, or an empty one."""
+        for name in reversed(restore_point_names(keys)):
+            if (state := await self._step("read", self._read_restore_point(name.key))) is not None:
+                return state
+        return Round()
+
+    async def _read_restore_point(self, key: str) -> Round | None:
+        try:
+            return await asyncio.to_thread(decode, Round, key, await self._bucket.store.get(key))
+        except UnreadableObjectError:  # it was swept meanwhile, or is damaged
+            return None
 
     async def require_current(self, keys: Sequence[str]) -> None:
         """Checks that the metadata know all restore points and tails in a listing that has ended.
@@ -160,9 +213,7 @@ class BucketCheck:
             raise BucketError("the controllers have not confirmed the last restore point yet")
         if not self._knows(newest):
             self._went_back_in = self._metadata.image.recovery.offset
-            self._bucket.refusal = _WENT_BACK
-            self._report(_WENT_BACK)
-            raise BucketError(_WENT_BACK)
+            self._require_no_older_state()
 
     def _knows(self, number: int) -> bool:
         """Returns True if this restore point was claimed, or is from before the last recovery.
@@ -224,6 +275,8 @@ class BucketCheck:
     def _report(self, reason: str) -> None:
         write_refusal = ""
         message = f"The broker cannot use its bucket ({reason}). Its disks keep what it cannot upload."
+        if self._older_logs is None and self._metadata.image.restore_point_number:
+            message += _UNCHECKED
         finding = Finding(ProblemKind.BUCKET_UNAVAILABLE, message)
         if self._bucket.is_replaced:
             write_refusal = WAS_REPLACED

@@ -24,7 +24,9 @@ from ...cluster.settings.deleting import BACKUP_RETENTION
 from ...proto.bucket_pb2 import RemoteLogRecord
 from ...proto.command_pb2 import Command, CommitRemoteLogCommand
 from ...proto.errors import ErrorCode, KafkaError, KafkaStorageError
+from ...proto.forwarding_pb2 import ForwardedRequest, ForwardedResponse
 from ...proto.identifiers import BrokerEpoch, Offset
+from ...proto.rounds_pb2 import RoundRequest
 from ...transport.background import keep_running
 from ...transport.cancellation import end_tasks
 from ...transport.node_network import NodeNetwork
@@ -131,7 +133,7 @@ class Tiering:
             broker_epoch=broker_epoch,
             submit=submit,
         )
-        forwarding.handlers["round"] = self.restore_points.handle
+        forwarding.handlers["round"] = self._take_part_in_restore_point
         self._partitions.attach_bucket(self)
 
     @property
@@ -159,6 +161,15 @@ class Tiering:
         )
         partition.bucket.attach(history)
 
+    def leadership_began(self, partition: Partition) -> None:
+        """Checks that the log has not gone back."""
+        self._check.leadership_began(partition.key)
+
+    async def _take_part_in_restore_point(self, request: ForwardedRequest, context: object) -> ForwardedResponse:
+        if request.round.step == RoundRequest.PREPARE:
+            self._check.require_compared()
+        return await self.restore_points.handle(request, context)
+
     def _histories(self) -> list[History]:
         histories = (partition.bucket.history for partition in self._partitions.by_key.values())
         return [history for history in histories if history is not None]
@@ -173,9 +184,11 @@ class Tiering:
         self._start("tick", self._keep_ticking)
         self._start("restore-points", self.restore_points.run)
         if self._metadata.image.bucket_marker:
-            with suppress(TimeoutError):
+            try:
                 async with asyncio.timeout(_FIRST_CHECK_S_MAX):
                     await self.bucket.was_checked.wait()
+            except TimeoutError:
+                self._check.report_unchecked()
 
     async def stop(self) -> None:
         loads = [history.loading for history in self._histories()]

@@ -219,6 +219,7 @@ class Uploader:
                     # Without this, a power cut could leave a log that ends before the bucket does. Such a log starts
                     # again at the bucket's end, and forgets its producers.
                     await self._log.flush()
+                await self._host.bucket.require_own()  # or a log that went back could give up the newer objects
                 if error_code := await self._host.commit(self.partition, self.leader, old, new):
                     raise LogChangedError(f"the controllers have answered {error_code.name}")
                 if new.end_offset > old.end_offset and new.end_offset >= stable_offset:

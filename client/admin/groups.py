@@ -27,7 +27,6 @@ from ...proto.errors import (
     KafkaError,
     KafkaTimeoutError,
     NonEmptyGroupError,
-    UnsupportedVersionError,
     error_for,
 )
 from ...proto.identifiers import NONE_ID, TopicPartition
@@ -99,8 +98,6 @@ class AsyncGroupAdmin:
             self._config.request_timeout_ms,
             _unserved if complete else lambda _: None,
         )
-        if any(response.empty_for_ms != empty_for_ms for response in responses.values()):
-            raise UnsupportedVersionError("A broker cannot tell how long its groups have been empty. Upgrade it first.")
         # While a group moves to another coordinator, both brokers may list it.
         groups = {group.group_id: group for response in responses.values() for group in response.groups}
         return sorted(

@@ -31,7 +31,10 @@ REASONS: Final = {
     ErrorCode.POLICY_VIOLATION: "the topic is compacted; records can be deleted only if cleanup.policy includes delete",
     ErrorCode.INVALID_TOPIC_EXCEPTION: "the records of an internal topic cannot be deleted",
     ErrorCode.OFFSET_OUT_OF_RANGE: "the offset is negative, or after the end of the partition",
-    ErrorCode.REQUEST_TIMED_OUT: "the leader has deleted the records, but not all of its followers have yet",
+    ErrorCode.REQUEST_TIMED_OUT: (
+        "the leader has deleted the records, but a replica that is slow or down has not, and would bring them back if "
+        "it were elected; try again when all replicas are running"
+    ),
 }
 """What the errors of DeleteRecords mean."""
 
@@ -77,7 +80,7 @@ class AsyncRecordAdmin:
     async def delete_records(
         self, records_to_delete: Mapping[Partition, int], timeout_ms: int | None = None
     ) -> dict[TopicPartition, int]:
-        """Deletes the oldest records of partitions, and waits until all live replicas have followed.
+        """Deletes the oldest records of partitions, and waits until all replicas that could lead have followed.
 
         After an error for one partition, the records of the others may have been deleted.
 

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import BinaryIO, Final, NamedTuple
 
 from ...proto.exact_json import dump_json
+from ...proto.operating_system import sync_fully
 from ..structs import ConsumerRecord
 from .record_json import json_line
 
@@ -71,7 +72,7 @@ def complete_file(path: Path) -> Iterator[BinaryIO]:
         with unfinished.open("xb") as file:
             yield file
             file.flush()
-            os.fsync(file.fileno())
+            sync_fully(file.fileno())
         unfinished.replace(path)
     finally:
         unfinished.unlink(missing_ok=True)

@@ -17,6 +17,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final, NamedTuple, Protocol
 
+from ...proto.operating_system import HAS_FULL_SYNC, sync_fully
 from ...proto.records.batch import Buffer
 from .thread_group import ThreadGroup
 
@@ -29,7 +30,8 @@ _READ_BYTES: Final = 64 * 1024
 _NO_ACCESS_TIME: Final[int] = getattr(os, "O_NOATIME", 0)
 """Otherwise the first read after each write changes the inode, and a start would write tens of thousands of them."""
 _NO_WAIT: Final[int] = getattr(os, "RWF_NOWAIT", 0)
-_FULL_SYNC: Final[int | None] = getattr(fcntl, "F_FULLFSYNC", None)
+_PUNCH_HOLE: Final = 3
+"""FALLOC_FL_PUNCH_HOLE and FALLOC_FL_KEEP_SIZE of Linux."""
 _FILE_MODE: Final = 0o600
 _FOLDER_MODE: Final = 0o700
 """Data belongs to the user of the node. It includes what helps to guess passwords."""
@@ -64,6 +66,9 @@ class FileSystem(Protocol):
         """Returns the number of bytes written, which may be fewer than given."""
 
     def truncate(self, descriptor: int, size: int, /) -> None: ...
+
+    def punch_hole(self, descriptor: int, position: int, size: int, /) -> bool:
+        """Frees the space of these bytes, which then read as zeros. Returns False if the file system cannot."""
 
     def drop_cache(self, descriptor: int, position: int, size: int, /) -> None:
         """Tells the system that these bytes will not be read again soon."""
@@ -121,23 +126,6 @@ class FileSystem(Protocol):
         """Returns an id that a file keeps until it is changed, and that no copy of it has; None if there is no file."""
 
 
-def sync_fully(descriptor: int, /) -> None:
-    """Returns once a file or folder is on disk, with all its attributes.
-
-    On macOS, fsync leaves the data in the drive's cache. Only F_FULLFSYNC empties that, which some network file systems
-    do not offer.
-    """
-    if _FULL_SYNC is None:
-        os.fsync(descriptor)
-        return
-    try:
-        fcntl.fcntl(descriptor, _FULL_SYNC)
-    except OSError as error:
-        if error.errno not in (errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOTTY, errno.EINVAL):
-            raise
-        os.fsync(descriptor)
-
-
 class RealFileSystem:
     """The file system of the operating system."""
 
@@ -145,7 +133,7 @@ class RealFileSystem:
     pread = staticmethod(os.pread)
     pwrite = staticmethod(os.pwrite)
     truncate = staticmethod(os.ftruncate)
-    sync = staticmethod(getattr(os, "fdatasync", os.fsync) if _FULL_SYNC is None else sync_fully)
+    sync = staticmethod(sync_fully if HAS_FULL_SYNC else getattr(os, "fdatasync", os.fsync))
     replace = staticmethod(os.replace)
     remove = staticmethod(os.remove)
     remove_empty_folder = staticmethod(os.rmdir)
@@ -156,6 +144,22 @@ class RealFileSystem:
             return os.open(path, flags | _NO_ACCESS_TIME, _FILE_MODE)
         except PermissionError:  # only the file's owner may ask for that
             return os.open(path, flags, _FILE_MODE)
+
+    def punch_hole(self, descriptor: int, position: int, size: int, /) -> bool:
+        if sys.platform != "linux":
+            return False
+        import ctypes  # Python's posix_fallocate takes no mode
+
+        before = os.fstat(descriptor)
+        fallocate = ctypes.CDLL(None, use_errno=True).fallocate
+        if fallocate(descriptor, _PUNCH_HOLE, ctypes.c_int64(position), ctypes.c_int64(size)) != 0:
+            number = ctypes.get_errno()
+            if number in (errno.EOPNOTSUPP, errno.ENOSYS):
+                return False
+            raise OSError(number, os.strerror(number))
+        if os.fstat(descriptor).st_size == before.st_size:  # retention may count from the last append
+            os.utime(descriptor, ns=(before.st_atime_ns, before.st_mtime_ns))
+        return True
 
     def drop_cache(self, descriptor: int, position: int, size: int, /) -> None:
         if sys.platform == "linux":
@@ -211,19 +215,20 @@ class RealFileSystem:
         """Locks a file. The kernel releases the lock when the process ends.
 
         Linux has two kinds of locks, and neither sees the other: Java takes those of `fcntl`, and many other
-        programs those of `flock`. So this takes both. On other systems they see each other.
+        programs those of `flock`. So this takes both. On other systems they see each other, and so they do on an SMB
+        share, where the second lock is refused because of the first.
         """
         descriptor = self.open(path, create=create)
         try:
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
             if sys.platform == "linux":
-                # Unlike the classic lock of `fcntl`, this one belongs to the descriptor. The classic one would be gone
-                # as soon as this process closes any other descriptor of the file.
-                fcntl.fcntl(descriptor, _SET_FILE_LOCK, _WHOLE_FILE)
+                _add_record_lock(descriptor)
             if not os.path.samestat(os.fstat(descriptor), os.stat(path)):  # Kafka deletes its file when it stops
                 raise BlockingIOError(errno.EAGAIN, "the file was replaced", path)
-        except OSError:
+        except OSError as error:
             os.close(descriptor)
+            if error.errno == errno.EACCES:  # as an SMB share reports a conflict
+                raise BlockingIOError(errno.EAGAIN, "the file is locked", path) from None
             raise
         return descriptor
 
@@ -248,6 +253,19 @@ class RealFileSystem:
                 return file.read().strip() or None
         except OSError:
             return _boot_id_of_macos()
+
+
+def _add_record_lock(descriptor: int) -> None:
+    """Adds the lock of `fcntl` to that of `flock`, or replaces it if the two conflict.
+
+    Unlike the classic lock of `fcntl`, this one belongs to the descriptor. The classic one would be gone as soon as
+    this process closes any other descriptor of the file.
+    """
+    try:
+        fcntl.fcntl(descriptor, _SET_FILE_LOCK, _WHOLE_FILE)
+    except BlockingIOError, PermissionError:
+        fcntl.flock(descriptor, fcntl.LOCK_UN)
+        fcntl.fcntl(descriptor, _SET_FILE_LOCK, _WHOLE_FILE)
 
 
 def _boot_id_of_macos() -> str | None:

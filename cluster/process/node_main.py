@@ -32,7 +32,6 @@ from ...transport.local_sockets import cut_self_off
 from ...transport.node_network import NodeNetwork
 from ...transport.tls.certificates import watch_all
 from ..problems import Problems
-from ..settings.config_errors import PROTECTS_NOTHING
 from ..settings.node_config import Address
 from .allocator import return_freed_memory
 from .census import log_census
@@ -120,6 +119,12 @@ ExitCodeOf = Callable[[Exception], int | None]
 """Gives the exit code for an error whose message tells an operator enough; None for a bug, which needs a traceback."""
 
 
+_LACKS_ZSTD: Final = (
+    "this Python was built without its module _zstd, which Klamm needs. Use a Python from your distribution, "
+    "python.org or uv, or install libzstd-dev (libzstd-devel, or zstd from Homebrew) and build Python again"
+)
+
+
 def argument_parser(description: str) -> argparse.ArgumentParser:
     """Returns a parser with the options that every node has."""
     parser = argparse.ArgumentParser(prog="klamm node start", description=description)
@@ -141,6 +146,11 @@ def run_process[Config: NodeConfig](
     environment set.
     """
     try:
+        import compression.zstd  # noqa: F401 - only the coordinators would notice, at their first write
+    except ImportError:
+        print_error(f"{role}: {_LACKS_ZSTD}")
+        return NEEDS_A_HUMAN
+    try:
         config = load(given.config)
     except KafkaConfigurationError as error:
         print_error(f"{role}: {given.config}: {error}")
@@ -148,7 +158,7 @@ def run_process[Config: NodeConfig](
     log_to_stderr(f"{role}-{config.node_id}", given.log_level)
     logger.info("node_starting %s python=%s config=%s", _VERSION_FIELDS, platform.python_version(), given.config)
     for remark in config.remarks:
-        logger.log(logging.ERROR if PROTECTS_NOTHING in remark else logging.WARNING, "%s: %s", given.config, remark)
+        logger.warning("%s: %s", given.config, remark)
     os.environ.setdefault("GRPC_VERBOSITY", "ERROR")  # the node reports broken connections itself
     import grpc  # only now: it reads that variable when it is imported
 

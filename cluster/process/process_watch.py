@@ -10,23 +10,17 @@ import asyncio
 import errno
 import logging
 import resource
-from collections import deque
 from collections.abc import Iterator
-from typing import Final, NamedTuple
+from typing import Final
 
 from ...proto.problems_pb2 import ProblemKind
 from ...transport.local_sockets import open_descriptors
 from ..problems import Finding
 from .pauses import PAUSES, PROBE_S
+from .stalls import WINDOW_S, Stalls
 
 logger = logging.getLogger(__name__)
 
-WINDOW_S: Final = 60.0
-"""How far the watch looks back. A problem ends once this time has passed without its cause."""
-STALL_S_MIN: Final = 1.0
-STALLS_MIN: Final = 3
-"""One long pause, as when a virtual machine is moved, is over by the time anybody could act."""
-STALLED_S_MIN: Final = 10.0
 DESCRIPTORS_SHARE_MAX: Final = 0.9
 _PROBES_PER_COUNT: Final = 50
 
@@ -36,17 +30,12 @@ _STALLS: Final = (
 )
 
 
-class _Stall(NamedTuple):
-    ended_s: float
-    length_s: float
-
-
 class ProcessWatch:
     """One for each process. Lives on its event loop."""
 
     def __init__(self) -> None:
         self._descriptors_max = 0
-        self._stalls: deque[_Stall] = deque()
+        self._stalls = Stalls()
         self._lacks_descriptors_until_s = float("-inf")
         self._logged: set[Finding] = set()
 
@@ -70,11 +59,7 @@ class ProcessWatch:
 
     def woke_up(self, now_s: float, *, late_s: float) -> None:
         """Takes how late the event loop has run a timer."""
-        stalls = self._stalls
-        if late_s >= STALL_S_MIN:
-            stalls.append(_Stall(now_s, late_s))
-        while stalls and stalls[0].ended_s < now_s - WINDOW_S:
-            stalls.popleft()
+        self._stalls.waited(now_s, late_s)
 
     def counted_descriptors(self, now_s: float, *, used: int, limit: int) -> None:
         """Takes the number of open file descriptors."""
@@ -91,7 +76,7 @@ class ProcessWatch:
         return findings
 
     def _find(self, now_s: float) -> Iterator[Finding]:
-        if len(self._stalls) >= STALLS_MIN and sum(stall.length_s for stall in self._stalls) >= STALLED_S_MIN:
+        if self._stalls.are_frequent(now_s):
             yield Finding(ProblemKind.NODE_STALLS, _STALLS)
         if now_s < self._lacks_descriptors_until_s:
             yield Finding(

@@ -9,14 +9,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Final, TypeVar, cast
+from typing import TypeVar, cast
 
 from ...proto.errors import KafkaConfigurationError
 
 T = TypeVar("T")
-
-PROTECTS_NOTHING: Final = "protects nothing"
-"""A remark with these words is logged as an error, so that no log level hides it."""
 
 
 class AlreadyReportedError(KafkaConfigurationError):

@@ -28,7 +28,7 @@ _AS_RETENTION: Final = -2
 _CENTURY_MS: Final = 100 * 365 * 86_400_000
 _INT_MAX: Final = 2**31 - 1
 UNLIMITED_MINUTES: Final = _INT_MAX
-"""What offsets.retention.minutes=-1 is published as: 4,000 years. Nodes of metadata.version 36 cannot read -1."""
+"""What offsets.retention.minutes=-1 means: 4,000 years. So the largest value always keeps most."""
 
 
 @dataclass(frozen=True, slots=True)

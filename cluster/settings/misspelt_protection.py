@@ -1,4 +1,4 @@
-"""Stops the start of a node if a typo would leave it open. Other near misses only get a warning (`unknown_keys.py`).
+"""Stops the start of a node for the typos that `unknown_keys.py` cannot see, such as those in a listener's name.
 
 This looks at the file before its listeners are translated, because that removes the settings of some of them.
 """
@@ -13,17 +13,18 @@ from .config_errors import ConfigErrors
 from .kafka_names import KAFKA_BROKER_SETTINGS, PROTOCOL_MAP, SECURITY_PROTOCOLS
 from .nearest_name import nearest_name
 from .tls_keys import CLIENT_AUTH
+from .unknown_keys import is_of_security
 
 _OF_A_LISTENER: Final = "listener.name."
 
 
 def refuse_misspelt_protection(settings: dict[str, str], listeners: Collection[str], errors: ConfigErrors) -> None:
-    """Replaces a key by an error if it resembles the setting for ACLs or client certificates, and that is missing."""
+    """Replaces a key by an error if it resembles a protection that the file lacks."""
     prefixes = [f"{_OF_A_LISTENER}{listener.lower()}." for listener in listeners]
     mapped = {pair.partition(":")[0].strip().upper() for pair in settings.get(PROTOCOL_MAP, "").split(",")}
     of_other_nodes = (mapped | SECURITY_PROTOCOLS).difference(listeners)  # nodes may share a file
     for name in list(settings):
-        meant = _meant_setting(name, prefixes) or _with_meant_listener(name, listeners, of_other_nodes)
+        meant = _with_meant_listener(name, listeners, of_other_nodes) or _meant_setting(name, prefixes)
         if meant is not None and not settings.get(meant):
             del settings[name]
             errors.add(f"unknown key {name!r} would leave this node open; did you mean {meant!r}?", name)
@@ -34,10 +35,6 @@ def _meant_setting(name: str, prefixes: Collection[str]) -> str | None:
     prefix = max((prefix for prefix in prefixes if name.startswith(prefix)), key=len, default="")
     if not prefix and name.startswith(_OF_A_LISTENER):
         return None
-    if not prefix and name.endswith(f".{CLIENT_AUTH.name}"):
-        meant = nearest_name(name, [f"{prefix}{CLIENT_AUTH.name}" for prefix in prefixes])
-        if meant is not None:
-            return meant
 
     own_name = name.removeprefix(prefix)
     decisive = (CLIENT_AUTH.name,) if prefix else (CLIENT_AUTH.name, AUTHORIZER)
@@ -48,13 +45,16 @@ def _meant_setting(name: str, prefixes: Collection[str]) -> str | None:
 
 
 def _with_meant_listener(name: str, listeners: Collection[str], of_other_nodes: Collection[str]) -> str | None:
-    """Corrects the listener in a key for client certificates, if it is misspelt or not in lower case."""
-    suffix = f".{CLIENT_AUTH.name}"
-    if not (name.startswith(_OF_A_LISTENER) and name.endswith(suffix)):
+    """Corrects the part before a listener's security setting, if that is misspelt or not in lower case."""
+    first, second, *words = [*name.split("."), ""]
+    if not words or nearest_name(f"{first}.{second}.", [_OF_A_LISTENER]) is None:
         return None
-    written = name.removeprefix(_OF_A_LISTENER).removesuffix(suffix)
     own = [listener.lower() for listener in listeners]
-    if written in own or written.upper() in of_other_nodes:
-        return None
-    meant = written.lower() if written.lower() in own else nearest_name(written, own)
-    return None if meant is None else f"{_OF_A_LISTENER}{meant}{suffix}"
+    for count in sorted({listener.count(".") + 1 for listener in own}, reverse=True):
+        written, setting = ".".join(words[:count]), ".".join(words[count:-1])
+        if is_of_security(setting) and written.upper() not in of_other_nodes:
+            listener = written.lower() if written.lower() in own else nearest_name(written, own)
+            if listener is not None:
+                meant = f"{_OF_A_LISTENER}{listener}.{setting}"
+                return None if meant == name else meant
+    return None

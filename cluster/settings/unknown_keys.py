@@ -2,8 +2,7 @@
 
     a setting of Kafka that Klamm lacks      ignored or refused, as `unsupported.py` says
     a setting of the other role              ignored: people give the same file to brokers and controllers
-    nearly the name of a security setting    ignored, as by Kafka, with a warning of its own; `misspelt_protection.py`
-                                             has refused those that would leave the node open
+    nearly the name of a security setting    refused, unless the file also has that setting
     anything else                            ignored, as by Kafka, with the nearest name
 
 With `config.strict.enable`, all but the first kind are refused.
@@ -16,7 +15,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from .config_errors import PROTECTS_NOTHING, ConfigErrors
+from .config_errors import ConfigErrors
 from .kafka_names import KAFKA_BROKER_SETTINGS
 from .nearest_name import nearest_name, with_nearest_names
 from .node_config import ConfigDefinition, parse_bool
@@ -106,8 +105,8 @@ def _report_unknown(
     harmless = []
     for name in unknown:
         meant = None if name in known else nearest_name(name, known)
-        if meant is not None and meant not in properties and _protects(meant, definition):
-            warn(f"unknown key {name!r} {PROTECTS_NOTHING}; did you mean {meant!r}?", properties, errors)
+        if meant is not None and not properties.get(meant) and _protects(meant, definition):
+            errors.add(f"unknown key {name!r} protects nothing; did you mean {meant!r}?")
         else:
             harmless.append(name)
     if harmless:
@@ -120,4 +119,9 @@ def _report_unknown(
 def _protects(name: str, definition: ConfigDefinition) -> bool:
     """Returns True for a security setting that would have made a difference to this node."""
     is_read = name in definition.keys or not isinstance(unsupported(name), Ignored)
-    return is_read and _OF_SECURITY.match(name) is not None
+    return is_read and is_of_security(name)
+
+
+def is_of_security(name: str) -> bool:
+    """Returns True for a setting of logins, permissions or TLS, even after the name of a mechanism."""
+    return _OF_SECURITY.match(name) is not None or ".sasl." in name

@@ -270,21 +270,3 @@ def _referenced(image: MetadataImage, reference: command_pb2.TopicReference) -> 
     if len(reference.topic_id) != _ID_LENGTH:
         return ItemError(ErrorCode.INVALID_REQUEST, f"a topic id has {_ID_LENGTH} bytes")
     return image.topic_by_id(TopicId(bytes=reference.topic_id)) or ItemError.of(ErrorCode.UNKNOWN_TOPIC_ID)
-
-
-def with_replication_advice(
-    command: command_pb2.CreateTopicsCommand, response: CommandResponse, image: MetadataImage
-) -> CommandResponse:
-    """Returns the response with the name of the setting that has asked for more replicas than there are brokers.
-
-    This is no part of the decision, so it applies at every level of metadata.version.
-    """
-    if int(image.cluster_defaults().get("default.replication.factor", 0)) <= image.node_count:
-        return response
-    with_default = {topic.name for topic in command.topics if topic.replication_factor == -1}
-    advised = CommandResponse()
-    advised.CopyFrom(response)  # the original is kept for a repeated command
-    for outcome in advised.create_topics.topics:
-        if outcome.error_code == ErrorCode.INVALID_REPLICATION_FACTOR and outcome.name in with_default:
-            outcome.error_message += " Start the missing brokers, or lower default.replication.factor."
-    return advised

@@ -25,7 +25,7 @@ ENTRY_BYTES_MAX: Final = 8 * 1024 * 1024
 library would send them in pickled parts. A message can have twice this size, which must stay below gRPC's limit.
 """
 COMMAND_BYTES_MAX: Final = 1024 * 1024
-"""The limit of a command. It is also that of an entry below metadata.version 37, which older releases must send on."""
+"""The limit of a command. Its decision can be larger."""
 NO_OP: Final = b"\x01"
 """An entry without a command: the first one of a new leader, and the form of the empty command."""
 

@@ -6,6 +6,8 @@ import os
 import tempfile
 from pathlib import Path
 
+from ...proto.operating_system import sync_fully
+
 
 def copy_certificates(secret: Path, pod: str, folder: Path) -> None:
     """Copies a pod's two files from a mounted secret to the folder of its node, if they have changed.
@@ -34,5 +36,5 @@ def replace_file(path: Path, content: bytes, owner: int | None = None) -> None:
         file.flush()
         if owner is not None:
             os.fchown(descriptor, owner, -1)
-        os.fsync(descriptor)
+        sync_fully(descriptor)
     os.replace(name, path)

@@ -283,8 +283,9 @@ class ClusterLayout:
             config["listeners"] = ",".join((*listeners, config["listeners"]))
         if node.is_combined:
             config["process.roles"] = f"{BROKER},{CONTROLLER}"
-            if len(self.controllers) > 1 and len(self.controllers) != len(self.brokers):  # the default counts voters
-                config.setdefault("default.replication.factor", str(min(3, len(self.brokers))))
+        counts_voters = len(self.controllers) != len(self.brokers) and node.is_combined
+        if len(self.controllers) > 1 and (counts_voters or len(self.brokers) < min(3, len(self.controllers))):
+            config.setdefault("default.replication.factor", str(min(3, len(self.brokers))))
         if self.broker_config or self.controller_config:  # a misspelt setting would make a test check something else
             config.setdefault("config.strict.enable", "true")
         # Nobody can have forgotten the authorizer in these cases, so the node may start although there are ACLs.

@@ -14,6 +14,7 @@ import os
 from pathlib import Path
 from typing import Final
 
+from ...proto.operating_system import sync_fully
 from ...proto.text_files import read_text
 from .paths import path_exists
 
@@ -47,5 +48,5 @@ def write_atomically(path: Path, text: str) -> None:
     with written.open("w", encoding="utf-8") as file:
         file.write(text)
         file.flush()
-        os.fsync(file.fileno())
+        sync_fully(file.fileno())
     written.replace(path)

@@ -20,6 +20,7 @@ from pyiceberg.table import Table
 from sqlalchemy import URL
 from sqlalchemy.exc import DBAPIError
 
+from ...proto.operating_system import sync_fully
 from ...schemas.registry_client import RegistryUnavailableError
 from . import SinkError
 from .library_names import set_timeout
@@ -142,9 +143,9 @@ class DurableFileIO(PyArrowFileIO):  # type: ignore[misc]
 class _DurableFile(io.FileIO):
     def close(self) -> None:
         if not self.closed:
-            os.fsync(self.fileno())
+            sync_fully(self.fileno())
             if os.name == "posix":
                 folder = os.open(Path(str(self.name)).parent, os.O_RDONLY)
-                os.fsync(folder)
+                sync_fully(folder)
                 os.close(folder)
         super().close()

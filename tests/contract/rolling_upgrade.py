@@ -81,7 +81,7 @@ def join_queue(cluster: LocalCluster) -> ShareConsumer:
 
 
 def finalize(cluster: LocalCluster) -> None:
-    """Raises the level between two new topics, so that the controllers store one in each way."""
+    """Finalizes between two new topics, so that the controllers store one at each level, if there is a new one."""
     with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
         admin.create_topics([NewTopic("jobs", 1, 3)])
         admin.update_features(METADATA_VERSION)

@@ -19,6 +19,8 @@ from harness.bad_sectors import BadSectors
 from klamm.cluster.process.file_system import DiskSpace, FileStatus
 from klamm.proto.records.batch import Buffer
 
+_NAMING_BYTES = 61  # the header of a batch
+
 
 class Killed(BaseException):
     """Raised where the process is killed. Only the test may catch it."""
@@ -32,6 +34,8 @@ class _File:
     number: int = 0  # see `file_id`
     locked: bool = False
     bad: BadSectors | None = None
+    hole: range = range(0)  # takes no space
+    preallocated: int = 0  # past its end, as on XFS
 
 
 @dataclass
@@ -67,6 +71,7 @@ class FakeFileSystem:
         self._next = 100
         self._boots = 1
         self._numbered = 0
+        self._punched: dict[bytes, tuple[int, bytes]] = {}  # by the beginning of the file, which copies of it share
 
     # -- faults
 
@@ -98,6 +103,14 @@ class FakeFileSystem:
         """All files by their paths, whether they can be read or not."""
         return {path: bytes(file.data) for path, file in self.files.items()}
 
+    def as_written(self, path: str) -> bytes:
+        """A file's content with the bytes that `punch_hole` has turned into zeros. Other damage stays."""
+        data = bytearray(self.files[path].data)
+        position, former = self._punched.get(bytes(data[:_NAMING_BYTES]), (0, b""))
+        for index, byte in enumerate(former[: max(len(data) - position, 0)], position):
+            data[index] = data[index] or byte
+        return bytes(data)
+
     def overwrite(self, path: str, content: bytes | None) -> None:
         """Gives a file another content behind the process's back, durably. None removes it: as after `rm`, a process
         that has it open keeps the old one."""
@@ -112,7 +125,7 @@ class FakeFileSystem:
             folder = _parent(folder)
         file = self._durable_names.setdefault(_parent(path), {})[path] = self.files.setdefault(path, _File())
         file.modified_ms = file.modified_ms or self.now_ms
-        file.data[:], file.durable, file.bad = content, content, None
+        file.data[:], file.durable, file.bad, file.hole = content, content, None, range(0)
 
     def lose_folder(self, path: str) -> None:
         """Removes a folder with all that is in it, durably."""
@@ -218,7 +231,8 @@ class FakeFileSystem:
 
     @property
     def used(self) -> int:
-        return sum(len(file.data) for file in self.files.copy().values())
+        files = self.files.copy().values()
+        return sum(len(file.data) - len(file.hole) + file.preallocated for file in files)
 
     # -- the file system's calls
 
@@ -276,6 +290,8 @@ class FakeFileSystem:
         self._step()
         file.data.extend(bytes(max(size - len(file.data), 0)))
         del file.data[size:]
+        file.hole = range(file.hole.start, min(file.hole.stop, size))
+        file.preallocated = 0
         if file.bad is not None:
             file.bad.truncated(size)
         file.modified_ms = self.now_ms
@@ -290,6 +306,15 @@ class FakeFileSystem:
         self._step()
         self.syncs += 1
         file.durable = content
+
+    def punch_hole(self, descriptor: int, position: int, size: int, /) -> bool:
+        file, path = self._open[descriptor]
+        self._maybe_fail("pwrite", path)
+        self._step()
+        file.hole = range(position, min(position + size, len(file.data)))
+        self._punched[bytes(file.data[:_NAMING_BYTES])] = position, self.as_written(path)[position : file.hole.stop]
+        file.data[file.hole.start : file.hole.stop] = bytes(len(file.hole))
+        return True
 
     def drop_cache(self, descriptor: int, position: int, size: int, /) -> None:
         """There is no cache."""

@@ -115,6 +115,6 @@ def register_command(broker_id: int = 1, incarnation: bytes = b"i" * 16, request
 
 
 def create_command(name: str = "t", request: bytes = b"t" * 16) -> Command:
-    """The command with which a user creates a topic, with all defaults."""
-    topic = CreatableTopic(name=name, num_partitions=-1, replication_factor=-1)
+    """The command with which a user creates a topic, with one replica."""
+    topic = CreatableTopic(name=name, num_partitions=-1, replication_factor=1)
     return Command(request_id=request, create_topics=CreateTopicsCommand(topics=[topic]))

@@ -477,6 +477,13 @@ def disks_full(world: ClusterWorld, random: Random) -> None:
         broker.disk.capacity = broker.disk.used + free_bytes
 
 
+def unequal_disks_fill(world: ClusterWorld, random: Random) -> None:
+    """Leaves each disk another room above its reserve, so the replicas stop at different offsets."""
+    world.transcript.note("unequal_disks_fill")
+    for broker in world.brokers.values():
+        broker.disk.capacity = (broker.disk.used + random.choice((0, 300, 1_500, 6_000))) * 20 // 19
+
+
 def disk_heals(world: ClusterWorld, _: Random) -> None:
     for broker in world.brokers.values():
         broker.disk.heal()
@@ -692,7 +699,7 @@ FAULTS: Final[dict[str, Inject]] = {
         *(min_isr, retention, compaction, add_partitions, add_broker, create_topic, delete_topic, calm),
         *(uneven, cut_one_follower, delete_records, disks_full, forbid, permit, throttle, unthrottle),
         *(narrow_node, narrow_client, lose_large_from_leader, lose_large, cut_active_from_brokers, cut_each_controller),
-        move_to_disk,
+        *(move_to_disk, unequal_disks_fill),
         *DAMAGE_FAULTS,
     )
 }

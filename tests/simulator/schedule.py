@@ -264,6 +264,15 @@ def draw(seed: int, prefer: tuple[str, ...] = ()) -> Plan:
         faults.append(Fault(begin_ms, "disks_full", full.getrandbits(32)))
         faults.append(Fault(begin_ms + full.choice((500, 2_000)), "disk_heals", 0))
         faults.sort(key=lambda fault: fault.at_ms)
+    unequal = Random(f"{seed} unequal disks")
+    indexed = {}
+    if not prefer and unequal.random() < FULL:
+        indexed = {"index.interval.bytes": "100"}  # the hole in place of deleted batches ends at an entry of the index
+        begin_ms = unequal.randrange(at_ms + 1)
+        faults.append(Fault(begin_ms, "unequal_disks_fill", unequal.getrandbits(32)))
+        faults.append(Fault(begin_ms + 1_500, unequal.choice(("delete_records", "retention")), unequal.getrandbits(32)))
+        faults.append(Fault(begin_ms + 8_000, "disk_heals", 0))  # by then, the brokers have freed what they can
+        faults.sort(key=lambda fault: fault.at_ms)
     permissions = Random(f"{seed} rights")  # another text would change the run of every seed
     has_permissions = not prefer and permissions.random() < PERMISSIONS
     if has_permissions:
@@ -283,7 +292,7 @@ def draw(seed: int, prefer: tuple[str, ...] = ()) -> Plan:
     plan = Plan(
         seed=seed,
         brokers=brokers,
-        topics=(_topic(random, "t", {}), _topic(random, "compacted", {"cleanup.policy": "compact"})),
+        topics=(_topic(random, "t", indexed), _topic(random, "compacted", {"cleanup.policy": "compact"})),
         delays_ms=random.choice(((0.2, 0.2, 0.5, 1.0), (0.2, 0.5, 5.0), (0.2, 1.0, 30.0), (1.0, 20.0, 100.0))),
         faults=tuple(faults),
         workload=random.getrandbits(32),

@@ -50,14 +50,24 @@ class Cleanable(NamedTuple):
 
 
 def find_cleanable(
-    segments: Sequence[SegmentFacts], *, first_dirty_offset: int, limit_offset: int, config: LogConfig, now_ms: int
+    segments: Sequence[SegmentFacts],
+    *,
+    first_dirty_offset: int,
+    limit_offset: int,
+    config: LogConfig,
+    now_ms: int,
+    may_end_within: bool = False,
 ) -> Cleanable | None:
-    """Returns the part of these segments that can be compacted, if any; always below `limit_offset`."""
+    """Returns the part of these segments that can be compacted, if any; always below `limit_offset`.
+
+    :param may_end_within: the part may end within a segment, whose later batches are then copied as they are
+    """
     clean_bytes = dirty_bytes = 0
     end_offset = first_dirty_offset
     oldest_ms = now_ms
     for segment in segments:
-        if segment.end_offset > limit_offset:
+        has_dirty_front = may_end_within and max(segment.base_offset, first_dirty_offset) < limit_offset
+        if segment.end_offset > limit_offset and not has_dirty_front:
             break
         if segment.end_offset <= first_dirty_offset:
             clean_bytes += segment.size_bytes
@@ -66,7 +76,7 @@ def find_cleanable(
         if config.min_compaction_lag_ms and written_ms > now_ms - config.min_compaction_lag_ms:
             break
         dirty_bytes += segment.size_bytes
-        end_offset = segment.end_offset
+        end_offset = min(segment.end_offset, limit_offset)
         oldest_ms = min(oldest_ms, now_ms - segment.age_ms)
         if segment.first_timestamp_ms > 0:
             oldest_ms = min(oldest_ms, segment.first_timestamp_ms)

@@ -46,6 +46,10 @@ class CleaningAborted(Exception):
     """The log was closed or changed, so the compaction is useless."""
 
 
+class OutOfRoom(Exception):
+    """The records that remain need more space than the compaction may use."""
+
+
 class DamageMet(Exception):
     """The compaction has met a damaged range, or a file that was truncated or removed while it was read."""
 
@@ -258,12 +262,18 @@ class Cleaning:
         return offsets
 
     def clean(
-        self, sources: Sequence[SourceFile], offsets: OffsetMap, needs: ProducerNeeds, transactions: TransactionFilter
+        self,
+        sources: Sequence[SourceFile],
+        offsets: OffsetMap,
+        needs: ProducerNeeds,
+        transactions: TransactionFilter,
+        room_bytes: int = NO_LIMIT,
     ) -> CleanedBytes:
         """Writes the remaining records of these segments into a new, synced segment with temporary names.
 
         `transactions` is the same object for all segments of the log, beginning with the first.
 
+        :raises OutOfRoom: the new segment would be larger than `room_bytes`.
         :raises OSError: the disk failed.
         :raises KafkaError: records cannot be read.
         """
@@ -284,7 +294,7 @@ class Cleaning:
         )
         try:
             segment.create()
-            cleaned = self._fill(segment, sources, rules, transactions)
+            cleaned = self._fill(_Writer(segment, room_bytes), sources, rules, transactions)
             if len(sources) == 1 and cleaned.bytes_read == cleaned.bytes_written and not self._changed:
                 segment.remove()
                 return cleaned._replace(segment=None)
@@ -306,9 +316,9 @@ class Cleaning:
             self._file_system.set_modified(segment.path, status.modified_ms)
 
     def _fill(
-        self, segment: Segment, sources: Sequence[SourceFile], rules: CleaningRules, transactions: TransactionFilter
+        self, writer: _Writer, sources: Sequence[SourceFile], rules: CleaningRules, transactions: TransactionFilter
     ) -> CleanedBytes:
-        writer = _Writer(segment)
+        segment = writer.segment
         aborted = self._aborted_from(sources[0])
         bytes_read = records_read = records_kept = records_invalid = removed_below = withheld_below = 0
         self._changed = False
@@ -353,13 +363,17 @@ class Cleaning:
 class _Writer:
     """Appends batches to a new segment, many at once."""
 
-    def __init__(self, segment: Segment) -> None:
-        self._segment = segment
+    def __init__(self, segment: Segment, room_bytes: int) -> None:
+        self.segment = segment
+        self._room_bytes = room_bytes
         self._data = bytearray()
         self._headers: list[RecordBatchHeader] = []
         self.next_offset = -1
 
     def write(self, batch: bytes) -> None:
+        self._room_bytes -= len(batch)
+        if self._room_bytes < 0:
+            raise OutOfRoom
         header = parse_header(batch)
         self._data += batch
         self._headers.append(header)
@@ -368,7 +382,7 @@ class _Writer:
             self.flush()
 
     def flush(self) -> None:
-        segment = self._segment
+        segment = self.segment
         segment.append(self._data, len(self._data))
         for header in self._headers:
             segment.note(segment.size, header.size_bytes, header.last_offset, header.newest_timestamp)

@@ -27,6 +27,16 @@ class CompactionProgress:
         """Compaction has processed everything below this offset (Kafka's cleaner checkpoint)."""
         self.uncleanable: str | None = None
         """Why compaction skips this log until the next start."""
+        self._failed_with: tuple[int, int] | None = None  # the free bytes and the log end when it ran out of room
+
+    def ran_out_of_room(self, room_bytes: int, log_end_offset: int) -> None:
+        """Notes that the records which remain did not fit into the free space."""
+        self._failed_with = max(room_bytes, 0), log_end_offset
+
+    def lacks_room(self, room_bytes: int, log_end_offset: int) -> bool:
+        """Returns True if another attempt would read the whole log again in vain."""
+        failed = self._failed_with
+        return failed is not None and room_bytes <= failed[0] * 5 // 4 and log_end_offset == failed[1]
 
     def advance_to(self, offset: Offset) -> None:
         """Notes that compaction has processed everything below `offset`, in this process or in an earlier one."""

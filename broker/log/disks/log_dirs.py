@@ -188,7 +188,7 @@ class LogDirs:
     def measure(self) -> None:
         """Measures the free space of each working disk. Call this about every half second."""
         for manager in self.working:
-            manager.disk.measure()
+            manager.disk.measure(manager.logs.values())
 
     def disk_report(self, broker_id: int) -> BrokerDisk | None:
         """Returns what the controllers are told: the state of the fullest disk."""

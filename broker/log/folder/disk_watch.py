@@ -6,13 +6,16 @@ A full disk concerns every partition and every client. So it is logged once, and
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
+from contextlib import suppress
 from typing import Final
 
 from ....cluster.clock import Clock
 from ....cluster.process.file_system import FileSystem
 from ....proto.controller_pb2 import DISK_FULL, DISK_NEARLY_FULL, DISK_UNKNOWN, DiskState
 from ..disk_gauge import DiskGauge
+from ..partition_log import PartitionLog
+from ..segments.segment import Segment
 
 logger = logging.getLogger(__name__)
 
@@ -31,17 +34,20 @@ class DiskWatch:
         self._reported_state: DiskState.ValueType = DISK_UNKNOWN
         self._count_ms = 0  # when the next count is due
         self._is_unknown = False
+        self._released: dict[Segment, int] = {}  # with their sizes at that time
 
     def add_listener(self, on_change: Callable[[], None]) -> None:
         """Calls `on_change` whenever the state of the disk has changed."""
         self._listeners.append(on_change)
 
-    def measure(self) -> None:
-        """Asks the system for the free space, and reports a change."""
+    def measure(self, logs: Iterable[PartitionLog] = ()) -> None:
+        """Asks the system for the free space, and reports a change. `logs` first give back what they do not use."""
         gauge = self.gauge
         now_ms = self._clock.monotonic_ms()
         try:
             space = self._file_system.space(self._folder)
+            if space is not None and gauge.would_alarm(space) and self._release_preallocations(logs):
+                space = self._file_system.space(self._folder)
             self._is_unknown = False
         except OSError as error:
             space = None
@@ -61,6 +67,20 @@ class DiskWatch:
                 "disk_still_full folder=%s %s refused_batches=%d", self._folder, self._sizes(), gauge.refused
             )
 
+    def _release_preallocations(self, logs: Iterable[PartitionLog]) -> bool:
+        """Truncates each open segment that has grown to its own size. Returns True if there was one.
+
+        XFS reserves up to the size of a growing file past its end, and counts that as used for minutes.
+        """
+        sizes = {segment: segment.size for log in logs for segment in log.segments if segment.is_open and segment.size}
+        grown = [segment for segment, size in sizes.items() if self._released.get(segment) != size]
+        for segment in grown:
+            with suppress(OSError):  # the next append or sync reports a disk that fails
+                segment.release_preallocation()
+        if sizes:
+            self._released = sizes
+        return bool(grown)
+
     def _log_change(self, before: DiskState.ValueType) -> None:
         gauge = self.gauge
         if gauge.state == DISK_FULL:
@@ -68,7 +88,7 @@ class DiskWatch:
                 "disk_full folder=%s %s action=%s",
                 self._folder,
                 self._sizes(),
-                "clients cannot write until there is space: delete topics, shorten retention, or enlarge the disk",
+                "clients cannot write until there is space: `klamm status` says how to make some",
             )
             return
         if before == DISK_FULL:

@@ -23,7 +23,7 @@ from typing import Final, NamedTuple
 from uuid import UUID, uuid4
 
 from ....cluster.clock import Clock
-from ....cluster.process.file_system import FileSystem, RealFileSystem, is_out_of_space
+from ....cluster.process.file_system import FileSystem, RealFileSystem, is_out_of_space, remove_if_present
 from ....cluster.process.folder_owner import META_PROPERTIES
 from ....proto.errors import KafkaStorageError
 from ....proto.identifiers import BrokerEpoch, BrokerId, Offset, TopicId, TopicIdPartition, TopicPartition
@@ -48,6 +48,7 @@ from ..recovery.file_check import LastRun
 from ..recovery.loader import LogPlace, create_log, load_log
 from ..recovery.log_files import placeholder_id
 from ..segments.descriptor_pool import DescriptorPool
+from ..state_file import STATE_FILE
 from .checkpointer import Checkpointer
 from .claim import FolderClaim
 from .config import LogManagerConfig
@@ -460,7 +461,7 @@ class LogManager:
         """
         log = self.logs[topic_id_partition]
         self._undeleted.add(topic_id_partition)
-        path = self._rename(topic_id_partition, deleted_name(log.topic_partition, uuid4().hex))
+        path = self._rename(topic_id_partition, deleted_name(log.topic_partition, uuid4().hex), is_deleted=True)
         if path is not None:
             self._housekeeping.remove_later(path, log.config.file_delete_delay_ms)
         logger.info("log_deleted partition=%s folder=%s", log.topic_partition, path)
@@ -494,25 +495,39 @@ class LogManager:
         logger.warning("log_set_aside partition=%s topic_id=%s folder=%s", log.topic_partition, log.topic_id, path)
         return self.set_aside_folders.renamed(log, unique, reason)
 
-    def _rename(self, key: TopicIdPartition, name: str) -> str | None:
-        """Removes a log, and returns the new path of its folder; None if that is lost."""
+    def _rename(self, key: TopicIdPartition, name: str, *, is_deleted: bool = False) -> str | None:
+        """Removes a log, and returns the new path of its folder; None if that is gone."""
         log = self.logs[key]
         path = f"{self._folder}/{name}"
-        is_renamed = self.failure is None and self._rename_folder(log, path)
+        is_renamed = self.failure is None and self._rename_folder(log, path, is_deleted)
         log.close_files()
         self._forget(key)
         log.release()
         return path if is_renamed else None
 
-    def _rename_folder(self, log: PartitionLog, path: str) -> bool:
+    def _rename_folder(self, log: PartitionLog, path: str, is_deleted: bool) -> bool:
         try:
             self.file_system.replace(log.directory, path)
         except OSError as error:
+            if is_deleted and error.errno == errno.EXDEV:  # overlayfs cannot rename a folder of a lower layer
+                self._remove_in_place(log)
+                return False
             if not isinstance(error, FileNotFoundError) or not log.storage.has_lost_folder():
                 raise KafkaStorageError(f"{log.topic_partition}: cannot rename {log.directory}: {error}") from error
             logger.warning("log_folder_lost partition=%s folder=%s", log.topic_partition, log.directory)
             return False
         return True
+
+    def _remove_in_place(self, log: PartitionLog) -> None:
+        """Removes the topic id last. After a crash, a new topic of this name could adopt records that have none."""
+        file_system = self.file_system
+        try:
+            for name in set(file_system.list_folder(log.directory)) - {PARTITION_METADATA, STATE_FILE}:
+                remove_if_present(file_system, f"{log.directory}/{name}")
+            file_system.sync_folder(log.directory)
+            file_system.remove_tree(log.directory)
+        except OSError as error:
+            raise KafkaStorageError(f"{log.topic_partition}: cannot remove {log.directory}: {error}") from error
 
     def _forget(self, key: TopicIdPartition) -> None:
         self._undeleted.discard(key)

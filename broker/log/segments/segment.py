@@ -354,6 +354,16 @@ class Segment:
         """
         self._file_system.truncate(self.descriptor(), self.size)
 
+    def release_preallocation(self) -> None:
+        """Frees the blocks that the file system has reserved past the end of the open file.
+
+        :raises OSError: the disk failed.
+        """
+        status = self._file_system.status(self.path)
+        if status is not None and status.size == self.size and not self.has_lost_name():
+            self._file_system.truncate(self.descriptor(), self.size)
+            self._file_system.set_modified(self.path, status.modified_ms)
+
     def note(self, position: int, size: int, last_offset: int, max_timestamp: int) -> None:
         """Adds a written batch at `position` to the indexes; the segment now ends after it."""
         if not position:

@@ -107,6 +107,7 @@ class FollowerSession:
                 # It still needs the leader's log start offset, which is its only way to delete records and free space.
                 position = request.positions.add(topic_id=key[0], partition=key[1], remove=True, wants_log_start=True)
                 position.current_leader_epoch = partition.leader_epoch
+                position.log_start_offset = partition.deleted_below
             elif not partition.holds_position_back():
                 position = request.positions.add(topic_id=key[0], partition=key[1])
                 _fill(position, partition)

@@ -219,7 +219,12 @@ class LeaderSession:
                 self._offered.pop(key, None)
                 if position.wants_log_start:
                     self._positions[key] = Position(
-                        position.current_leader_epoch, Offset(0), None, 0, 0, log_start_only=True
+                        position.current_leader_epoch,
+                        Offset(0),
+                        None,
+                        0,
+                        position.log_start_offset,
+                        log_start_only=True,
                     )
                     self._ready.add(key)
             else:
@@ -514,8 +519,9 @@ class LeaderSession:
         )
         if position.log_start_only:
             data.is_log_start_only = True
-            if partition is not None and self._leader_for(partition, position) is not None:
+            if partition is not None and (leader := self._leader_for(partition, position)) is not None:
                 _fill_log_start(data, partition)
+                leader.follower_log_start(self.broker_id, Offset(position.log_start_offset))
         elif partition is None:
             data.error_code = ErrorCode.UNKNOWN_TOPIC_ID
         else:

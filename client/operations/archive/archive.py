@@ -19,7 +19,7 @@ from typing import Any, Final, NamedTuple
 from ....proto.access_control import AccessControlEntry, Operation, PatternType, Permission, ResourceType
 from ....proto.errors import KafkaConfigurationError, KafkaError
 from ....proto.identifiers import NONE_ID, TopicPartition
-from ....proto.operating_system import lock_file
+from ....proto.operating_system import lock_file, sync_fully
 from ....proto.records.batch import (
     HEADER_SIZE,
     OFFSET_DELTA_MAX,
@@ -533,7 +533,7 @@ class ArchivedPartition:
     def _close(self) -> None:
         if self._file is not None:
             self._file.flush()
-            os.fsync(self._file.fileno())
+            sync_fully(self._file.fileno())
             self._file.close()
             self._unfinished.replace(self._path)
             self._file = None
@@ -668,5 +668,5 @@ def _write_atomically(path: Path, text: str) -> None:
     with open(_create_private(unfinished), "w", encoding="utf-8", newline="\n") as file:
         file.write(text)
         file.flush()
-        os.fsync(file.fileno())
+        sync_fully(file.fileno())
     unfinished.replace(path)

@@ -20,7 +20,6 @@ from ....proto.errors import (
     GroupAuthorizationFailedError,
     KafkaConfigurationError,
     KafkaError,
-    UnsupportedVersionError,
 )
 from ...admin import AsyncAdmin
 from ...arguments import WITH_RETRIES
@@ -139,9 +138,6 @@ async def _cut(admin: AsyncAdmin, copied: Copied) -> tuple[TakeCutResponse | Non
         return await take_cut(admin), share_groups
     except ClusterAuthorizationFailedError as error:
         raise _with_advice(error) from None
-    except UnsupportedVersionError:
-        copied.skipped.append("the offsets of groups: the brokers cannot take a consistent cut; upgrade them")
-        return None, {}
     except KafkaError as error:
         await admin.check_connection()  # raises if the whole cluster is gone
         copied.skipped.append(f"the offsets of groups: {error}")

@@ -348,7 +348,7 @@ class TopicCopier:
         marks = await compaction_marks(self._reader.admin, ends)
         for partition, end in sorted(ends.items()):
             if partition not in marks:
-                problem = "its leader cannot say whether it was compacted during the backup; upgrade the brokers"
+                problem = "its leader has changed and cannot say whether it was compacted; run the backup again"
             elif marks[partition] > end and topic.is_copy:
                 # Batches with gaps raise the mark too. The copy is then behind its source's compaction, and the keys
                 # that its gaps had may come only after the cut.

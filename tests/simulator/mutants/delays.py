@@ -72,7 +72,7 @@ MUTANTS: Final = (
         "A follower of a ladder joins the ISR as soon as it has all records.",
         "If it is elected at once, it repeats the steps that it has missed.",
         "D3",
-        rewrite(LeaderReplica, "_has_log_start", ("not log.config.holds_delayed_records or", "True or")),
+        rewrite(LeaderReplica, "_has_log_start", ("log.config.is_tiered or", "True or")),
     ),
     _mutant(
         "new_leader_moves_at_once",

@@ -22,6 +22,8 @@ from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.recovery.log_files import placeholder_id
 from klamm.broker.log.rolling import UnpreparedAppend
+from klamm.broker.log.segments.segment_scan import SECTOR_BYTES
+from klamm.broker.log.state_file import STATE_FILE, _decode
 from klamm.broker.membership.producer_ids import ProducerIds
 from klamm.broker.replication.fetch import Reader
 from klamm.broker.replication.leader_replica import LeaderReplica
@@ -133,6 +135,7 @@ class _Logs:
         hooks.after(PartitionLog, "advance_log_start_to", self._start_advanced)
         for name in ("pass_expired_segments", "delete_expired_segments"):
             hooks.around(log_retention, name, self._retain)
+        hooks.after(FakeFileSystem, "punch_hole", self._punched)
         hooks.after(LeaderReplica, "advance_log_start_to", self._delete_records)
         hooks.after(PartitionLog, "update_config", self._configured)
         hooks.after(LogDirs, "__init__", self._loaded)
@@ -208,15 +211,27 @@ class _Logs:
             known.deleted_below = max(known.deleted_below, log.log_start_offset)
             self._oracles.check_epochs(log, self._key(log))
 
-    def _retain(self, delete: Callable[..., int], log: PartitionLog, *arguments: Any) -> int:
+    def _retain(self, delete: Callable[..., int], log: PartitionLog, *arguments: Any, **named: Any) -> int:
         """Retention moves the log start before it deletes the segments below."""
         start_offset = log.log_start_offset
         try:
-            return delete(log, *arguments)
+            return delete(log, *arguments, **named)
         finally:
             if log.log_start_offset > start_offset:
                 epoch = log.epoch_cache.latest_epoch or 0
                 self._oracles.commits.deleted(self._key(log), epoch, log.log_start_offset)
+
+    def _punched(self, _: bool, disk: FakeFileSystem, descriptor: int, position: int, size: int) -> None:
+        """The other oracles read a hole as the batches that it has replaced, so those must be deleted for good."""
+        _, path = disk._open[descriptor]
+        state_file = disk.files.get(f"{path.rpartition('/')[0]}/{STATE_FILE}")
+        if state_file is None or path not in disk.files:
+            return
+        stored = _decode(state_file.durable[:SECTOR_BYTES])
+        freed = batches(disk.as_written(path)[position : position + size])
+        end_offset = max((header.next_offset for _, header in freed), default=0)
+        if stored is not None and end_offset > stored.hidden_below:
+            self._oracles.findings.report(27, f"{path} has a hole up to {end_offset}, past its stored log start")
 
     def _delete_records(self, _: None, leader: LeaderReplica, offset: int) -> None:
         self._oracles.commits.deleted(leader.topic_id_partition, leader.leader_epoch, offset)

@@ -104,7 +104,7 @@ def _on_disk(disk: FakeFileSystem, folder: str) -> Iterator[tuple[Batch, bytes]]
     """Yields the batches of a log's files. :raises CorruptRecordError: a batch is incomplete, or its CRC is wrong."""
     paths = sorted(path for path in disk.files if path.startswith(f"{folder}/") and path.endswith(".log"))
     for path in paths:
-        data = bytes(disk.files[path].data)
+        data = disk.as_written(path)
         position = 0
         while position < len(data):
             header = check_stored_batch(data, position)

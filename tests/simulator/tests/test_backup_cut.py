@@ -16,7 +16,6 @@ from klamm.client.operations.archive.backup import back_up
 from klamm.client.operations.archive.cut import take_cut
 from klamm.client.operations.archive.reader import Reader
 from klamm.client.operations.archive.restore import restore
-from klamm.proto.errors import UnsupportedVersionError
 from klamm.proto.records.transaction_marker import closing_marker
 from klamm.proto.rounds_pb2 import RoundRequest
 from simulator.worlds.folder_backup import ORDERS, Operator, manifest_in, run
@@ -260,19 +259,17 @@ def test_an_internal_topic_is_copied_if_it_is_named(tmp_path: Path) -> None:
     run(tmp_path, test)
 
 
-def test_a_backup_of_older_brokers_asks_for_their_upgrade(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_backup_says_when_it_cannot_rule_out_compaction(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def test(me: Operator) -> None:
         await me.admin.create_topics([NewTopic("totals", 1, 1, topic_configs={"cleanup.policy": "compact"})])
         async with AsyncProducer(**me.settings) as producer:
             await producer.send_and_wait("totals", b"total", b"key")
-        monkeypatch.setattr(backup, "take_cut", AsyncMock(side_effect=UnsupportedVersionError("unknown call")))
         monkeypatch.setattr(topic_copier, "compaction_marks", AsyncMock(return_value={}))
 
         copied = await back_up(tmp_path, **me.settings)
 
         assert copied.skipped == [
-            "the offsets of groups: the brokers cannot take a consistent cut; upgrade them",
-            "totals-0: its leader cannot say whether it was compacted during the backup; upgrade the brokers",
+            "totals-0: its leader has changed and cannot say whether it was compacted; run the backup again",
         ]
         assert values_in(tmp_path, TopicPartition("totals", 0)) == [b"total"]
 

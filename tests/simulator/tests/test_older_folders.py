@@ -10,7 +10,7 @@ import pytest
 from klamm.broker.bucket.objects import Name
 from klamm.broker.bucket.store import BucketError
 from klamm.broker.tiering.inventory import Inventory
-from klamm.client import AsyncProducer, ConfigResource
+from klamm.client import AsyncProducer, ConfigResource, NewTopic
 from klamm.cluster.image import MetadataImage
 from klamm.proto.errors import PolicyViolationError
 from klamm.proto.problems_pb2 import ProblemKind
@@ -268,3 +268,68 @@ def test_a_recovery_lists_no_objects_that_the_lost_history_has_deleted(
         assert not restored.problems(ProblemKind.BUCKET_DAMAGED)
 
     run(scenario, retention_ms=1_000 if is_swept else 86_400_000)
+
+
+def logs_of(cluster: Cluster, *numbers: int) -> dict:
+    brokers = [cluster.world.brokers[number] for number in numbers]
+    return {node: files for node, files in folder_copies(cluster.world).items() if node in brokers}
+
+
+@pytest.mark.rules("B6")
+@pytest.mark.job("recovery")
+@pytest.mark.parametrize("brokers", [1, 3])
+@pytest.mark.parametrize("is_bucket_late", [False, True])
+def test_logs_that_went_back_without_their_metadata_are_noticed(brokers: int, is_bucket_late: bool) -> None:
+    """With three brokers, the last one goes back, and the first one makes the restore points."""
+
+    async def scenario(cluster: Cluster) -> None:
+        await cluster.create({"retention.ms": "-1"}, on=brokers)
+        await write_slowly(cluster, range(2))
+        copies = logs_of(cluster, brokers)
+        await write_slowly(cluster, range(100, 102))
+
+        def has_lost_record() -> bool:
+            return any(b"%0100d" % 101 in data for data in cluster.bucket.objects.values())
+
+        cluster.bucket.is_down = is_bucket_late
+        start_from_copies(copies)
+        await asyncio.sleep(30)
+        if is_bucket_late:
+            await cluster.write(range(2, 8))
+            assert any("older copies" in each.message for each in cluster.problems(ProblemKind.BUCKET_UNAVAILABLE))
+            cluster.bucket.is_down = False
+        for _ in range(2):
+            await asyncio.sleep(60)
+            assert cluster.problems(ProblemKind.BUCKET_AHEAD)
+            with pytest.raises(PolicyViolationError, match="newer state"):
+                await cluster.write(range(1))
+            assert has_lost_record()
+            await restart(cluster)
+
+        await recover(cluster)
+        end = 8 if is_bucket_late else 2
+        await write_slowly(cluster, range(end, end + 2))
+        assert await cluster.values() == numbered(range(end + 2))
+
+    run(scenario, brokers, retention_ms=1_000)
+
+
+@pytest.mark.rules("B6")
+@pytest.mark.job("recovery")
+@pytest.mark.parametrize("cause", ["follower", "no syncs"])
+def test_a_shorter_log_need_not_have_gone_back(cause: str) -> None:
+    async def scenario(cluster: Cluster) -> None:
+        if cause == "follower":
+            await cluster.admin(lambda admin: admin.create_topics([NewTopic("t", -1, -1, {0: [1, 2, 3]})]))
+        else:
+            await cluster.create({"flush.messages": "1000"}, on=3)
+        await write_slowly(cluster, range(2))
+        copies = logs_of(cluster, 3)
+        await write_slowly(cluster, range(2, 4))
+        start_from_copies(copies)
+        for _ in range(60):
+            await asyncio.sleep(1)
+            assert not cluster.problems(ProblemKind.BUCKET_AHEAD)
+        await write_slowly(cluster, range(4, 5))
+
+    run(scenario, 3)

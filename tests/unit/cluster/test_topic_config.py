@@ -20,7 +20,7 @@ from klamm.proto.identifiers import RECORD_BATCH_BYTES_MAX
 
 
 def test_each_key_is_an_attribute_and_has_a_synonym_and_words() -> None:
-    names = [field.name for field in fields(TopicConfig) if field.init]
+    names = [field.name for field in fields(TopicConfig) if "key" in field.metadata]
     assert names == [name for key in TOPIC_CONFIG_KEYS if (name := key.replace(".", "_")) in names]
     for key in TOPIC_CONFIG_KEYS.values():
         assert key.documentation.endswith(".")

@@ -33,6 +33,7 @@ class Quorum:
     term = 2
     leader_id = 0
     decision_version_of_all = METADATA_VERSION
+    voters = (0,)
 
     def __init__(self, level):
         cluster = MetadataCluster()

@@ -35,7 +35,7 @@ class Completeness:
         is_busy = any(is_fault(each.kind) and f"{each.topic}-{each.partition}" == name for each in problems_of(node))
         known, files = self._damage.copies.of(state.topic_id_partition), node.disk.files
         # Nobody repairs what lies below the log start, but the other oracles read entire files.
-        if is_busy or any(known.scan(bytes(files[path].data)).garbage_before for path in segments_of(files, name)):
+        if is_busy or any(known.scan(node.disk.as_written(path)).garbage_before for path in segments_of(files, name)):
             return False
         return self._flaw(node, replica, state, replica.log.log_end_offset) is None
 

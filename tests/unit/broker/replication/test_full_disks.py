@@ -7,9 +7,25 @@ import logging
 from collections.abc import Iterable
 
 import pytest
-from harness.three_replicas import ALL, RESERVE, fetch, leave, led, manager, partition, produce, simulated, topic
+from harness.three_replicas import (
+    ALL,
+    DISK,
+    NO_SYNCS,
+    RESERVE,
+    delete,
+    fetch,
+    leave,
+    led,
+    manager,
+    partition,
+    produce,
+    simulated,
+    topic,
+)
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import BrokerId
+from klamm.proto.records.batch import batches
+from klamm.proto.records.transaction_marker import TransactionMarker
 from simulator.worlds.replicas import ReplicaWorld
 
 pytestmark = pytest.mark.job("slow")
@@ -249,5 +265,156 @@ def test_a_follower_goes_on_though_its_disk_was_full_only_between_two_measuremen
         leave(cluster, 3 * RESERVE, (3,))
         assert (await sending).error is ErrorCode.NONE
         await cluster.until(lambda: partition(cluster, 3).log.log_end_offset == 1)
+
+    simulated(test)
+
+
+# --- ways out -----------------------------------------------------------------------------------------------------
+
+
+async def fill_unequal_disks(cluster: ReplicaWorld, room: tuple[int, int, int], **configs: str) -> None:
+    """Writes to one segment, with one key, until writes are refused. `room` is in reserves."""
+    await topic(cluster, **{"retention_ms": "-1", **configs})
+    await topic(cluster, "other", retention_ms="-1")
+    for number, reserves in zip(ALL, room, strict=True):
+        leave(cluster, reserves * RESERVE, (number,))
+    await asyncio.sleep(1)
+    refusals = 0
+    while refusals < 3:
+        outcome = await produce(cluster, leader_of(cluster), bytes(RESERVE // 10), key=b"key")
+        refusals = refusals + 1 if outcome.error else 0
+        await asyncio.sleep(0.3 if refusals else 0)
+
+
+def leader_of(cluster: ReplicaWorld, name: str = "t") -> int:
+    leader = cluster.partition(name, 0).leader
+    assert leader is not None
+    return leader
+
+
+async def restart_all(cluster: ReplicaWorld) -> None:
+    for broker in cluster.brokers.values():
+        await broker.kill()
+    for broker in cluster.brokers.values():
+        await broker.start()
+    await cluster.until(lambda: any(led(cluster, number) for number in ALL))
+
+
+async def assert_writes_come_back(cluster: ReplicaWorld) -> None:
+    await asyncio.sleep(60)
+    assert not any(manager(cluster, number).log_dirs.gauges[0].is_full for number in ALL)
+    for name in ("t", "other"):
+        assert len(cluster.partition(name, 0).isr) == 3
+        outcome = await produce(cluster, leader_of(cluster, name), b"again", key=b"key", name=name)
+        assert outcome.error is ErrorCode.NONE
+
+
+ROOMS = pytest.mark.parametrize("room", [(4, 5, 6), (9, 4, 5), (9, 9, 4), (4, 4, 4)], ids=str)
+
+
+@ROOMS
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize("share", [1, 0.5])
+def test_a_trim_frees_full_disks(room, restarts, share) -> None:
+    async def test(cluster: ReplicaWorld) -> None:
+        await fill_unequal_disks(cluster, room, min_insync_replicas="3")
+        if restarts:
+            await asyncio.sleep(10)
+            await restart_all(cluster)
+        leader = leader_of(cluster)
+        end = partition(cluster, leader).high_watermark
+        start = int(end * share)
+        assert start > 5
+        assert (await delete(cluster, start, number=leader, timeout_ms=30_000)).error is ErrorCode.NONE
+        await assert_writes_come_back(cluster)
+
+        await restart_all(cluster)  # which reads the segments with their holes
+        await cluster.until(lambda: len(cluster.partition("t", 0).isr) == 3)
+        for number in ALL:
+            log = partition(cluster, number).log
+            assert (log.log_start_offset, bool(log.damage)) == (start, False)
+            kept = log.read(start, max_bytes=DISK, end_offset=log.log_end_offset)
+            assert [header.base_offset for _, header in batches(kept)] == list(range(start, log.log_end_offset))
+
+    simulated(test)
+
+
+@ROOMS
+@pytest.mark.parametrize("min_isr", ["2", "3"])
+def test_a_retention_frees_full_disks_once_it_covers_the_segment(room, min_isr) -> None:
+    async def test(cluster: ReplicaWorld) -> None:
+        await fill_unequal_disks(cluster, room, min_insync_replicas=min_isr)
+        cluster.configure("t", {"retention.ms": str(2**62)})
+        await asyncio.sleep(30)
+        assert [partition(cluster, number).log.log_start_offset for number in ALL] == [0, 0, 0]
+        cluster.configure("t", {"retention.ms": "1000"})
+        await assert_writes_come_back(cluster)
+
+    simulated(test)
+
+
+@ROOMS
+def test_a_compacted_topic_that_has_filled_the_disks_is_compacted(room) -> None:
+    async def test(cluster: ReplicaWorld) -> None:
+        await fill_unequal_disks(cluster, room, min_insync_replicas="3", cleanup_policy="compact")
+        await assert_writes_come_back(cluster)
+
+    simulated(test)
+
+
+def test_a_compaction_that_does_not_fit_leaves_the_reserve_alone(caplog: pytest.LogCaptureFixture) -> None:
+    async def test(cluster: ReplicaWorld) -> None:
+        await topic(cluster, replicas=(1,), min_insync_replicas="1", cleanup_policy="compact")
+        for key in range(20):
+            await produce(cluster, 1, bytes(RESERVE // 10), key=b"%d" % key)
+        leave(cluster, RESERVE - 1)
+        await asyncio.sleep(100)
+        assert caplog.text.count("log_cleaning_lacks_space") == 1
+        assert "log_cleaning_failed" not in caplog.text
+
+    simulated(test)
+
+
+def test_space_that_the_file_system_has_reserved_past_the_ends_of_segments_is_given_back() -> None:
+    async def test(cluster: ReplicaWorld) -> None:
+        await topic(cluster, retention_ms="-1")
+        await produce(cluster, 1, b"a")
+        leave(cluster, 5 * RESERVE)
+        cluster.brokers[BrokerId(1)].disk.files[partition(cluster, 1).log.segments.active.path].preallocated = DISK
+        await asyncio.sleep(1)
+        assert not manager(cluster, 1).log_dirs.gauges[0].is_short
+        assert (await produce(cluster, 1, b"b")).base_offset == 1
+
+    simulated(test)
+
+
+def test_a_trim_fails_while_a_replica_that_may_be_elected_is_down() -> None:
+    async def test(cluster: ReplicaWorld) -> None:
+        await topic(cluster, replicas=(1, 2), min_insync_replicas="2", retention_ms="-1")
+        await produce(cluster, 1, b"a")
+        await cluster.brokers[BrokerId(2)].kill()
+        await cluster.until(lambda: cluster.partition("t", 0).isr == (1,))
+        assert (await delete(cluster, 1)).error is ErrorCode.REQUEST_TIMED_OUT
+        await cluster.brokers[BrokerId(2)].start()
+        await cluster.until(lambda: len(cluster.partition("t", 0).isr) == 2)
+        assert partition(cluster, 2).log.stored_start_offset == 1
+        assert (await delete(cluster, 1)).error is ErrorCode.NONE
+
+    simulated(test)
+
+
+@pytest.mark.parametrize("is_repeated", [False, True])
+def test_the_marker_of_a_topic_without_syncs_is_synced_before_it_counts(is_repeated) -> None:
+    async def test(cluster: ReplicaWorld) -> None:
+        await topic(cluster, retention_ms="-1", flush_messages=NO_SYNCS)
+        await produce(cluster, 1, b"a")
+        assert [partition(cluster, number).log.recovery_point for number in ALL] == [0, 0, 0]
+        marker = TransactionMarker(7, 0, 0, False)
+        end = partition(cluster, 1).leader.append_marker(marker, 1, cluster.now_ms, cluster.now_ms)
+        if is_repeated:
+            await restart_all(cluster)
+        await cluster.until(lambda: any(partition(cluster, number).high_watermark >= end for number in ALL))
+        isr = cluster.partition("t", 0).isr
+        assert {partition(cluster, number).log.recovery_point for number in isr} == {end}
 
     simulated(test)

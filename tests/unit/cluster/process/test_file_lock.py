@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import fcntl
 import os
 import subprocess
@@ -62,6 +63,29 @@ def test_other_programs_see_our_lock_until_it_is_released(tmp_path: Path, kind: 
     assert not is_free()
     DISK.close(descriptor)
     assert is_free()
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has two kinds of locks")
+def test_on_an_smb_share_the_first_node_gets_the_lock_and_the_second_does_not(tmp_path: Path, monkeypatch) -> None:
+    """There, `flock` conflicts with a lock of `fcntl` even on the same descriptor, and the error is EACCES."""
+
+    def of_smb(call, conflicting):
+        def checked(descriptor, command, *arguments):
+            if command != fcntl.LOCK_UN and conflicting in Path(f"/proc/self/fdinfo/{descriptor}").read_text("ascii"):
+                raise PermissionError(errno.EACCES, "Permission denied")
+            try:
+                return call(descriptor, command, *arguments)
+            except BlockingIOError:
+                raise PermissionError(errno.EACCES, "Permission denied") from None
+
+        return checked
+
+    monkeypatch.setattr(fcntl, "flock", of_smb(fcntl.flock, "OFDLCK"))
+    monkeypatch.setattr(fcntl, "fcntl", of_smb(fcntl.fcntl, "FLOCK"))
+    descriptor = DISK.lock(str(tmp_path / ".lock"))
+    with pytest.raises(BlockingIOError):
+        DISK.lock(str(tmp_path / ".lock"))
+    DISK.close(descriptor)
 
 
 def test_a_file_that_was_deleted_while_it_was_locked_locks_nothing(

@@ -8,7 +8,8 @@ from unittest.mock import Mock
 
 import pytest
 from klamm.cluster.process import process_watch
-from klamm.cluster.process.process_watch import WINDOW_S, ProcessWatch, count_descriptors
+from klamm.cluster.process.process_watch import ProcessWatch, count_descriptors
+from klamm.cluster.process.stalls import WINDOW_S
 from klamm.proto.problems_pb2 import ProblemKind
 
 

@@ -115,12 +115,13 @@ def test_a_setting_of_the_other_role_has_no_effect(role: Role, line: str) -> Non
         ("sasl.enabled.mechanism", "sasl.enabled.mechanisms"),
         ("listener.security.protocol", "listener.security.protocol.map"),
         ("ssl.enabled.mechanisms", "sasl.enabled.mechanisms"),
+        ("listeners.security.protocol.map", "listener.security.protocol.map"),
         ("node.sockets.dir", "node.socket.dir"),
     ],
 )
-def test_a_near_miss_of_a_security_setting_gets_a_warning(written: str, meant: str) -> None:
+def test_a_near_miss_of_a_security_setting_stops_the_start(written: str, meant: str) -> None:
     line = f"unknown key {written!r} protects nothing; did you mean {meant!r}?"
-    assert remarks(f"{written}=a") == (line,) and refusal(f"{written}=a\nconfig.strict.enable=true") == line
+    assert refusal(f"{written}=a") == line
 
 
 @pytest.mark.parametrize("role", ROLES)
@@ -135,6 +136,8 @@ def test_a_near_miss_of_a_security_setting_gets_a_warning(written: str, meant: s
         ("listener.name.controller.ssl.client.aut", "listener.name.controller.ssl.client.auth"),
         ("listeners.name.kafka.ssl.client.auth", "listener.name.kafka.ssl.client.auth"),
         ("listener.name.KAFKA.ssl.client.auth", "listener.name.kafka.ssl.client.auth"),
+        ("listener.name.kafak.sasl.enabled.mechanisms", "listener.name.kafka.sasl.enabled.mechanisms"),
+        ("listener.names.kafka.plain.sasl.jaas.config", "listener.name.kafka.plain.sasl.jaas.config"),
         ("listener.name.controler.ssl.client.auth", "listener.name.controller.ssl.client.auth"),
     ],
 )
@@ -142,6 +145,10 @@ def test_a_typo_that_would_leave_the_node_open_stops_its_start(role: Role, writt
     line = f"unknown key {written!r} would leave this node open; did you mean {meant!r}?"
     assert refusal(f"{written}=a", role) == line
     assert line in refusal(f"{written}=a\n{meant}=", role)
+
+
+def test_a_near_miss_of_a_listeners_security_setting_stops_the_start() -> None:
+    assert "did you mean 'sasl.enabled.mechanisms'?" in refusal("listener.name.kafka.sasl.enabled.mechanism=PLAIN")
 
 
 def test_such_a_typo_beside_the_right_name_only_gets_a_warning() -> None:

@@ -68,6 +68,7 @@ def test_broker_config() -> None:
         "transaction.state.log.replication.factor=2\n"
         "offsets.topic.num.partitions=5\n"
         "replica.lag.time.max.ms=1500\n"
+        "default.replication.factor=2\n"
         "config.strict.enable=true\n"
     )
 
@@ -82,6 +83,7 @@ def test_controller_config() -> None:
         "listeners=CONTROLLER://127.0.0.1:9292\n"
         "metadata.log.dir=/data/controller-1/data\n"
         "broker.session.timeout.ms=4000\n"
+        "default.replication.factor=2\n"
         "config.strict.enable=true\n"
     )
 

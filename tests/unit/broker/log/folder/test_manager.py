@@ -521,6 +521,15 @@ def test_a_deleted_log_is_renamed_and_removed_later(place: Place) -> None:
     asyncio.run(main())
 
 
+def test_a_folder_that_overlayfs_cannot_rename_is_deleted_in_place(place: Place) -> None:
+    disk, _ = place
+    manager = filled(place)
+    disk.fail_next("replace", errno.EXDEV, path_end="/t-0")
+    manager.delete(KEY)
+    assert not manager.logs and "/data/t-0" not in disk.folders
+    assert manager.create("t", TOPIC_ID, 0, CONFIG).log_end_offset == 0
+
+
 def test_a_deletion_that_finds_no_space_changes_nothing_and_can_be_tried_again(place: Place) -> None:
     """The folder gets a longer name first, for which a full disk may have no space."""
     disk, _ = place
@@ -784,7 +793,7 @@ def test_a_bug_in_one_job_of_the_background_ends_neither_it_nor_the_others(
         disk, clock = place
         manager = opened(place, config=LogManagerConfig(checkpoint_interval_ms=20, retention_check_interval_ms=1000))
         manager.create("t", TOPIC_ID, 0, CONFIG)
-        monkeypatch.setattr(log_retention, "pass_expired_segments", lambda *_: 1 // 0)
+        monkeypatch.setattr(log_retention, "pass_expired_segments", lambda *_, **__: 1 // 0)
         manager.start(lambda _: Offset(0))
         await asyncio.sleep(0)
         clock.advance(2_000)
@@ -806,7 +815,9 @@ def test_a_bug_in_the_retention_of_one_log_does_not_keep_the_others_from_freeing
         bad = manager.create("bad", TOPIC_ID, 0, CONFIG)
         good = manager.create("good", TOPIC_ID, 1, CONFIG)
         real_step = getattr(log_retention, step)
-        monkeypatch.setattr(log_retention, step, lambda log, *rest: 1 // 0 if log is bad else real_step(log, *rest))
+        monkeypatch.setattr(
+            log_retention, step, lambda log, *rest, **named: 1 // 0 if log is bad else real_step(log, *rest, **named)
+        )
         manager.start(lambda key: manager.logs[key].log_end_offset)
         for log in (bad, good):
             append(log, b"old", timestamp=clock.wall_ms())
@@ -827,7 +838,7 @@ def test_a_broken_invariant_in_the_background_is_fatal(place: Place, monkeypatch
         manager = opened(place, config=LogManagerConfig(checkpoint_interval_ms=20, retention_check_interval_ms=1000))
         manager.create("t", TOPIC_ID, 0, CONFIG)
         monkeypatch.setattr(
-            log_retention, "pass_expired_segments", lambda *_: invariant(False, "there is a log that is none")
+            log_retention, "pass_expired_segments", lambda *_, **__: invariant(False, "there is a log that is none")
         )
         errors: list[Exception] = []
         manager.start(lambda _: Offset(0), on_fatal=errors.append)
