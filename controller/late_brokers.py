@@ -1,7 +1,7 @@
 """Keeps the first topics of a new cluster from getting too few replicas because brokers have not started yet. Pure.
 
 Without a setting, the replication factor is the number of registered brokers, up to three. A cluster with three voters
-is meant to have that many brokers too. One that already has topics goes on with the brokers that it has.
+is meant to have that many brokers too. One that has been at work goes on with the brokers that it has.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ from typing import Final
 
 from ..cluster.image import MetadataImage
 from ..cluster.topic_config import default_replication_factor
+from ..cluster.topic_names import OFFSETS_TOPIC
 from ..proto.command_pb2 import CommandResponse, CreateTopicsCommand
 from ..proto.errors import ErrorCode
 
@@ -21,12 +22,18 @@ def expect_brokers(command: CreateTopicsCommand, image: MetadataImage, voter_cou
     by_default = {topic.name for topic in command.topics if topic.replication_factor == -1 and not topic.assignments}
     chosen = image.cluster_defaults().get(_SETTING)
     expected = default_replication_factor(voter_count)
-    if not image.topics and image.node_count < min(expected, int(chosen or expected)):
+    if image.node_count < min(expected, int(chosen or expected)) and not _has_been_at_work(image):
         for topic in command.topics:
             if topic.counts_brokers or (chosen is None and topic.name in by_default):
                 topic.replication_factor = expected
         return by_default
     return by_default if int(chosen or 0) > image.node_count else set()
+
+
+def _has_been_at_work(image: MetadataImage) -> bool:
+    """A topic alone does not show that, because an early program may have chosen one replica for it."""
+    has_changed_leaders = (partition.leader_epoch > partition.first_leader_epoch for _, partition in image.partitions())
+    return OFFSETS_TOPIC in image.topics or any(has_changed_leaders)
 
 
 def with_replication_advice(response: CommandResponse, by_default: set[str]) -> CommandResponse:

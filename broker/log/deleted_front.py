@@ -9,10 +9,12 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from contextlib import suppress
 from typing import Final
 
 from ...proto.identifiers import Offset
 from ...transport.shielding import to_the_end
+from .errors import DiskFullError
 from .partition_log import PartitionLog
 from .segments.segment import Segment
 from .segments.segment_scan import DamagedRange
@@ -22,10 +24,10 @@ logger = logging.getLogger(__name__)
 _DELETED: Final = "its records were deleted"
 
 
-async def free_deleted_front(log: PartitionLog) -> None:
+async def free_deleted_front(log: PartitionLog, now_ms: int) -> None:
     """Turns the deleted batches of the segment in which the log starts into a hole.
 
-    :raises OSError: the disk failed.
+    :raises OSError, KafkaStorageError: the disk failed.
     """
     start = log.log_start_offset
     segment = log.segments.containing(start)
@@ -33,6 +35,7 @@ async def free_deleted_front(log: PartitionLog) -> None:
         return
     log.state.write_log_start(start, hidden_below=start)
     log.state.store(log.state.stored)  # or a start could take the hole for a loss
+    _keep_producers(log, segment, now_ms)
     outside = [known for known in segment.damage if not hole.position <= known.position < hole.end_position]
     log.damage.record(segment, sorted([*outside, hole], key=lambda damaged: damaged.position))
     log.internals.reader.forget_positions()
@@ -45,6 +48,20 @@ async def free_deleted_front(log: PartitionLog) -> None:
         segment.unpin()
     if is_freed:
         logger.info("log_front_freed partition=%s log_start_offset=%d bytes=%d", log.topic_partition, start, size)
+
+
+def freed_bytes(log: PartitionLog) -> int:
+    """Returns the size of the hole that this process has made, which `log.size_bytes` includes."""
+    ranges = log.segments.containing(log.log_start_offset).damage
+    return sum(hole.end_position - hole.position for hole in ranges if hole.reason == _DELETED)
+
+
+def _keep_producers(log: PartitionLog, segment: Segment, now_ms: int) -> None:
+    """Stores a snapshot after the hole, because a replay across it forgets the producers' last batches (rule 17)."""
+    with suppress(DiskFullError):  # then space matters more
+        if segment is log.segments.active:
+            log.roll(now_ms)
+        log.internals.snapshots.sync(log.segments.end_of(segment))
 
 
 def _may_change(log: PartitionLog) -> bool:

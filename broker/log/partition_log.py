@@ -463,7 +463,8 @@ class PartitionLog:
 
     def _record_marker(self, header: RecordBatchHeader, offset: int, batch: Buffer) -> None:
         self._marker_end = offset + 1
-        self._flush_at = self._next_flush_offset()
+        if self.config.syncs_markers:
+            self._flush_at = min(self._flush_at, self._marker_end)
         aborted = self.producer_states.record_marker(header, offset, read_marker(batch, header))
         if aborted is not None:
             self.aborted.add(self.segments.active.base_offset, aborted)
@@ -1092,7 +1093,8 @@ class PartitionLog:
         """
         synced_to = self.flusher.recovery_point
         offset = 2**63 if self._flush_messages is None else synced_to + self._flush_messages
-        return min(offset, self._marker_end) if self._marker_end > synced_to and self.config.syncs_markers else offset
+        marker_end = min(self._marker_end, self.log_end_offset)  # a truncation may have left an earlier marker
+        return min(offset, marker_end) if marker_end > synced_to and self.config.syncs_markers else offset
 
     async def flush(self, *, is_awaited: bool = False) -> None:
         """Returns once the log's current content is on disk. Only then does the recovery point move.

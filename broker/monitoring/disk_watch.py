@@ -10,6 +10,7 @@ from ...cluster.problems import LARGEST_TOPICS, MESSAGE_LENGTH_MAX, Finding
 from ...cluster.topic_names import is_internal_topic
 from ...proto.controller_pb2 import DISK_FULL, DISK_NEARLY_FULL
 from ...proto.problems_pb2 import ProblemKind
+from ..log.deleted_front import freed_bytes
 from ..log.disks.log_dirs import LogDirs
 from ..log.folder.manager import LogManager
 from ..log.log_config import LogConfig
@@ -59,7 +60,7 @@ def _with_advice(message: str, log_dirs: Iterable[LogManager]) -> str:
     configs: dict[str, LogConfig] = {}
     for log_dir in log_dirs:
         for log in log_dir.logs.values():
-            sizes[log.topic_partition.topic] += log.size_bytes
+            sizes[log.topic_partition.topic] += log.size_bytes - freed_bytes(log)
             configs[log.topic_partition.topic] = log.config
     names = [name for name, size_bytes in sizes.most_common(_TOPICS_NAMED_MAX) if size_bytes]
     for count in range(len(names), 0, -1):

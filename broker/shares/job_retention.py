@@ -34,6 +34,7 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
+_FULL_DISK_PAUSE_MS: Final = 5_000
 _FIRST_LOOK_MS: Final = 30_000
 """The first round comes soon, as that of the ordinary retention does."""
 _ANSWER_MS: Final = 5_000
@@ -57,7 +58,11 @@ class JobRetention:
             await asyncio.sleep(min(interval_ms, _FIRST_LOOK_MS) / 1000)
             while True:
                 await self.apply()
-                await asyncio.sleep(interval_ms / 1000)
+                due_ms = self._clock.monotonic_ms() + interval_ms
+                while (left_ms := due_ms - self._clock.monotonic_ms()) > 0:
+                    await asyncio.sleep(min(left_ms, _FULL_DISK_PAUSE_MS) / 1000)
+                    if self._partitions.is_any_disk_full:
+                        break
 
         return keep_running(repeat, name="job-retention", on_fatal=on_fatal)
 
@@ -83,6 +88,7 @@ class JobRetention:
             return False
         end = partition.high_watermark
         if not partition.config.tiered:
+            end = partition.log.log_end_offset if self._partitions.is_any_disk_full else end
             return log_retention.has_expired_segments(partition.log, confirmed_wall_ms(self._clock), end)
         bucket = self._partitions.bucket_listener
         return bucket is not None and bucket.expired_below(partition, end) > partition.start_offset
@@ -90,9 +96,14 @@ class JobRetention:
     def _expire_on_disk(self, partition: Partition, finished_below: Offset) -> None:
         if not _is_led(partition):
             return
+        log = partition.log
+        end = partition.high_watermark
+        is_urgent = self._partitions.is_any_disk_full
+        if is_urgent and finished_below >= end:  # the start stops at the high watermark anyway
+            finished_below = log.log_end_offset
         try:
             now_ms = confirmed_wall_ms(self._clock)
-            log_retention.pass_expired_segments(partition.log, now_ms, partition.high_watermark, finished_below)
+            log_retention.pass_expired_segments(log, now_ms, end, finished_below, is_urgent=is_urgent)
         except (OSError, KafkaStorageError, CorruptFileError) as error:
             logger.error("retention_failed partition=%s error=%s", partition, error)
 

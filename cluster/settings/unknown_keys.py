@@ -105,7 +105,10 @@ def _report_unknown(
     harmless = []
     for name in unknown:
         meant = None if name in known else nearest_name(name, known)
-        if meant is not None and not properties.get(meant) and _protects(meant, definition):
+        is_secure_listener = meant == "listeners" and (
+            re.search("SSL|SASL", properties[name]) or any(map(is_of_security, properties))
+        )
+        if meant is not None and not properties.get(meant) and (is_secure_listener or _protects(meant, definition)):
             errors.add(f"unknown key {name!r} protects nothing; did you mean {meant!r}?")
         else:
             harmless.append(name)

@@ -180,6 +180,11 @@ class Cleaning:
         """Makes the working thread give up soon."""
         self._is_aborted = True
 
+    def keep_tombstones(self) -> None:
+        """Keeps all tombstones and markers as they are from now on, because a segment before them was left out."""
+        self._is_time_confirmed = False
+        self._expired_below = 0
+
     def _is_over(self) -> bool:
         return self._is_aborted or not self._is_wanted()
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 from harness.raw_client import node_log, raw_broker
@@ -108,3 +109,25 @@ def test_everything_rests_while_all_disks_are_full_and_goes_on_with_space(cluste
     producer.close()
     orders.assert_all_there()
     wait_for_isr(cluster, "orders", BROKERS)
+
+
+def test_a_trim_within_a_segment_frees_real_disks(cluster: LocalCluster) -> None:
+    _fill(cluster, "big")
+    assert _klamm(cluster, "broker", "disks").count(" full") == 3
+    partitions = [TopicPartition("big", number) for number in range(3)]
+    with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
+        ends = {
+            partition: found.offset for partition, found in admin.list_offsets(dict.fromkeys(partitions, -1)).items()
+        }
+        admin.delete_records({partition: end // 2 for partition, end in ends.items()})
+    cluster.wait_until(lambda: _states(cluster) == ["ok"] * 3, what="space on all disks")
+
+    with Consumer(bootstrap_servers=cluster.bootstrap_servers, auto_offset_reset="earliest") as consumer:
+        consumer.assign(partitions)
+        kept = [next(consumer) for _ in range(sum(end - end // 2 for end in ends.values()))]
+    assert {len(record.value) for record in kept} == {BATCH}
+
+    folder = f"/proc/{cluster.pid_of(1)}/root{cluster.layout.node(1).data_folder}"
+    largest = max(Path(folder).glob("big-*/*.log"), key=lambda path: path.stat().st_size)
+    dumped = CliRunner().invoke(app, ["dump-log", str(largest)])
+    assert (dumped.exit_code, "a hole in place of deleted records" in dumped.output) == (0, True)

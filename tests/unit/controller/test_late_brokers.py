@@ -28,8 +28,11 @@ def test_the_first_topics_need_as_many_replicas_as_there_are_voters(cluster, vot
     assert factors(cluster, voters) == expected
 
 
-def test_a_cluster_with_a_topic_goes_on_with_the_brokers_that_it_has(cluster):
+def test_a_cluster_that_has_been_at_work_goes_on_with_the_brokers_that_it_has(cluster):
     cluster.create_topic("old")
+    assert factors(cluster, 3) == [3, 3, 1]
+    cluster.fence(1)
+    cluster.unfence(1)
     assert factors(cluster, 3) == [-1, 1, 1]
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from uuid import UUID
 
 import pytest
@@ -25,10 +26,25 @@ def message() -> str:
     return finding.message
 
 
-def test_it_names_the_largest_topics_and_the_command_that_limits_them(message: str) -> None:
-    assert message.endswith(
-        "`klamm topics alter TOPIC --config retention.ms=7d`. Largest topics: clicks, orders, logs."
-    )
+def test_it_names_the_largest_topics_and_the_command_that_frees_their_space(message: str) -> None:
+    assert "`klamm topics trim TOPIC --offset end`" in message
+    assert message.endswith("Largest topics: clicks, orders, logs.")
+
+
+@pytest.mark.parametrize(
+    ("kind", "advice"),
+    [
+        ("compacted", "cleanup.policy=compact,delete"),
+        ("keeps_jobs", "run their workers"),
+        ("is_tiered", "local.retention"),
+    ],
+)
+def test_the_advice_suits_the_largest_topic(kind: str, advice: str) -> None:
+    dirs = registered(FakeFileSystem(), "/a")
+    append(dirs.create("large", UUID(int=1), 0, replace(SMALL, **{kind: True})), bytes(100))
+    dirs.gauges[0].state = DISK_NEARLY_FULL
+    (finding,) = check_log_dirs(dirs)
+    assert advice in finding.message
 
 
 @pytest.mark.parametrize(("hidden", "is_named"), [("logs", False), ("tiny", True)])

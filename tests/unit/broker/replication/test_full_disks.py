@@ -7,6 +7,7 @@ import logging
 from collections.abc import Iterable
 
 import pytest
+from harness.record_batches import record_batch
 from harness.three_replicas import (
     ALL,
     DISK,
@@ -272,9 +273,11 @@ def test_a_follower_goes_on_though_its_disk_was_full_only_between_two_measuremen
 # --- ways out -----------------------------------------------------------------------------------------------------
 
 
-async def fill_unequal_disks(cluster: ReplicaWorld, room: tuple[int, int, int], **configs: str) -> None:
+async def fill_unequal_disks(cluster: ReplicaWorld, room: tuple[int, int, int], first=None, **configs: str) -> None:
     """Writes to one segment, with one key, until writes are refused. `room` is in reserves."""
     await topic(cluster, **{"retention_ms": "-1", **configs})
+    if first is not None:
+        await first(cluster)
     await topic(cluster, "other", retention_ms="-1")
     for number, reserves in zip(ALL, room, strict=True):
         leave(cluster, reserves * RESERVE, (number,))
@@ -333,8 +336,9 @@ def test_a_trim_frees_full_disks(room, restarts, share) -> None:
         for number in ALL:
             log = partition(cluster, number).log
             assert (log.log_start_offset, bool(log.damage)) == (start, False)
-            kept = log.read(start, max_bytes=DISK, end_offset=log.log_end_offset)
-            assert [header.base_offset for _, header in batches(kept)] == list(range(start, log.log_end_offset))
+            for offset in range(start, log.log_end_offset):
+                kept = log.read(offset, max_bytes=1, end_offset=log.log_end_offset)
+                assert [header.base_offset for _, header in batches(kept)] == [offset]
 
     simulated(test)
 
@@ -353,11 +357,44 @@ def test_a_retention_frees_full_disks_once_it_covers_the_segment(room, min_isr) 
     simulated(test)
 
 
+async def abort_a_record(cluster: ReplicaWorld) -> None:
+    leader, now_ms = partition(cluster, 1).leader, cluster.now_ms
+    batch = record_batch([b"aborted"], key=b"other", producer_id=7, base_sequence=0, transactional=True)
+    partition(cluster, 1).log.append_as_leader(batch, leader_epoch=0, now_ms=now_ms)
+    leader.append_marker(TransactionMarker(7, 0, 0, False), 1, now_ms, now_ms)
+
+
+async def write_more_keys_than_the_reserve_holds(cluster: ReplicaWorld) -> None:
+    for key in range(12):
+        await produce(cluster, 1, bytes(RESERVE // 10), key=b"%d" % key)
+    for number in ALL:
+        partition(cluster, number).log.roll(cluster.now_ms)
+
+
 @ROOMS
-def test_a_compacted_topic_that_has_filled_the_disks_is_compacted(room) -> None:
+@pytest.mark.parametrize("first", [None, abort_a_record, write_more_keys_than_the_reserve_holds])
+def test_a_compacted_topic_that_has_filled_the_disks_is_compacted(room, first) -> None:
     async def test(cluster: ReplicaWorld) -> None:
-        await fill_unequal_disks(cluster, room, min_insync_replicas="3", cleanup_policy="compact")
+        await fill_unequal_disks(cluster, room, first, min_insync_replicas="3", cleanup_policy="compact")
         await assert_writes_come_back(cluster)
+
+    simulated(test)
+
+
+def test_a_retry_of_a_batch_in_a_hole_is_still_recognized_after_restarts() -> None:
+    async def test(cluster: ReplicaWorld) -> None:
+        async def send(_: ReplicaWorld = cluster) -> list[int]:
+            batches = ({"producer_id": 9, "base_sequence": sequence} for sequence in range(3))
+            return [(await produce(cluster, leader_of(cluster), b"a", **batch)).base_offset for batch in batches]
+
+        await fill_unequal_disks(cluster, (4, 4, 4), send)
+        await delete(cluster, 20, number=leader_of(cluster))
+        await assert_writes_come_back(cluster)
+        for _ in range(2):
+            await restart_all(cluster)
+            await cluster.until(lambda: len(cluster.partition("t", 0).isr) == 3)
+            await asyncio.sleep(1)
+            assert await send() == [0, 1, 2]
 
     simulated(test)
 

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 from klamm import __version__
+from klamm.cluster.process.node_main import argument_parser, run_process
 from klamm.proto.build_info import BUILD, VERSION_LINE
 
 pytestmark = pytest.mark.job("slow")
@@ -50,3 +51,10 @@ def test_ready_line_and_log_tell_the_version(tmp_path: Path) -> None:
 
 def test_version_option() -> None:
     assert _run("--version").stdout == f"{VERSION_LINE}\n"
+
+
+def test_a_python_without_zstd_is_refused_with_what_to_install(monkeypatch, capsys) -> None:
+    monkeypatch.setitem(sys.modules, "compression.zstd", None)
+    given = argument_parser("").parse_args(["--config", "unread"])
+    assert run_process("broker", given, pytest.fail, pytest.fail) != 0
+    assert "install libzstd-dev" in " ".join(capsys.readouterr().err.split())

@@ -151,6 +151,11 @@ def test_a_near_miss_of_a_listeners_security_setting_stops_the_start() -> None:
     assert "did you mean 'sasl.enabled.mechanisms'?" in refusal("listener.name.kafka.sasl.enabled.mechanism=PLAIN")
 
 
+def test_a_misspelt_list_of_secure_listeners_stops_the_start() -> None:
+    with pytest.raises(KafkaConfigurationError, match="'listners' protects nothing"):
+        BrokerConfig.from_properties({"node.id": "1", "log.dirs": "/data", "listners": "SASL_PLAINTEXT://:9092"})
+
+
 def test_such_a_typo_beside_the_right_name_only_gets_a_warning() -> None:
     (line,) = remarks("authorizer.class=a\nauthorizer.class.name=none")
     assert "have no effect: authorizer.class (did you mean" in line
