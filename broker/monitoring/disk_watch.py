@@ -27,9 +27,8 @@ _TRIM: Final = (
 _OF_PLAIN: Final = f"{_TRIM} Then give the topic a retention that fits the disk."
 _OF_JOBS: Final = f"Retention keeps unfinished jobs, so run their workers, or give them up: {_TRIM}"
 _OF_COMPACTED: Final = (
-    "Compaction needs room for the last record of each key. To give up old keys, run `klamm topics alter TOPIC "
-    "--config cleanup.policy=compact,delete --config retention.ms=-1`, and then "
-    "`klamm topics trim TOPIC --timestamp=-1h`."
+    "A full disk is compacted at once. If it stays full for a minute, give up old keys with `klamm topics alter TOPIC "
+    "--config cleanup.policy=compact,delete --config retention.ms=-1` and `klamm topics trim TOPIC --offset OFFSET`."
 )
 _OF_TIERED: Final = "`klamm topics alter TOPIC --config local.retention.ms=1s` drops what the bucket has."
 _TOPICS_NAMED_MAX: Final = 3

@@ -60,7 +60,8 @@ class ClientWorkarounds:
         # client case: overtaking-batch
         if overtaken is None:
             return None
-        return ProduceOutcome(overtaken, "a batch before this one was refused, and has not come again")
+        cause = " because the broker's disk is full" if partition.log.disk.is_full else ""
+        return ProduceOutcome(overtaken, f"a batch before this one was refused{cause}, and has not come again")
 
     def out_of_order(
         self, request: PartitionProduce, partition: Partition, leader: LeaderReplica, error: KafkaError, now_ms: int

@@ -199,6 +199,17 @@ def test_a_follower_that_is_full_again_soon_after_its_return_leaves_the_isr_agai
     simulated(test)
 
 
+def test_the_batches_after_a_refused_one_name_the_full_disk_too() -> None:
+    async def test(cluster: ReplicaWorld) -> None:
+        await topic(cluster, retention_ms="-1")
+        leave(cluster, RESERVE - 1)
+        await measured(cluster, True)
+        for sequence in range(3):
+            assert "disk is full" in (await produce(cluster, 1, b"a", producer_id=7, base_sequence=sequence)).message
+
+    simulated(test)
+
+
 def test_a_retry_of_a_batch_that_was_written_is_acknowledged_though_the_disk_is_full() -> None:
     """Its producer must not believe that it was not written (rule 17)."""
 
