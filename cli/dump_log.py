@@ -34,7 +34,7 @@ def dump_log(
         size = file.stat().st_size
         data: Any = mmap.mmap(stream.fileno(), 0, access=mmap.ACCESS_READ) if size else b""
         while position < size and problem is None:
-            if batches == 1 and (end := _end_of_hole(file, data, position)) is not None:
+            if batches == 1 and (end := _end_of_hole(data, position)) is not None:
                 say(f"Bytes {position} to {end - 1} are a hole in place of deleted records.", sys.stderr)
                 position = end
             problem, header = _check(data, position, expected)
@@ -62,20 +62,13 @@ def dump_log(
         raise typer.Exit(1)
 
 
-def _end_of_hole(file: Path, data: Any, position: int) -> int | None:
-    """Returns where the next batch begins, if zeros stand for records that the log's state file says are deleted."""
+def _end_of_hole(data: Any, position: int) -> int | None:
+    """Returns where the next batch begins, if zeros reach exactly to there. A lost page would end at no batch."""
     found = re.compile(rb"[^\0]").search(data, position)
     if found is None or found.start() < position + HEADER_SIZE:
         return None
-    from ..broker.log.state_file import read_state
-    from ..cluster.process.file_system import RealFileSystem
-
-    stored = read_state(RealFileSystem(), str(file.parent)).stored
-    for begin in range(found.start() - 7, found.start() + 1):  # an offset begins with zeros too
-        problem, header = _check(data, begin, None)
-        if stored is not None and problem is None and header is not None and header.base_offset <= stored.hidden_below:
-            return begin
-    return None
+    begins = range(found.start() - 7, found.start() + 1)  # an offset begins with zeros too
+    return next((begin for begin in begins if _check(data, begin, None)[0] is None), None)
 
 
 def _check(data: Any, position: int, expected: int | None) -> tuple[str | None, RecordBatchHeader | None]:

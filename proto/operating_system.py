@@ -9,14 +9,17 @@ import socket
 import sys
 from typing import Final
 
-if sys.platform != "win32":
+if sys.platform == "win32":
+    _FULL_SYNC: int | None = None
+else:
     import fcntl
+
+    _FULL_SYNC: int | None = getattr(fcntl, "F_FULLFSYNC", None)
 
 USE_WSL: Final = (
     "Klamm's servers do not run on Windows; use WSL (`wsl --install`), and install Klamm there. Clients on Windows "
     "reach a cluster in WSL at 127.0.0.1"
 )
-_FULL_SYNC: Final[int | None] = None if sys.platform == "win32" else getattr(fcntl, "F_FULLFSYNC", None)
 HAS_FULL_SYNC: Final = _FULL_SYNC is not None
 
 
@@ -51,15 +54,14 @@ def sync_fully(descriptor: int, /) -> None:
     On macOS, fsync leaves the data in the drive's cache. Only F_FULLFSYNC empties that, which some network file systems
     do not offer.
     """
-    if _FULL_SYNC is None:
-        os.fsync(descriptor)
-        return
-    try:
-        fcntl.fcntl(descriptor, _FULL_SYNC)
-    except OSError as error:
-        if error.errno not in (errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOTTY, errno.EINVAL):
-            raise
-        os.fsync(descriptor)
+    if sys.platform != "win32" and _FULL_SYNC is not None:
+        try:
+            fcntl.fcntl(descriptor, _FULL_SYNC)
+            return
+        except OSError as error:
+            if error.errno not in (errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOTTY, errno.EINVAL):
+                raise
+    os.fsync(descriptor)
 
 
 def lock_file(descriptor: int) -> None:

@@ -95,6 +95,7 @@ class Broker:
         self.clock = history.clock
         self.replica_lag_time_max_ms = 10_000
         self.validates_records = True
+        self.timeout_factor = 1.0
         self.disk = FakeFileSystem()
         self.epoch = BrokerEpoch(0)
         self.running: Partition | None = None
