@@ -132,7 +132,7 @@ def test_every_kind_of_fault_that_a_plan_may_have_is_there() -> None:
     assert steps <= set(FAULTS)
     assert set(SCRIPTS) <= kinds
     by_themselves = {"delete_records", "disks_full", "forbid", "permit", "throttle", "unthrottle", "hand_over"}
-    by_themselves |= {"move_to_disk", *(fault.__name__ for fault in DAMAGE_FAULTS)}
+    by_themselves |= {"move_to_disk", "unequal_disks_fill", *(fault.__name__ for fault in DAMAGE_FAULTS)}
     assert set(FAULTS) == kinds - set(SCRIPTS) | steps | by_themselves
 
 

@@ -293,6 +293,8 @@ class ClusterWorld:
         self.clients: Callable[[], list[Process]] = list
         self.tasks: list[asyncio.Task[Any]] = []
         self.broker_properties = {"offsets.topic.num.partitions": "2", "transaction.state.log.num.partitions": "1"}
+        if brokers < min(3, controllers):  # or a new cluster would wait for as many brokers as it has voters
+            self.broker_properties["default.replication.factor"] = str(brokers)
         self.bucket = SimulatedBucket(seed)
         self.controller_settings: dict[str, str] = {}
         self.controllers = {number: ControllerNode(self, number) for number in range(1, controllers + 1)}
