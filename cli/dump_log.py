@@ -64,10 +64,10 @@ def dump_log(
 
 def _end_of_hole(data: Any, position: int) -> int | None:
     """Returns where the next batch begins, if zeros reach exactly to there. A lost page would end at no batch."""
-    found = re.compile(rb"[^\0]").search(data, position)
-    if found is None or found.start() < position + HEADER_SIZE:
+    nonzero = re.compile(rb"[^\0]").search(data, position)
+    if nonzero is None or nonzero.start() < position + HEADER_SIZE:
         return None
-    begins = range(found.start() - 7, found.start() + 1)  # an offset begins with zeros too
+    begins = range(nonzero.start() - 7, nonzero.start() + 1)  # an offset begins with zeros too
     return next((begin for begin in begins if _check(data, begin, None)[0] is None), None)
 
 

@@ -15,14 +15,12 @@ from collections.abc import Callable, Coroutine
 from contextvars import ContextVar
 from functools import wraps
 from threading import get_ident
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import Any, Final, cast
 
 from .accounts import Account
 
-if TYPE_CHECKING:
-    from .ledger import Ledger
-    from .watch import ResultWatch
-
+type Ledger = Any  # `ledger.py` and `watch.py` build on this module, which only keeps their objects
+type ResultWatch = Any
 type Task = asyncio.Task[Any]
 type Watches = tuple[ResultWatch, ...]
 
