@@ -76,9 +76,11 @@ def test_a_connected_producer_writes_nothing_of_a_test_even_after_it(real, acks)
         producer.flush()
         with only_cluster(OF_THE_TEST):
             during = producer.send(topic, b"during")
-            producer.flush()
+            with pytest.raises(WrongClusterError):
+                producer.flush()
             lingering = producer.send(topic, b"lingering")
-        producer.flush()
+        with pytest.raises(WrongClusterError):
+            producer.flush()
         for future in (during, lingering):
             with pytest.raises(WrongClusterError):
                 future.get()

@@ -56,7 +56,8 @@ def test_an_error_for_one_partition_leaves_the_other_one_alone(klamm: Kit) -> No
     klamm.on("Produce", topic="orders", partition=0).error("INVALID_RECORD")
     with Producer(**klamm.client_settings("klamm"), linger_ms=60_000) as producer:
         refused, written = (producer.send("orders", b"a", partition=number) for number in range(2))
-        producer.flush()
+        with pytest.raises(InvalidRecordError):
+            producer.flush()
         assert isinstance(refused.exception, InvalidRecordError)
     assert (written.get().offset, [record.partition for record in orders.records()]) == (0, [1])
 

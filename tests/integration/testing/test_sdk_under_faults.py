@@ -11,11 +11,11 @@ import asyncio
 import functools
 import os
 from collections.abc import Callable, Coroutine, Iterable
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from typing import Any
 
 import pytest
-from klamm.client import AsyncConsumer, AsyncProducer, Consumer, Producer, TopicPartition
+from klamm.client import AsyncConsumer, AsyncProducer, Consumer, KafkaError, Producer, TopicPartition
 from klamm.faults.fault_rule import Action, FaultRule, Selector
 from klamm.proto import errors
 from klamm.testing import Kit
@@ -156,7 +156,8 @@ def cell(klamm: Kit, request: pytest.FixtureRequest) -> Cell:
 async def send(producer: Client, values: Iterable[str]) -> dict[str, str]:
     """Returns the records that have failed, with the names of their errors."""
     futures = {value: await producer.send("orders", value.encode()) for value in values}
-    await producer.flush()
+    with suppress(KafkaError):  # each future is checked below
+        await producer.flush()
     return {value: each.exception.error_code.name for value, each in futures.items() if each.exception}
 
 
