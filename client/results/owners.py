@@ -65,7 +65,8 @@ class Owner:
     @property
     def watches(self) -> Watches:
         """The consumers whose results its records are."""
-        own, inherited = self._adopted.watches, self._of_starter.watches
+        own = self._adopted.watches
+        inherited = self._of_starter.watches
         return own if own is inherited else tuple(dict.fromkeys((*own, *inherited)))
 
     @property

@@ -226,7 +226,8 @@ class ResultWatch:
         if not self._told:
             return None
         with lock:
-            told, self._told = self._told, {}
+            told = self._told
+            self._told = {}
         return next((entry.error for entry in told.values()), None)
 
     def end_of_call(self) -> None:

@@ -51,7 +51,8 @@ def _with_meant_listener(name: str, listeners: Collection[str], of_other_nodes: 
         return None
     own = [listener.lower() for listener in listeners]
     for count in sorted({listener.count(".") + 1 for listener in own}, reverse=True):
-        written, setting = ".".join(words[:count]), ".".join(words[count:-1])
+        written = ".".join(words[:count])
+        setting = ".".join(words[count:-1])
         if is_of_security(setting) and written.upper() not in of_other_nodes:
             listener = written.lower() if written.lower() in own else nearest_name(written, own)
             if listener is not None:

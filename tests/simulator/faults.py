@@ -478,7 +478,7 @@ def disks_full(world: ClusterWorld, random: Random) -> None:
 
 
 def unequal_disks_fill(world: ClusterWorld, random: Random) -> None:
-    """Leaves each disk another room above its reserve, so the replicas stop at different offsets."""
+    """Leaves a different amount of free space on each disk, so the replicas stop at different offsets."""
     world.transcript.note("unequal_disks_fill")
     for broker in world.brokers.values():
         broker.disk.capacity = (broker.disk.used + random.choice((0, 300, 1_500, 6_000))) * 20 // 19

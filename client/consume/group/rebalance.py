@@ -131,7 +131,8 @@ class Rebalance:
 
     def raise_unless_committed(self) -> None:
         """Raises the error if `leave` could not commit finished records that were still this member's."""
-        error, self._last_commit_error = self._last_commit_error, None
+        error = self._last_commit_error
+        self._last_commit_error = None
         if error is not None and not isinstance(error, (CommitFailedError, UnknownTopicOrPartitionError)):
             error.add_note("The consumer is closed. The records since its last commit will be read again.")
             raise error
