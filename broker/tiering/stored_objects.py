@@ -76,15 +76,17 @@ class StoredObjects:
     async def find_unlisted(self, old: RemoteLogRecord, history_end: int) -> tuple[int, ObjectFooter] | None:
         """Returns the generation and the footer of the object to adopt, or None if there is none.
 
-        An object that a later one has replaced is never chosen, because a sweep deletes it. The later one is returned,
-        although it does not match the log, if it has records that the disk lacks, or has replaced objects of `old`.
+        An object that a later one has replaced or left out is never chosen, because a sweep deletes it. The later one
+        is returned, although it does not match the log, if it has records that the disk lacks, or has replaced objects
+        of `old`.
         """
-        passed_over: list[Name] = []  # objects that do not match the log, and that the disk can do without
+        passed_over: list[tuple[int, ObjectFooter]] = []  # objects that do not match the log, and are not needed
         replacing: list[tuple[int, ObjectFooter]] = []  # the others that do not match it
         for name, listed in self._stored:
             if name.generation <= old.generation or (old.is_tiered and name.end_offset < old.end_offset):
                 continue
-            if any(later.generation > name.generation and later.base_offset < name.end_offset for later in passed_over):
+            later = (footer for generation, footer in passed_over if generation > name.generation)
+            if any(_leaves_out(footer, name, listed) for footer in later):
                 continue
             if any(generation > name.generation for generation, _ in replacing):
                 break
@@ -98,7 +100,7 @@ class StoredObjects:
             if replaces_backup or self.has_history_below(history_end, footer, old):
                 replacing.append((name.generation, footer))
             elif name.base_offset >= history_end or not (footer.is_tiered or old.is_tiered):
-                passed_over.append(name)
+                passed_over.append((name.generation, footer))
         # Of several attempts at one generation, only that of the last leader can have been committed.
         return max(replacing, key=_last_leader_epoch, default=None)
 
@@ -107,6 +109,12 @@ class StoredObjects:
         """Returns True if a tiered object reaches across an offset, and has records below it that are not deleted."""
         start = max(footer.entry.base_offset, footer.start_offset, old.start_offset)
         return footer.is_tiered and start < offset < end_of(footer.entry)
+
+
+def _leaves_out(footer: ObjectFooter, name: Name, listed: Listed) -> bool:
+    """Returns True if the footer names other objects for these offsets."""
+    named = [*footer.earlier, footer.entry]
+    return named[0].base_offset < name.end_offset and all(entry.key != listed.key for entry in named)
 
 
 def _stored_from(names: Iterable[Name], end_offset: int) -> int:

@@ -326,7 +326,7 @@ class Uploader:
         if not damaged and partition.bucket.is_continued:
             return objects
         for index, entry in enumerate(objects):
-            is_on_disk = max(entry.base_offset, start) >= log.log_start_offset
+            is_on_disk = log.log_start_offset <= max(entry.base_offset, start) < end_of(entry)
             is_repairable = entry.key in damaged and is_on_disk
             if is_repairable or not partition.bucket.log_continues(end_of(entry), entry.blocks[-1].leader_epoch):
                 return objects[:index]
