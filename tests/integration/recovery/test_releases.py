@@ -254,7 +254,7 @@ def check_table(folder: Path, login: Login) -> None:
     with chdir(folder), SqlCatalog("shop", uri="sqlite:///warehouse/catalog.db", warehouse="warehouse") as catalog:
         sink("orders", catalog, raw=True, until_end=True, **login)
         rows = catalog.load_table("default.orders").scan().to_arrow().to_pylist()
-    assert sorted((row["partition"], row["offset"], row["value"]) for row in rows) == [
+    assert sorted((row["_topic_partition"], row["_offset"], row["_value"]) for row in rows) == [
         (partition, offset, value) for partition, offset, _, _, value, _ in [*ORDERS, LAST_ORDER]
     ]
 
