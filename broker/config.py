@@ -75,8 +75,8 @@ from .listeners import (
     check_nodes_listener,
     read_listeners,
 )
-from .log.compaction.cleaner_config import LogCleanerConfig
 from .log.folder.config import SET_ASIDE_BYTES_MAX
+from .log.upkeep.compaction.cleaner_config import LogCleanerConfig
 from .transactions.config import TransactionConfig
 from .workers.settings import NUM_WORKERS, check_ports, check_workers, moved, moved_listeners, worker_folder
 

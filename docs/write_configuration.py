@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from klamm.broker.config import BROKER_DEFINITION, STATIC_TOPIC_DEFAULTS
 from klamm.broker.groups.group_config import GroupConfig
-from klamm.broker.log.compaction.cleaner_config import LogCleanerConfig
+from klamm.broker.log.upkeep.compaction.cleaner_config import LogCleanerConfig
 from klamm.cluster.dynamic_keys import STORE_KEYS, is_dynamic, scope_error
 from klamm.cluster.group_settings import (
     GROUP_CONFIG_KEYS,

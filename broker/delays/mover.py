@@ -32,7 +32,7 @@ from ...proto.records.batch import COMPRESSION_MASK, COMPRESSION_NAMES, RETRY_FL
 from ...proto.records.compression import DECOMPRESSED_BYTES_MAX
 from ...proto.records.scan import scan_records
 from ...transport.budget import Budget
-from ..log.deferred_reads import DeferredReads
+from ..log.reading.deferred_reads import DeferredReads
 from ..peers.appends import compressed_to_fit
 from ..peers.decoding import uncompressed_records
 from ..peers.forwarder import Forwarder

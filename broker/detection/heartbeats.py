@@ -4,7 +4,7 @@ The heartbeats and their responses travel on one stream, so each side notices at
 controller that hangs or is cut off leaves the stream open. The broker therefore suspects the controller when a response
 is overdue, and opens a new stream when the tracker finds another controller or a better connection.
 
-While a disk hangs, no heartbeat is sent, so that the controllers fence the broker (`log/disk_calls.py`).
+While a disk hangs, no heartbeat is sent, so that the controllers fence the broker (`log/storage/disk_calls.py`).
 
 `membership/lifecycle.py` decides what the heartbeats say, and acts on the responses.
 """

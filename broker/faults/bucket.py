@@ -16,7 +16,7 @@ from ...proto.records.batch import Buffer
 from ..bucket.downloading import Downloading
 from ..bucket.objects import Name
 from ..bucket.store import BucketError, Listed, Store
-from ..log.retention import SegmentAge
+from ..log.upkeep.retention import SegmentAge
 from ..replication.partition import Partition
 from ..replication.replica_manager import ReplicaManager
 from ..tiering.rules import ages_of

@@ -141,7 +141,7 @@ CLIENT_CASES: Final = (
         name="empty-batches",
         library="kafka-go",
         versions="0.4",
-        file="broker/log/consumer_read.py",
+        file="broker/log/views/consumer_read.py",
         what="Consumers do not get the empty batches that compaction leaves; it would ask for them forever.",
         evidence=Evidence.REPLAY,
     ),

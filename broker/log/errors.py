@@ -15,9 +15,12 @@ LargeBatchError                  no fault: the reader has no memory for the next
 from __future__ import annotations
 
 import errno
+from typing import Final
 
 from ...proto.errors import ErrorCode, KafkaStorageError
 from ...proto.identifiers import Offset, TopicPartition
+
+_DAMAGE_ERRORS: Final = (errno.EIO, errno.EBADMSG, errno.ENOENT, getattr(errno, "EUCLEAN", errno.EIO))
 
 
 class LogCorruptError(KafkaStorageError):
@@ -86,3 +89,8 @@ class CorruptFileError(Exception):
 
 class DamagedBatchError(CorruptFileError):
     """A batch that cannot be right lies between one that the index confirms and the one that is looked for."""
+
+
+def is_damage(error: OSError) -> bool:
+    """Returns True if this error of a read means that the data is gone, and not that the process lacks something."""
+    return error.errno in _DAMAGE_ERRORS

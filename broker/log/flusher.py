@@ -20,14 +20,14 @@ from ...cluster.process.file_system import is_out_of_space, sync_file
 from ...proto.errors import KafkaStorageError
 from ...proto.identifiers import Offset
 from ...transport.background import report_failure
-from .checkpoints import LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA
-from .disk_calls import Step, set_outcome
 from .errors import DescriptorsExhaustedError, lacks_descriptors
-from .log_state import LogState
-from .log_storage import LogStorage
+from .formats.text_files import LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA
 from .producers.aborted_transactions import AbortedTransactions
 from .segments.segment import Segment
 from .segments.segment_list import SegmentList
+from .storage.disk_calls import Step, set_outcome
+from .storage.log_state import LogState
+from .storage.log_storage import LogStorage
 
 logger = logging.getLogger(__name__)
 

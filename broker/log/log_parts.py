@@ -6,13 +6,13 @@ from typing import Final, NamedTuple
 
 from ...proto.identifiers import Offset
 from ...proto.value import Value
-from .damage import FoundDamage
-from .epoch_cache import EpochCache
-from .log_state import LogState
+from .formats.epoch_cache import EpochCache
+from .integrity.damage import FoundDamage
 from .producers.aborted_transactions import AbortedTransactions
 from .producers.producer_snapshots import ProducerSnapshots
 from .producers.producer_state import ProducerStates
 from .segments.segment_list import SegmentList
+from .storage.log_state import LogState
 
 
 class AppendedBatch(Value):

@@ -39,35 +39,35 @@ from ...proto.records.batch import (
     set_offset_and_epoch,
 )
 from ...proto.records.transaction_marker import TransactionMarker, encode_marker, read_marker
-from .checkpoints import PARTITION_METADATA, restore_topic_id
-from .compaction.progress import NO_LIMIT, CompactionProgress
-from .damage import LogDamage
-from .deferred_reads import DeferredReads
-from .disk_gauge import DiskGauge
-from .epoch_cache import EpochEntry
 from .errors import CorruptFileError
 from .flusher import FlushEnded, Flusher
-from .follower_run import LogEnd, checked_headers
-from .inactive_segments import InactiveSegments
-from .leader_epochs import LeaderEpochs
+from .formats.epoch_cache import EpochEntry
+from .formats.state_file import Doubt
+from .formats.text_files import PARTITION_METADATA, restore_topic_id
+from .integrity.damage import LogDamage
+from .integrity.lost_files import LostFiles
+from .integrity.summaries import Summaries
 from .listeners import DirectoryListener, RoleListener
 from .log_config import LogConfig
 from .log_parts import AppendedBatch as AppendedBatch  # re-exported for callers that append
 from .log_parts import LogParts
-from .log_reader import LogReader
-from .log_storage import LogStorage
-from .lost_files import LostFiles
 from .producers.open_transactions import AbortedTransaction, AbortMarker
 from .producers.producer_replay import OnAbort, ProducerReplay
 from .producers.producer_snapshots import ProducerSnapshots
 from .producers.producer_state import ProducerStates
-from .rolling import Rolling, UnpreparedAppend
-from .segment_roller import SegmentRoller
+from .reading.deferred_reads import DeferredReads
+from .reading.log_reader import LogReader
 from .segments.batch_run import lacks_records
 from .segments.batch_time import FindFirst, first_record_at
 from .segments.segment import RELATIVE_OFFSET_MAX, Segment
-from .state_file import Doubt
-from .summaries import Summaries
+from .storage.compaction_progress import NO_LIMIT, CompactionProgress
+from .storage.disk_gauge import DiskGauge
+from .storage.log_storage import LogStorage
+from .storage.rolling import Rolling, UnpreparedAppend
+from .writing.follower_run import LogEnd, checked_headers
+from .writing.inactive_segments import InactiveSegments
+from .writing.leader_epochs import LeaderEpochs
+from .writing.segment_roller import SegmentRoller
 
 logger = logging.getLogger(__name__)
 

@@ -15,8 +15,8 @@ from ...proto.problems_pb2 import ProblemKind
 from ...transport.budget import Budget
 from ..access.client_warnings import ClientWarnings
 from ..groups.coordinator import GroupCoordinator
-from ..log.disk_gauge import DiskGauge
 from ..log.disks.log_dirs import LogDirs
+from ..log.storage.disk_gauge import DiskGauge
 from ..membership.lifecycle import BrokerLifecycle, BrokerState
 from ..replication.partitions import Partitions
 from ..security.authorizer import Authorizer

@@ -13,9 +13,9 @@ from ...cluster.process.monitoring.metrics import Family, gauge
 from ...cluster.process.time_slice import TimeSlice
 from ...proto.identifiers import TopicIdPartition
 from ...proto.problems_pb2 import ProblemKind
-from ..log.compaction.log_cleaner import LogCleaner
 from ..log.folder.manager import LogManager
 from ..log.partition_log import PartitionLog
+from ..log.upkeep.compaction.log_cleaner import LogCleaner
 
 DELAY_SECONDS_MAX: Final = 15 * 60
 _BEHIND: Final = (

@@ -10,10 +10,10 @@ from ...cluster.problems import LARGEST_TOPICS, MESSAGE_LENGTH_MAX, Finding
 from ...cluster.topic_names import is_internal_topic
 from ...proto.controller_pb2 import DISK_FULL, DISK_NEARLY_FULL
 from ...proto.problems_pb2 import ProblemKind
-from ..log.deleted_front import freed_bytes
 from ..log.disks.log_dirs import LogDirs
 from ..log.folder.manager import LogManager
 from ..log.log_config import LogConfig
+from ..log.upkeep.deleted_front import freed_bytes
 
 _REASON_LENGTH_MAX: Final = 150
 _DISK_PROBLEMS: Final = (

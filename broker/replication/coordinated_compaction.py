@@ -45,7 +45,7 @@ class RecopyReason(Enum):
 
     MISSED_REMOVALS = auto()  # its leader cannot continue its log
     UNFIT_REPAIR = auto()  # its leader's records do not fit into its damaged range
-    PRESUMED_ID = auto()  # unless its last batch is the leader's; see `Doubt` in `log/state_file.py`
+    PRESUMED_ID = auto()  # unless its last batch is the leader's; see `Doubt` in `log/formats/state_file.py`
     STALE_SEGMENTS = auto()  # old files were copied over it
 
 

@@ -25,8 +25,8 @@ from ...proto.identifiers import LeaderEpoch, Offset, ProducerEpoch, ProducerId,
 from ...proto.records.batch import RecordBatchHeader, check_batch, filler, set_offset_and_epoch
 from ...proto.records.transaction_marker import TransactionMarker, encode_marker
 from ..log.partition_log import PartitionLog
-from ..log.rolling import Rolling, UnpreparedAppend
 from ..log.segments.segment import RELATIVE_OFFSET_MAX
+from ..log.storage.rolling import Rolling, UnpreparedAppend
 from .leader_replica import LeaderReplica
 from .partition import Partition
 from .partition_request import ACKS_ALL, ProduceOutcome

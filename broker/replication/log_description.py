@@ -10,7 +10,7 @@ from ...cluster.image import PartitionImage
 from ...proto.command_pb2 import ReplicaLog
 from ...proto.controller_pb2 import BrokerHeartbeat
 from ...proto.identifiers import LeaderEpoch, Offset
-from ..log.epoch_cache import EpochEntry
+from ..log.formats.epoch_cache import EpochEntry
 from ..log.partition_log import PartitionLog
 
 if TYPE_CHECKING:

@@ -30,9 +30,9 @@ from ...proto.replication_pb2 import ReplicaPartitionData
 from ..log.errors import DescriptorsExhaustedError, DiskFullError, LogCorruptError
 from ..log.listeners import NO_MORE_ROLE
 from ..log.log_config import LogConfig
-from ..log.log_repair import LogRepair
 from ..log.partition_log import PartitionLog
-from ..log.rolling import Rolling
+from ..log.storage.rolling import Rolling
+from ..log.upkeep.log_repair import LogRepair
 from .bucket_view import BucketView
 from .coordinated_compaction import CoordinatedCompaction
 from .epoch_state import EpochState

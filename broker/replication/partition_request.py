@@ -16,7 +16,7 @@ from ...proto.errors import ErrorCode, KafkaError
 from ...proto.identifiers import KAFKA_LISTENER, BrokerId, LeaderEpoch, Offset, TopicId
 from ...proto.records.batch import Buffer, batches
 from ...proto.value import Value
-from ..log.deferred_reads import DeferredReads
+from ..log.reading.deferred_reads import DeferredReads
 from .batches.record_validation import DivisibleBatchError, InvalidRecordsError, InvalidTimestampsError
 
 if TYPE_CHECKING:
@@ -195,7 +195,9 @@ class FetchOutcome(Value):
         self.to_be_confirmed: Final = to_be_confirmed  # the offset is out of range if this broker still leads
         self.lacks_memory: Final = lacks_memory  # for the next batch, which is large (`large_responses.py`)
         self.is_downloading: Final = is_downloading  # the records are on their way from the bucket
-        self.deferred_bytes: Final = deferred_bytes  # a thread must read this much first (`log/deferred_reads.py`)
+        self.deferred_bytes: Final = (
+            deferred_bytes  # a thread must read this much first (`log/reading/deferred_reads.py`)
+        )
 
     def without_records(self) -> FetchOutcome:
         """Returns the outcome for a client that has exceeded its quota."""

@@ -12,8 +12,8 @@ from ...cluster.delta import LocalPartition
 from ...cluster.image import MetadataImage
 from ...proto.errors import KafkaStorageError
 from ...proto.identifiers import BrokerId, TopicIdPartition, TopicPartition
-from ..log.checkpoints import PARTITION_METADATA, encode_uuid
 from ..log.disks.log_dirs import LogDirs
+from ..log.formats.text_files import PARTITION_METADATA, encode_uuid
 from .problems import ProblemKind, ReplicaProblems
 from .rules.follower import is_earlier_topic
 

@@ -16,8 +16,8 @@ from ...proto.digest_pb2 import DigestReplicaRequest, DigestReplicaResponse
 from ...proto.errors import ErrorCode, KafkaError
 from ...proto.identifiers import NONE_ID, TopicPartition, optional_topic_id
 from ..access.partitions import limit_wait
-from ..log.digest import READ_BYTES_MAX, LogDigest
 from ..log.disks.all_logs import AllSetAside
+from ..log.views.digest import READ_BYTES_MAX, LogDigest
 from ..replication.partitions import Partitions
 from ..replication.record_deletion import RecordDeletion
 from .admin import NAMES_PER_REQUEST_MAX, AdminCalls

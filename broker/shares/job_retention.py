@@ -21,8 +21,8 @@ from ...proto.errors import KafkaStorageError, NetworkError
 from ...proto.identifiers import BrokerId, Offset
 from ...proto.share_state_pb2 import ShareStateRequest, ShareStateResponse
 from ...transport.background import keep_running
-from ..log import log_retention
 from ..log.errors import CorruptFileError
+from ..log.upkeep import log_retention
 from .snapshot_codec import decode_snapshot
 from .state_requests import AskBroker, partition_of, partition_request, requests_for
 

@@ -21,8 +21,8 @@ from ...proto.records.batch import RETRY_FLAG, Buffer, RecordBatchHeader, batche
 from ...proto.records_pb2 import ReadRequest, Record
 from ..bucket.downloading import Requester
 from ..delays.retry_copy import attempts_in
-from ..log.deferred_reads import DeferredReads, ReadDeferred
 from ..log.errors import LargeBatchError
+from ..log.reading.deferred_reads import DeferredReads, ReadDeferred
 from ..replication.partition_request import Fetch, FetchOutcome, PartitionFetch, end_of
 from .batch_excerpt import RECORDS_BYTES_MAX, BatchExcerpts, record_ranges
 from .delivery import AcquiredRange, LogSlice

@@ -9,10 +9,10 @@ from ...cluster.process.time_slice import next_turn
 from ...proto.identifiers import Offset
 from ...proto.records.batch import batches
 from ..bucket.objects import BLOCK_BYTES, ObjectWriter
-from ..log.copy_source import abort_markers
 from ..log.partition_log import PartitionLog
 from ..log.producers.producer_replay import record_batch
 from ..log.producers.producer_state import ProducerStates
+from ..log.views.copy_source import abort_markers
 from ..replication.guard import first_batch_offset
 
 _READ_BYTES: Final = 512 << 10

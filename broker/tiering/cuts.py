@@ -29,7 +29,7 @@ from ..bucket.store import BucketError
 from ..coordination.batches import decode_batch
 from ..cuts.leader import Cut, LeaderCuts, RestorePointError, obstacle, partition_names
 from ..groups.share.stored_records import KEY_PREFIX, parse_stored_key
-from ..log.copy_source import bytes_from, read_also_hidden
+from ..log.views.copy_source import bytes_from, read_also_hidden
 from ..membership.metadata_follower import MetadataFollower
 from ..replication.leader_replica import PartitionKey
 from ..replication.partition import Partition

@@ -10,7 +10,7 @@ from ...cluster.topic_config import TopicConfig
 from ...proto.bucket_pb2 import RemoteObject
 from ...proto.identifiers import Offset
 from ..bucket.objects import BLOCKS_MAX, OBJECT_BYTES, end_of, records_bytes_of
-from ..log.retention import SegmentAge, deletable_segments
+from ..log.upkeep.retention import SegmentAge, deletable_segments
 
 WAIT_MS_MAX: Final = 3_600_000
 """The longest time that an upload is put off in order to collect more records for its object."""

@@ -36,7 +36,7 @@ from ..bucket.downloading import Downloading
 from ..bucket.downloads import Downloads
 from ..bucket.history import History
 from ..bucket.store import BucketError, UnreadableObjectError
-from ..log.disk_gauge import DiskGauge
+from ..log.storage.disk_gauge import DiskGauge
 from ..membership.metadata_follower import MetadataFollower
 from ..peers.links import Links
 from ..peers.service import ForwardingService

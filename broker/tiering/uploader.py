@@ -37,9 +37,9 @@ from ..bucket.downloading import Downloading
 from ..bucket.history import History
 from ..bucket.objects import BLOCK_BYTES, Block, Name, ObjectWriter, blocks_of, end_of, records_bytes_of
 from ..bucket.store import BucketError, DamagedObjectError, UnreadableObjectError
-from ..log.copy_source import LogChangedError, bytes_from, position_of, producers_at
 from ..log.producers.producer_state import ProducerStates
-from ..log.retention import SegmentAge
+from ..log.upkeep.retention import SegmentAge
+from ..log.views.copy_source import LogChangedError, bytes_from, position_of, producers_at
 from ..replication.leader_replica import LeaderReplica
 from ..replication.partition import Partition
 from .copying import encode_producers, fill_object

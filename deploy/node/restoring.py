@@ -36,7 +36,7 @@ from ...broker.log.disks.opening import open_log_dirs
 from ...broker.log.folder.claim import RESTORING
 from ...broker.log.folder.config import LogManagerConfig
 from ...broker.log.folder.meta_properties import MetaProperties, write_meta_properties
-from ...broker.log.folder.names import is_partition_folder
+from ...broker.log.formats.folder_names import is_partition_folder
 from ...broker.log.log_config import LogConfig
 from ...broker.tiering.restored_logs import RestoredPartition, copy_mergeable_objects, write_logs
 from ...cluster.image import MetadataImage

@@ -37,10 +37,11 @@ from harness.klamm_command import run_klamm
 from harness.log_builder import append, end, write
 from harness.strange_batches import STRANGE
 from harness.waiting import WAIT_S
+from klamm.broker.log.checkpoints.last_run import LastRun
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.partition_log import PartitionLog
-from klamm.broker.log.recovery.file_check import LastRun
-from klamm.broker.log.recovery.loader import LogPlace, create_log, load_log
+from klamm.broker.log.recovery.loader import LogPlace
+from klamm.broker.log.recovery.open_log import create_log, load_log
 from klamm.broker.log.segments.descriptor_pool import DescriptorPool
 from klamm.client import Admin
 from klamm.cluster.process.file_system import RealFileSystem

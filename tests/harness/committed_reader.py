@@ -6,9 +6,9 @@ from collections import deque
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
-from klamm.broker.log.consumer_read import read_for_consumer
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.producers.open_transactions import AbortedTransaction
+from klamm.broker.log.views.consumer_read import read_for_consumer
 from klamm.proto.identifiers import Offset
 from klamm.proto.records.batch import batches
 from klamm.proto.records.codec import read_batch

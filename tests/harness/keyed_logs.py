@@ -9,11 +9,11 @@ from uuid import UUID
 from harness.fake_clock import FakeClock
 from harness.fake_file_system import FakeFileSystem
 from harness.virtual_loop import VirtualLoop
-from klamm.broker.log.compaction.cleaner_config import LogCleanerConfig
 from klamm.broker.log.folder.config import LogManagerConfig
 from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.partition_log import AppendedBatch, PartitionLog
+from klamm.broker.log.upkeep.compaction.cleaner_config import LogCleanerConfig
 from klamm.proto.identifiers import BrokerId, LeaderEpoch, Offset, TopicIdPartition
 from klamm.proto.records.batch import TRANSACTIONAL_FLAG, batches, check_batch, set_offset_and_epoch
 from klamm.proto.records.codec import build_batch, new_builder, read_batch, set_producer

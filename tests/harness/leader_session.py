@@ -8,7 +8,8 @@ from uuid import UUID
 from harness.fake_file_system import FakeFileSystem
 from harness.record_batches import record_batch
 from klamm.broker.log.log_config import LogConfig
-from klamm.broker.log.recovery.loader import LogPlace, create_log
+from klamm.broker.log.recovery.loader import LogPlace
+from klamm.broker.log.recovery.open_log import create_log
 from klamm.broker.log.segments.descriptor_pool import DescriptorPool
 from klamm.broker.replication.leader_replica import LeaderReplica
 from klamm.broker.replication.partition import Partition

@@ -8,13 +8,14 @@ from uuid import UUID
 
 from harness.fake_file_system import FakeFileSystem
 from harness.record_batches import record_batch
-from klamm.broker.log.disk_calls import set_outcome
+from klamm.broker.log.checkpoints.last_run import LastRun
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.partition_log import AppendedBatch, PartitionLog
 from klamm.broker.log.producers.producer_state import ProducerStates
-from klamm.broker.log.recovery.file_check import LastRun
-from klamm.broker.log.recovery.loader import LogPlace, create_log, load_log
+from klamm.broker.log.recovery.loader import LogPlace
+from klamm.broker.log.recovery.open_log import create_log, load_log
 from klamm.broker.log.segments.descriptor_pool import DescriptorPool
+from klamm.broker.log.storage.disk_calls import set_outcome
 from klamm.proto.identifiers import LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicPartition
 from klamm.proto.records.batch import batches, check_batch
 from klamm.proto.records.transaction_marker import TransactionMarker

@@ -6,8 +6,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from klamm.broker.log.compaction.progress import NO_LIMIT
 from klamm.broker.log.partition_log import PartitionLog
+from klamm.broker.log.storage.compaction_progress import NO_LIMIT
 
 OnLog = Callable[[PartitionLog], None]
 

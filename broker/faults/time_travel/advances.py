@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 
 from ....proto.identifiers import Offset
 from ...log.log_config import LogConfig
-from ...log.retention import SegmentAge, deletable_segments, newest_ms
+from ...log.upkeep.retention import SegmentAge, deletable_segments, newest_ms
 
 MemberKey = tuple[str, str]
 """Group id and member id."""

@@ -19,7 +19,7 @@ from ....proto.identifiers import Offset
 from ...config import BrokerConfig
 from ...log.log_config import LogConfig
 from ...log.partition_log import PartitionLog
-from ...log.retention import SegmentAge
+from ...log.upkeep.retention import SegmentAge
 from ...replication.partition import Partition
 from ...replication.replica_manager import ReplicaManager
 from ...shares.job_retention import JobRetention

@@ -24,16 +24,16 @@ from ....proto.errors import ErrorCode, KafkaStorageError
 from ....proto.identifiers import BrokerEpoch, TopicId, TopicIdPartition, TopicPartition
 from ....transport.background import keep_running, start_task
 from ....transport.cancellation import end_tasks
-from ..compaction.cleaner_config import LogCleanerConfig
-from ..disk_gauge import DiskGauge
 from ..errors import DiskFullError
 from ..folder.manager import LogManager, OnLogFailure
-from ..folder.names import is_partition_folder
 from ..folder.set_aside import SetAsideReason
 from ..folder.short_logs import ShortLog
+from ..formats.folder_names import is_partition_folder
 from ..log_config import LogConfig
 from ..log_table import HighWatermarkOf
 from ..partition_log import PartitionLog
+from ..storage.disk_gauge import DiskGauge
+from ..upkeep.compaction.cleaner_config import LogCleanerConfig
 from .all_logs import AllLogs, AllSetAside
 from .claims import FolderClaims
 from .log_mover import LogMover

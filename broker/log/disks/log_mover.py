@@ -29,9 +29,9 @@ from ....proto.identifiers import TopicIdPartition
 from ....transport.shielding import to_the_end
 from ..errors import lacks_descriptors
 from ..folder.manager import LogManager
-from ..folder.names import future_name
+from ..formats.folder_names import future_name
 from ..partition_log import PartitionLog
-from ..scrub import check_identities, scrub_log
+from ..upkeep.scrub import check_identities, scrub_log
 from .log_copy import CHUNK_BYTES, LogCopy, Part
 
 logger = logging.getLogger(__name__)

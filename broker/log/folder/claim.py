@@ -21,10 +21,10 @@ from uuid import UUID, uuid4
 from ....cluster.process.file_system import FileSystem, is_out_of_space, read_file, user_of
 from ....cluster.process.folder_owner import LOCK, META_PROPERTIES, describe_other_owner
 from ....proto.identifiers import BrokerId
+from ..checkpoints.checked_checkpoint import CHECKED_CHECKPOINT
 from ..errors import DirectoryFailedError, LogDirectoryError
-from .checked_checkpoint import CHECKED_CHECKPOINT
+from ..storage.run_marker import RUN_MARKER
 from .meta_properties import MetaProperties, read_copy, read_meta_properties, write_meta_properties
-from .run_marker import RUN_MARKER
 
 logger = logging.getLogger(__name__)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
-from ..compaction.cleaner_config import LogCleanerConfig
+from ..upkeep.compaction.cleaner_config import LogCleanerConfig
 
 SET_ASIDE_BYTES_MAX: Final = 10 << 30
 

@@ -14,9 +14,10 @@ from uuid import uuid4
 
 from ....cluster.process.file_system import FileSystem
 from ....proto.identifiers import TopicId, TopicPartition
-from ..recovery.start_table import FolderFacts, Verdict, decide
-from .names import FoundLog, stray_name
-from .offset_checkpoints import CheckpointedOffsets
+from ..checkpoints.offset_checkpoints import CheckpointedOffsets
+from ..formats.folder_names import stray_name
+from ..integrity.start_table import FolderFacts, Verdict, decide
+from .folder_scan import FoundLog
 
 logger = logging.getLogger(__name__)
 

@@ -10,11 +10,12 @@ import logging
 from contextlib import suppress
 
 from ....cluster.process.file_system import FileSystem, sync_file, write_all
-from ..checkpoints import PARTITION_METADATA, write_topic_id
+from ..formats.file_names import LOG_SUFFIX, file_name
+from ..formats.folder_names import deleted_name
+from ..formats.text_files import PARTITION_METADATA, write_topic_id
 from ..recovery.loader import LogPlace, Tail
-from ..segments.segment import LOG_SUFFIX, Segment, file_name
+from ..segments.segment import Segment
 from ..segments.segment_scan import SegmentScan
-from .names import deleted_name
 from .set_aside import CHUNK_BYTES, SetAside, SetAsideReason, describe
 
 logger = logging.getLogger(__name__)

@@ -13,9 +13,9 @@ from typing import Final
 from ....cluster.clock import Clock
 from ....cluster.process.file_system import FileSystem
 from ....proto.controller_pb2 import DISK_FULL, DISK_NEARLY_FULL, DISK_UNKNOWN, DiskState
-from ..disk_gauge import DiskGauge
 from ..partition_log import PartitionLog
 from ..segments.segment import Segment
+from ..storage.disk_gauge import DiskGauge
 
 logger = logging.getLogger(__name__)
 

@@ -27,40 +27,42 @@ from ....cluster.process.file_system import FileSystem, RealFileSystem, is_out_o
 from ....cluster.process.folder_owner import META_PROPERTIES
 from ....proto.errors import KafkaStorageError
 from ....proto.identifiers import BrokerEpoch, BrokerId, Offset, TopicId, TopicIdPartition, TopicPartition
-from ..checkpoints import (
+from ..checkpoints.checkpointer import Checkpointer
+from ..checkpoints.last_run import LastRun
+from ..checkpoints.offset_checkpoints import CheckpointedOffsets
+from ..errors import DirectoryFailedError, DiskFullError
+from ..formats.folder_names import deleted_name, is_partition_folder, stray_name
+from ..formats.state_file import STATE_FILE
+from ..formats.text_files import (
     PARTITION_METADATA,
     read_clean_shutdown,
     remove_clean_shutdown,
     restore_topic_id,
     write_clean_shutdown,
 )
-from ..compaction.cleaner_config import LogCleanerConfig
-from ..compaction.log_cleaner import LogCleaner
-from ..disk_calls import DiskCalls, DiskThreads
-from ..disk_gauge import DiskGauge
-from ..errors import DirectoryFailedError, DiskFullError
 from ..log_config import UNKNOWN_CONFIG, LogConfig
-from ..log_repair import LogRepair
 from ..log_table import HighWatermarkOf, LogTable
 from ..partition_log import PartitionLog
-from ..rebuilt_files import RebuiltFiles
-from ..recovery.file_check import LastRun
-from ..recovery.loader import LogPlace, create_log, load_log
+from ..recovery.loader import LogPlace
 from ..recovery.log_files import placeholder_id
+from ..recovery.open_log import create_log, load_log
 from ..segments.descriptor_pool import DescriptorPool
-from ..state_file import STATE_FILE
-from .checkpointer import Checkpointer
+from ..storage.disk_calls import DiskCalls, DiskThreads
+from ..storage.disk_gauge import DiskGauge
+from ..storage.rebuilt_files import RebuiltFiles
+from ..storage.run_marker import MarkedRun, RunMarker
+from ..upkeep.compaction.cleaner_config import LogCleanerConfig
+from ..upkeep.compaction.log_cleaner import LogCleaner
+from ..upkeep.log_repair import LogRepair
 from .claim import FolderClaim
 from .config import LogManagerConfig
 from .copied_folders import sort_out_folders
 from .cut_tails import set_aside_tail
 from .disk_watch import DiskWatch
 from .flushes import Flushes
+from .folder_scan import FoundLog, may_be_log, partition_folders, scan_folders
 from .housekeeping import LogHousekeeping
-from .names import FoundLog, deleted_name, is_partition_folder, may_be_log, partition_folders, scan_folders, stray_name
-from .offset_checkpoints import CheckpointedOffsets
 from .other_folders import FolderView, follow_moved_logs
-from .run_marker import MarkedRun, RunMarker
 from .scrubber import LogScrubber
 from .set_aside import SetAside, SetAsideFolders, SetAsideReason
 from .short_logs import ShortLog, certain_end_offset, find_short_logs

@@ -25,9 +25,9 @@ from ....cluster.features import UNKNOWN_FORMAT
 from ....cluster.process.file_system import FileSystem, write_file_atomically
 from ....cluster.process.folder_owner import MARK, META_PROPERTIES, describe_kafka, parse_meta_properties
 from ....proto.identifiers import BrokerId
-from ..checked_file import read_checked, read_small_file, with_checksum
-from ..checkpoints import decode_uuid, encode_uuid
 from ..errors import CorruptFileError, DirectoryFailedError, LogDirectoryError
+from ..formats.checked_file import read_checked, read_small_file, with_checksum
+from ..formats.text_files import decode_uuid, encode_uuid
 
 META_PROPERTIES_COPY: Final = "meta.properties.copy"
 _VERSION: Final = "1"

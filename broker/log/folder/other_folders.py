@@ -13,9 +13,9 @@ from typing import Any, NamedTuple
 
 from ....cluster.process.file_system import FileSystem
 from ....proto.identifiers import TopicPartition
-from ..rebuilt_files import RebuiltFiles
-from .names import partition_folders
-from .offset_checkpoints import CheckpointedOffsets, OffsetCheckpoints
+from ..checkpoints.offset_checkpoints import CheckpointedOffsets, OffsetCheckpoints
+from ..storage.rebuilt_files import RebuiltFiles
+from .folder_scan import partition_folders
 
 
 class FolderView(NamedTuple):

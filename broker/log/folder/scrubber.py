@@ -20,7 +20,7 @@ from ....transport.background import keep_running, report_failure
 from ....transport.shielding import to_the_end
 from ..log_table import LogTable
 from ..partition_log import PartitionLog
-from ..scrub import scrub_steps
+from ..upkeep.scrub import scrub_steps
 from .config import LogManagerConfig
 
 logger = logging.getLogger(__name__)

@@ -27,12 +27,13 @@ from ....cluster.process.file_system import FileSystem, sync_file, write_all, wr
 from ....cluster.process.time_slice import next_turn
 from ....proto.errors import KafkaStorageError, ResourceNotFoundError
 from ....proto.identifiers import Offset, TopicPartition
-from ..checkpoints import PARTITION_METADATA, write_topic_id
 from ..errors import CorruptFileError, lacks_descriptors
+from ..formats.file_names import LOG_SUFFIX, file_name, offset_named
+from ..formats.folder_names import deleted_name, parse_stray_name, stray_name
+from ..formats.text_files import PARTITION_METADATA, write_topic_id
 from ..partition_log import PartitionLog
-from ..segments.segment import LOG_SUFFIX, Segment, file_name, offset_named
+from ..segments.segment import Segment
 from .disk_watch import DiskWatch
-from .names import deleted_name, parse_stray_name, stray_name
 
 logger = logging.getLogger(__name__)
 

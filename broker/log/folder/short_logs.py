@@ -7,11 +7,11 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from ....proto.identifiers import Offset, TopicId, TopicPartition
-from ..epoch_cache import EpochEntry
+from ..checkpoints.offset_checkpoints import CheckpointedOffsets
+from ..formats.epoch_cache import EpochEntry
 from ..log_table import LogTable
 from ..partition_log import PartitionLog
 from ..recovery.log_files import placeholder_id
-from .offset_checkpoints import CheckpointedOffsets
 
 logger = logging.getLogger(__name__)
 

@@ -18,16 +18,16 @@ from ....proto.errors import KafkaError
 from ....proto.identifiers import NONE_ID, Offset
 from ....proto.records.batch import DELETE_HORIZON_FLAG, HEADER_SIZE, RecordBatchHeader, parse_header
 from ....proto.recovery_pb2 import EpochStart, LogSurvey
-from ..checkpoints import LEADER_EPOCH_CHECKPOINT, read_epochs, read_topic_id
-from ..epoch_cache import EpochEntry
 from ..errors import CorruptFileError
+from ..formats.epoch_cache import EpochEntry
+from ..formats.file_names import INDEX_SUFFIX, LOG_SUFFIX, file_name, offset_named
+from ..formats.folder_names import is_partition_folder
+from ..formats.state_file import NO_GAPS, read_state
+from ..formats.text_files import LEADER_EPOCH_CHECKPOINT, read_epochs, read_topic_id
 from ..producers.producer_snapshots import SNAPSHOT_SUFFIX
 from ..producers.producer_state import ProducerStates
 from ..segments.offset_index import OffsetIndex
-from ..segments.segment import INDEX_SUFFIX, LOG_SUFFIX, file_name, offset_named
 from ..segments.segment_scan import IntactBatch, SegmentScan
-from ..state_file import NO_GAPS, read_state
-from .names import is_partition_folder
 
 _EPOCHS_MAX: Final = 100
 _NUMBERED: Final = re.compile(r"(\d{20})(\.\w+)")

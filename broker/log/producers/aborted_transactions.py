@@ -18,9 +18,9 @@ from typing import Final, NamedTuple
 from ....cluster.process.file_system import FileSystem, remove_if_present
 from ....proto.identifiers import Offset
 from ..errors import CorruptFileError
-from ..segments.segment import TRANSACTION_INDEX_SUFFIX, file_name
-from ..segments.transaction_index import TransactionIndex
+from ..formats.file_names import TRANSACTION_INDEX_SUFFIX, file_name
 from .open_transactions import AbortedTransaction, AbortMarker
+from .transaction_index import TransactionIndex
 
 logger = logging.getLogger(__name__)
 

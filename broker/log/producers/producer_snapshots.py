@@ -29,9 +29,10 @@ from ....cluster.process.file_system import (
     write_file_atomically,
 )
 from ....proto.identifiers import Offset
-from ..checked_file import read_small_file
 from ..errors import CorruptFileError
-from ..segments.segment import DELETED_SUFFIX, Segment, file_name
+from ..formats.checked_file import read_small_file
+from ..formats.file_names import DELETED_SUFFIX, file_name
+from ..segments.segment import Segment
 from ..segments.segment_list import SegmentList
 from ..segments.segment_scan import DamagedRange
 from .open_transactions import AbortMarker

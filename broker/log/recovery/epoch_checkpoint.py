@@ -7,14 +7,14 @@ from collections.abc import Callable, Iterable, Sequence
 
 from ....cluster.process.file_system import is_out_of_space
 from ....proto.identifiers import Offset
-from ..checkpoints import LEADER_EPOCH_CHECKPOINT, read_epochs, write_epochs
-from ..epoch_cache import EpochCache
+from ..checkpoints.last_run import LastRun
 from ..errors import CorruptFileError
-from ..log_storage import LogStorage
+from ..formats.epoch_cache import EpochCache
+from ..formats.text_files import LEADER_EPOCH_CHECKPOINT, read_epochs, write_epochs
 from ..segments.segment import Segment
 from ..segments.segment_scan import IntactBatch, SegmentScan
+from ..storage.log_storage import LogStorage
 from .epoch_recovery import EpochRun, EpochVerdict, epochs_of
-from .file_check import LastRun
 
 logger = logging.getLogger(__name__)
 

@@ -22,7 +22,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from ....proto.identifiers import LeaderEpoch, Offset
-from ..epoch_cache import EpochCache, EpochEntry
+from ..formats.epoch_cache import EpochCache, EpochEntry
 
 
 @dataclass(slots=True)

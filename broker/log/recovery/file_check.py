@@ -8,39 +8,26 @@ from __future__ import annotations
 
 from dataclasses import replace
 from itertools import zip_longest
-from typing import Final, NamedTuple
+from typing import Final
 
 from ....cluster.process.file_system import remove_if_present
-from ....proto.identifiers import Offset, TopicId
-from ..checkpoints import DAMAGE_FILE
-from ..epoch_cache import EpochCache, EpochEntry
+from ....proto.identifiers import TopicId
+from ..checkpoints.last_run import LastRun
 from ..errors import CorruptFileError
-from ..log_storage import LogStorage
+from ..formats.epoch_cache import EpochCache
+from ..formats.file_names import INDEX_SUFFIX, SUMMARY_SUFFIX, file_name
+from ..formats.state_file import NO_GAPS, NO_GENERATION, Doubt, StoredState
+from ..formats.text_files import DAMAGE_FILE
+from ..integrity.segment_facts import compare, confirmed_bytes, has_other_last_batch, set_file_aside
+from ..integrity.start_table import Content, FrontFacts, LogFacts, Place, SegmentFacts, State, Summary, Verdict, decide
 from ..producers.producer_snapshots import SNAPSHOT_SUFFIX
-from ..segments.segment import INDEX_SUFFIX, SUMMARY_SUFFIX, Segment, file_name
+from ..segments.segment import Segment
 from ..segments.segment_summary import SegmentSummary
-from ..state_file import NO_GAPS, NO_GENERATION, Doubt, StateVersion, StoredState
+from ..storage.log_storage import LogStorage
 from .log_files import LogFiles, placeholder_id
-from .segment_facts import compare, confirmed_bytes, has_other_last_batch, set_file_aside
 from .segment_recovery import was_compacted
-from .start_table import Content, FrontFacts, LogFacts, Place, SegmentFacts, State, Summary, Verdict, decide
 
 _ANYWHERE: Final = 2**63 - 1
-
-
-class LastRun(NamedTuple):
-    """What the log directory tells about a log, and about the process that had it open."""
-
-    clean: bool = False  # it stopped cleanly
-    recovery_point: Offset = Offset(0)
-    log_start_offset: Offset | None = None  # from the checkpoint with a checksum; None if that lacks the log
-    kept_power: bool = False  # the machine has run since, so the files have everything that was written
-    deleted_below: int = 0  # the log start in Kafka's checkpoint, which may be damaged
-    latest_epoch: EpochEntry | None = None
-    committed: Offset | None = Offset(0)  # the end of the committed records; None: the checkpoints are lost
-    state_version: StateVersion | None = None
-    synced_acks: bool = False  # it synced every record before it acknowledged it
-    sync_may_have_failed: bool = False  # then the page cache may have bytes that will never reach the disk
 
 
 class FileCheck:

@@ -24,42 +24,35 @@ from dataclasses import dataclass
 from functools import partial
 from typing import NamedTuple
 
-from ....cluster.process.file_system import FileSystem, is_out_of_space, sync_file, write_all
+from ....cluster.process.file_system import is_out_of_space, sync_file, write_all
 from ....proto.identifiers import Offset, TopicId, TopicPartition
 from ....proto.records.batch import HEADER_SIZE, parse_header
-from ..checkpoints import DAMAGE_FILE, write_topic_id
-from ..damage import DamagedRange, FoundDamage
-from ..epoch_cache import EpochCache
+from ..checkpoints.last_run import LastRun
 from ..errors import CorruptFileError
+from ..formats.epoch_cache import EpochCache
+from ..formats.file_names import DELETED_SUFFIX, LOG_SUFFIX, SUMMARY_SUFFIX, TRANSACTION_INDEX_SUFFIX, offset_named
+from ..formats.state_file import NO_GENERATION, Doubt, StoredState
+from ..formats.text_files import DAMAGE_FILE
+from ..integrity.damage import DamagedRange, FoundDamage
+from ..integrity.start_table import DamageFacts, State, Verdict, decide
 from ..log_config import LogConfig
 from ..log_parts import LogParts, Shortening
-from ..log_state import LogState
-from ..log_storage import LogStorage
-from ..partition_log import PartitionLog
 from ..producers.aborted_transactions import AbortedTransactions
 from ..producers.producer_replay import ProducerReplay
 from ..producers.producer_snapshots import SNAPSHOT_SUFFIX, ProducerSnapshots
 from ..producers.producer_state import ProducerStates
-from ..rebuilt_files import RebuiltFiles
 from ..segments.bit_flip import BATCH_BYTES_MAX, has_flipped_bit
 from ..segments.descriptor_pool import DescriptorPool
-from ..segments.segment import (
-    DELETED_SUFFIX,
-    LOG_SUFFIX,
-    SUMMARY_SUFFIX,
-    TRANSACTION_INDEX_SUFFIX,
-    Segment,
-    offset_named,
-)
+from ..segments.segment import Segment
 from ..segments.segment_list import SegmentList
 from ..segments.segment_swap import complete_swaps
-from ..state_file import NO_GENERATION, Doubt, StoredState
+from ..storage.log_state import LogState
+from ..storage.log_storage import LogStorage
 from .epoch_checkpoint import EpochCheckpoint, epochs_below
 from .epoch_recovery import EpochRun, EpochVerdict, decide_epochs, runs_of
-from .file_check import FileCheck, LastRun
+from .file_check import FileCheck
 from .log_files import INDEX_SUFFIXES, LogFiles
 from .segment_recovery import ScannedSegment, SegmentRecovery, TrustedFront
-from .start_table import DamageFacts, State, Verdict, decide
 from .unsynced_tail import rewrite_segment, rewrite_small_files
 
 logger = logging.getLogger(__name__)
@@ -85,73 +78,6 @@ class Tail(NamedTuple):
     position: int
     first_offset: int
     end_offset: int
-
-
-def create_log(
-    file_system: FileSystem,
-    pool: DescriptorPool,
-    place: LogPlace,
-    config: LogConfig,
-    now_ms: int,
-    rebuilt: RebuiltFiles | None = None,
-) -> PartitionLog:
-    """Creates an empty log. It does not wait for the disk: the first flush syncs the topic id and the state file.
-
-    :raises OSError: the disk failed.
-    """
-    file_system.make_folder(place.directory)
-    write_topic_id(file_system, place.directory, place.topic_id)
-    storage = LogStorage(place.topic_partition, place.directory, file_system, pool, rebuilt)
-    # The generation begins at the time, so that files of an earlier log of this partition count as old ones.
-    state = LogState(storage, StoredState(place.topic_id, place.topic_partition.partition, generation=now_ms))
-    state.write(state.stored)
-    segment = Segment(file_system, pool, place.directory, 0, config, now_ms)
-    segment.create()
-    start = Offset(0)
-    rows = SegmentList([segment])
-    snapshots = ProducerSnapshots(file_system, place.directory, [], storage.note_rebuilt)
-    aborted = AbortedTransactions(file_system, place.directory, lambda _: (), storage.note_rebuilt)
-    parts = LogParts(rows, EpochCache(), ProducerStates(), snapshots, aborted, start, start, start, state)
-    return PartitionLog(storage, config, parts)
-
-
-def load_log(
-    file_system: FileSystem,
-    pool: DescriptorPool,
-    place: LogPlace,
-    config: LogConfig,
-    last_run: LastRun,
-    *,
-    now_ms: int,
-    rebuilt: RebuiltFiles | None = None,
-    set_aside: Callable[[LogPlace, Tail], None] | None = None,
-    files: LogFiles | None = None,
-) -> PartitionLog:
-    """Opens the log in `place.directory`. `set_aside` is called before records are cut off.
-
-    :raises OSError: the disk failed.
-    """
-    storage = LogStorage(place.topic_partition, place.directory, file_system, pool, rebuilt)
-    files = files or LogFiles(file_system, place.directory, place.topic_partition)
-    loader = LogLoader(storage, place, config, last_run, now_ms, set_aside, files)
-    parts = loader.load()
-    if last_run.sync_may_have_failed and not loader.rewrite_tail(parts):
-        files = LogFiles(file_system, place.directory, place.topic_partition)
-        last_run = last_run._replace(sync_may_have_failed=False)
-        shortening = parts.shortening
-        parts = LogLoader(storage, place, config, last_run, now_ms, set_aside, files).load()
-        parts = parts._replace(shortening=parts.shortening or shortening)
-    log = PartitionLog(storage, config, parts)
-    log.damage.load(parts.damage)
-    for segment in parts.segments:  # an open log knows its files by their first batches
-        segment.learn_first_batch()
-    log.internals.summaries.write_missing()
-    log.internals.summaries.count_unsummarized()
-    log.summarize_if_due()  # or a broker that is killed again soon would read the same batches again
-    for segment in parts.segments:
-        segment.unload_indexes()  # there may be thousands of unused logs
-        segment.adopt(pool)
-    return log
 
 
 class LogLoader:

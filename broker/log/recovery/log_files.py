@@ -19,9 +19,8 @@ from uuid import NAMESPACE_OID, uuid5
 
 from ....cluster.process.file_system import FileSystem, remove_if_present
 from ....proto.identifiers import TopicId, TopicPartition
-from ..checkpoints import PARTITION_METADATA, read_topic_id
 from ..errors import CorruptFileError
-from ..segments.segment import (
+from ..formats.file_names import (
     CLEANED_SUFFIX,
     DELETED_SUFFIX,
     INDEX_SUFFIX,
@@ -33,8 +32,9 @@ from ..segments.segment import (
     file_name,
     offset_named,
 )
+from ..formats.state_file import read_state
+from ..formats.text_files import PARTITION_METADATA, read_topic_id
 from ..segments.segment_summary import SegmentSummary, read_summary
-from ..state_file import read_state
 
 logger = logging.getLogger(__name__)
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from ....proto.records.batch import TRANSACTIONAL_FLAG
-from ..epoch_cache import EpochCache
+from ..formats.epoch_cache import EpochCache
 from ..producers.open_transactions import AbortMarker
 from ..producers.producer_replay import CheckedPart, ProducerReplay, record_batch
 from ..producers.producer_snapshots import ProducerSnapshots

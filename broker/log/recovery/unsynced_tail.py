@@ -9,9 +9,9 @@ from __future__ import annotations
 from typing import Final
 
 from ....cluster.process.file_system import FileSystem, read_file, write_all
-from ..checkpoints import LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA
+from ..formats.state_file import STATE_FILE
+from ..formats.text_files import LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA
 from ..segments.segment import Segment
-from ..state_file import STATE_FILE
 from .segment_recovery import ScannedSegment
 
 _PIECE_BYTES: Final = 1024 * 1024

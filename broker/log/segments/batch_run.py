@@ -15,7 +15,7 @@ from crc32c import crc32c
 
 from ....proto.records.batch import HEADER_SIZE, LENGTH_OVERHEAD, MAGIC_V2, RecordBatchHeader
 from ....proto.value import Value
-from ..epoch_cache import EpochCache
+from ..formats.epoch_cache import EpochCache
 
 # The fields that a read checks: base offset, batch length, leader epoch, magic, CRC, attributes, last offset delta.
 _READ_FIELDS: Final = struct.Struct(">qiibIhi")

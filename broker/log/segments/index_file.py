@@ -16,8 +16,8 @@ from typing import ClassVar, Final, Self
 from crc32c import crc32c
 
 from ....cluster.process.file_system import FileSystem, sync_file, write_all
-from ..checked_file import read_small_file
 from ..errors import CorruptFileError
+from ..formats.checked_file import read_small_file
 
 _TAIL_ENTRIES: Final = 256
 """With the default `index.interval.bytes`, these cover at least the last MiB of the log, which is one usual fetch."""

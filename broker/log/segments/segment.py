@@ -9,39 +9,21 @@ from typing import Final
 
 from ....cluster.process.file_system import FileSystem, is_out_of_space, remove_if_present, write_all
 from ....proto.records.batch import HEADER_SIZE, Buffer, RecordBatchHeader, batches, parse_header
-from ..errors import CorruptFileError, DamagedBatchError
+from ..errors import CorruptFileError, DamagedBatchError, is_damage
+from ..formats.file_names import DELETED_SUFFIX, INDEX_SUFFIX, LOG_SUFFIX, SUMMARY_SUFFIX, TIME_INDEX_SUFFIX, file_name
 from ..log_config import LogConfig
 from .descriptor_pool import DescriptorPool
 from .offset_index import OffsetIndex
 from .segment_scan import RELATIVE_OFFSET_MAX as RELATIVE_OFFSET_MAX  # re-exported for code that appends
-from .segment_scan import DamagedRange, IntactBatch, SegmentScan, is_damage
+from .segment_scan import DamagedRange, IntactBatch, SegmentScan
 from .segment_summary import SegmentSummary
 from .time_index import TimeIndex
 
 logger = logging.getLogger(__name__)
 
-LOG_SUFFIX: Final = ".log"
-INDEX_SUFFIX: Final = ".index"
-TIME_INDEX_SUFFIX: Final = ".timeindex"
-TRANSACTION_INDEX_SUFFIX: Final = ".txnindex"
-SUMMARY_SUFFIX: Final = ".summary"
-DELETED_SUFFIX: Final = ".deleted"
-CLEANED_SUFFIX: Final = ".cleaned"
-SWAP_SUFFIX: Final = ".swap"
-_OFFSET_LIMIT: Final = 2**63 - 2**32  # the offsets within a segment must fit too
 _SCAN_BYTES: Final = 1 << 20
 _FIRST_SCAN_BYTES: Final = 16 << 10  # a search that begins at an entry of the index usually ends within this
 _LARGE_BYTES: Final = 16 << 20
-
-
-def file_name(offset: int, suffix: str) -> str:
-    """Returns a file name as Kafka does: twenty digits, so that names sort by offset."""
-    return f"{offset:020d}{suffix}"
-
-
-def offset_named(stem: str) -> int | None:
-    """Returns the offset in a name of `file_name`, without its suffix; None for the name of any other file."""
-    return int(stem) if len(stem) == 20 and stem.isascii() and stem.isdecimal() and int(stem) < _OFFSET_LIMIT else None
 
 
 def scan_batches(pread: Callable[[int, int], bytes], size: int, position: int = 0) -> Iterator[tuple[bytes, int]]:

@@ -31,13 +31,14 @@ from ....proto.records.batch import (
     RecordBatchHeader,
     parse_header,
 )
-from ..epoch_cache import EpochCache
+from ..errors import is_damage
+from ..formats.epoch_cache import EpochCache
+from ..formats.state_file import SECTOR_BYTES
 
 RELATIVE_OFFSET_MAX: Final = 2**31 - 1
 UNREADABLE: Final = "the disk cannot read it"
 """The reason of a range with a sector that gives an error."""
 MISSING: Final = "a segment is missing or too short"
-SECTOR_BYTES: Final = 512
 _WINDOW_BYTES: Final = 256 << 10
 _BAD_SECTORS_MAX: Final = 256
 """After this many, the rest of the file counts as unreadable. A disk may take seconds to give up on each."""
@@ -45,7 +46,6 @@ _CRC_START: Final = 21
 _MAGIC_AT: Final = 16
 _PLAIN_HEADER: Final = struct.Struct(">qiibIhi8xqq6xi")
 """A header without its base timestamp, its producer's epoch and its sequence."""
-_DAMAGE_ERRORS: Final = (errno.EIO, errno.EBADMSG, errno.ENOENT, getattr(errno, "EUCLEAN", errno.EIO))
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,11 +78,6 @@ class PlainBatches(NamedTuple):
     end_position: int
     end_offset: int
     has_producers: bool = False
-
-
-def is_damage(error: OSError) -> bool:
-    """Returns True if this error of a read means that the data is gone, and not that the process lacks something."""
-    return error.errno in _DAMAGE_ERRORS
 
 
 class SegmentScan:

@@ -14,10 +14,10 @@ from typing import Final, NamedTuple
 from ....cluster.process.file_system import FileSystem
 from ....proto.identifiers import TopicId, topic_id_of
 from ....proto.records.batch import HEADER_SIZE, parse_header
-from ..checked_file import read_checked, with_checksum
-from ..epoch_cache import EpochEntry
 from ..errors import CorruptFileError
-from ..state_file import StateVersion
+from ..formats.checked_file import read_checked, with_checksum
+from ..formats.epoch_cache import EpochEntry
+from ..formats.state_file import StateVersion
 
 _VERSION: Final = 1
 _FIELDS: Final = struct.Struct(f">h16siqqqqq{HEADER_SIZE}s{HEADER_SIZE}sqqIIIII")

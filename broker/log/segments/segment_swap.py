@@ -24,9 +24,7 @@ from contextlib import suppress
 from typing import Final
 
 from ....cluster.process.file_system import FileSystem, remove_if_present
-from ..log_config import LogConfig
-from .descriptor_pool import DescriptorPool
-from .segment import (
+from ..formats.file_names import (
     DELETED_SUFFIX,
     INDEX_SUFFIX,
     LOG_SUFFIX,
@@ -34,10 +32,12 @@ from .segment import (
     SWAP_SUFFIX,
     TIME_INDEX_SUFFIX,
     TRANSACTION_INDEX_SUFFIX,
-    Segment,
     file_name,
     offset_named,
 )
+from ..log_config import LogConfig
+from .descriptor_pool import DescriptorPool
+from .segment import Segment
 from .segment_list import SegmentList
 from .segment_scan import RELATIVE_OFFSET_MAX, IntactBatch, SegmentScan
 

@@ -11,10 +11,10 @@ from typing import Final
 from ....cluster.process.time_slice import next_turn
 from ....proto.identifiers import Offset
 from ....proto.records.batch import Buffer, batches
-from ...log.damage import DamagedRange
 from ...log.errors import LogCorruptError
+from ...log.integrity.damage import DamagedRange
 from ...log.partition_log import PartitionLog
-from ...log.repair_piece import Piece
+from ...log.upkeep.repair_piece import Piece
 from ..rules.removals import Front, may_join
 
 _READ_BYTES: Final = 256 * 1024

@@ -15,7 +15,7 @@ from ....proto.errors import KafkaStorageError
 from ....transport.background import keep_running
 from ....transport.cancellation import end_tasks
 from ...log.partition_log import PartitionLog
-from ...log.scrub import check_identities, scrub_log
+from ...log.upkeep.scrub import check_identities, scrub_log
 
 logger = logging.getLogger(__name__)
 

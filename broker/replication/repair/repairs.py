@@ -31,9 +31,9 @@ from ....proto.replication_pb2 import FetchRangeRequest, FetchRangeResponse
 from ....proto.suggested_command import klamm_command
 from ....transport.background import keep_running
 from ....transport.backoff import Backoff
-from ...log.damage import DamagedRange
-from ...log.log_tasks import start_log_task
-from ...log.segments.segment import LOG_SUFFIX, file_name
+from ...log.formats.file_names import LOG_SUFFIX, file_name
+from ...log.integrity.damage import DamagedRange
+from ...log.upkeep.log_tasks import start_log_task
 from ..problems import ProblemKind
 from ..streams.command_sender import Submit
 from ..streams.transport import ReplicaTransport

@@ -13,10 +13,10 @@ from ....proto.errors import ErrorCode, KafkaError, NetworkError
 from ....proto.identifiers import NONE_ID, BrokerId
 from ....proto.records.batch import batches
 from ....proto.replication_pb2 import FetchRangeRequest, FetchRangeResponse
-from ...log.damage import DamagedRange
-from ...log.log_repair import LogRepair
-from ...log.repair_piece import PeerLog, Piece, checked_piece, empty_piece
-from ...log.scrub import scrub_log
+from ...log.integrity.damage import DamagedRange
+from ...log.upkeep.log_repair import LogRepair
+from ...log.upkeep.repair_piece import PeerLog, Piece, checked_piece, empty_piece
+from ...log.upkeep.scrub import scrub_log
 from ..coordinated_compaction import RecopyReason
 from ..problems import ProblemKind
 from .compacted_piece import fits_removals

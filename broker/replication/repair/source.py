@@ -1,7 +1,7 @@
 """Serves batches to a replica that repairs a damaged range. Any replica may do so, even one that is out of sync.
 
 It sends the batches that are intact, and its reads check them as all reads do. Whether they belong to the history of
-the other replica is decided there (`log/repair_piece.py`).
+the other replica is decided there (`log/upkeep/repair_piece.py`).
 """
 
 from __future__ import annotations

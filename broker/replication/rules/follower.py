@@ -184,7 +184,7 @@ class LogStart(Enum):
 
 
 class Explanation(NamedTuple):
-    """The leader's explanation for the records that it lacks. `log/log_state.py` describes the first two fields."""
+    """The leader's explanation for the records that it lacks. `log_state.py` describes the first two fields."""
 
     explained_to: Offset
     due_ms: int = 0

@@ -6,8 +6,8 @@ current state, which may have changed since the request (rule 11). `rules/follow
 If the replication quota is exceeded (KIP-73), a throttled partition asks for no records until a pause has passed. The
 leader still sends records to replicas that are in sync.
 
-Records that begin a new segment are set aside until their log has prepared that (`log/rolling.py`). They keep their
-credit in that time, which limits their memory.
+Records that begin a new segment are set aside until their log has prepared that (`log/storage/rolling.py`). They
+keep their credit in that time, which limits their memory.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from ....proto.identifiers import NONE_ID, BrokerEpoch, BrokerId
 from ....proto.replication_pb2 import ReplicaFetchRequest, ReplicaFetchResponse, ReplicaPartitionData, ReplicaPosition
 from ....transport.backoff import equal_jitter
 from ...log.errors import DiskFullError
-from ...log.rolling import Rolling, UnpreparedAppend
+from ...log.storage.rolling import Rolling, UnpreparedAppend
 from ..rules.follower import BackOff, Discard
 from ..rules.replication_quota import ReplicationQuota
 

@@ -15,7 +15,7 @@ and only as much is in flight as the link carries in a short time (`in_flight.py
 
 Memory is bounded: positions hold no records, the number of positions for unknown partitions is limited, and records are
 read from the log only when the stream can take the next message. For replicas that are catching up, a thread reads
-them, one partition at a time (`log/deferred_reads.py`). The in-sync replicas do not wait for that.
+them, one partition at a time (`log/reading/deferred_reads.py`). The in-sync replicas do not wait for that.
 
 While the replication quota is exceeded (KIP-73), throttled replicas that are not in sync get no records. Their
 positions *rest*: they get a response only if there is something other than records to send.
@@ -40,7 +40,7 @@ from ....proto.replication_pb2 import (
     ReplicaPosition,
 )
 from ....proto.value import Value
-from ...log.deferred_reads import DeferredReads, ReadDeferred
+from ...log.reading.deferred_reads import DeferredReads, ReadDeferred
 from ..guard import first_batch_offset
 from ..rules.replication_quota import ReplicationQuota
 from .encoded_response import EncodedResponse
@@ -49,7 +49,7 @@ from .in_flight import InFlight
 from .send_queue import BEHIND, LARGE, SMALL, SendQueue
 
 if TYPE_CHECKING:
-    from ...log.read_threads import ReadThreads
+    from ...log.reading.read_threads import ReadThreads
     from ..leader_replica import LeaderReplica, PartitionKey
     from ..partition import Partition
 

@@ -29,7 +29,7 @@ from ....proto.replication_pb2 import (
 )
 from ....transport.background import start_awaited
 from ....transport.local_sockets import widen_local_sockets
-from ...log.read_threads import ReadThreads
+from ...log.reading.read_threads import ReadThreads
 from ..repair.source import serve_range
 from ..rules.replication_quota import ReplicationQuota
 from .leader_session import LeaderSession

@@ -83,7 +83,6 @@ def test_the_cleaner_pauses_with_a_moved_clock(tmp_path: Path) -> None:
     if not clocks.can_shift:
         pytest.skip("libfaketime is not installed")
     clocks.prepare(["broker-1"])
-    code = (
-        "from klamm.broker.log.compaction.cleaning import Pace; Pace(bytes_per_second_max=100).worked(1, lambda: False)"
-    )
+    code = "from klamm.broker.log.upkeep.compaction.cleaning import Pace; "
+    code += "Pace(bytes_per_second_max=100).worked(1, lambda: False)"
     subprocess.run(clocks.command("broker-1", [sys.executable, "-c", code]), check=True)

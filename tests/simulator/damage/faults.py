@@ -7,8 +7,8 @@ from collections.abc import Callable, Iterable, Sequence
 from random import Random
 from typing import Any, Final
 
-from klamm.broker.log.checkpoints import LOG_START_CHECKPOINT
-from klamm.broker.log.state_file import SLOT_POSITIONS, STATE_FILE
+from klamm.broker.log.formats.state_file import SLOT_POSITIONS, STATE_FILE
+from klamm.broker.log.formats.text_files import LOG_START_CHECKPOINT
 from klamm.proto.errors import KafkaError
 from klamm.proto.records.batch import RecordBatchHeader, batches
 from simulator.damage.blackout import blackout

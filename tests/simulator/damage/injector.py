@@ -12,7 +12,7 @@ from itertools import pairwise
 from typing import TYPE_CHECKING, Any, Final
 
 from klamm.broker.log.errors import LogDirectoryError
-from klamm.broker.log.folder.run_marker import RUN_MARKER
+from klamm.broker.log.storage.run_marker import RUN_MARKER
 from klamm.cluster.image import MetadataImage, PartitionImage
 from klamm.cluster.process.folder_owner import LOCK
 from klamm.controller.raft.journal import Journal

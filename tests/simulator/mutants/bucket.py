@@ -7,7 +7,7 @@ from typing import Final
 from klamm.broker.bucket.downloads import Downloads
 from klamm.broker.bucket.history import History
 from klamm.broker.bucket.objects import ObjectWriter
-from klamm.broker.log import log_retention
+from klamm.broker.log.upkeep import log_retention
 from klamm.broker.replication.partition import Partition
 from klamm.broker.tiering import sweep, uploader
 from klamm.broker.tiering.stored_objects import StoredObjects

@@ -4,19 +4,19 @@ from __future__ import annotations
 
 from typing import Final
 
-from klamm.broker.log.folder.checkpointer import Checkpointer
-from klamm.broker.log.folder.offset_checkpoints import OffsetCheckpoints
-from klamm.broker.log.log_state import LogState
+from klamm.broker.log.formats.text_files.checkpointer import Checkpointer
+from klamm.broker.log.formats.text_files.offset_checkpoints import OffsetCheckpoints
+from klamm.broker.log.integrity.start_table import DamageFacts, Facts, Verdict, decide
 from klamm.broker.log.producers.aborted_transactions import AbortedTransactions
 from klamm.broker.log.producers.producer_replay import ProducerReplay
+from klamm.broker.log.producers.transaction_index import TransactionIndex
 from klamm.broker.log.recovery import loader
 from klamm.broker.log.recovery.file_check import FileCheck
 from klamm.broker.log.recovery.loader import LogLoader
 from klamm.broker.log.recovery.segment_recovery import SegmentRecovery
-from klamm.broker.log.recovery.start_table import DamageFacts, Facts, Verdict, decide
 from klamm.broker.log.segments.index_file import IndexFile
 from klamm.broker.log.segments.segment_summary import SegmentSummary
-from klamm.broker.log.segments.transaction_index import TransactionIndex
+from klamm.broker.log.storage.log_state import LogState
 from simulator.mutants.mutant import LIVENESS, Mutant, Replace, rewrite
 
 

@@ -4,16 +4,17 @@ from __future__ import annotations
 
 from typing import Final
 
-from klamm.broker.log import log_retention, partition_log
-from klamm.broker.log.compaction import batch_filter
-from klamm.broker.log.compaction.log_cleaner import LogCleaner
+from klamm.broker.log import partition_log
 from klamm.broker.log.flusher import Flusher
 from klamm.broker.log.folder.manager import LogManager
-from klamm.broker.log.leader_epochs import LeaderEpochs
 from klamm.broker.log.log_table import LogTable
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.producers.producer_state import ProducerStates
 from klamm.broker.log.recovery.loader import LogLoader
+from klamm.broker.log.upkeep import log_retention
+from klamm.broker.log.upkeep.compaction import batch_filter
+from klamm.broker.log.upkeep.compaction.log_cleaner import LogCleaner
+from klamm.broker.log.writing.leader_epochs import LeaderEpochs
 from klamm.broker.replication import partition as partition_module
 from klamm.broker.replication.partition import Partition
 from klamm.broker.replication.partitions import Partitions

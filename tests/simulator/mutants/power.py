@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from klamm.broker.log.folder.manager import LogManager
-from klamm.broker.log.folder.run_marker import RunMarker
+from klamm.broker.log.storage.run_marker import RunMarker
 from klamm.broker.replication.guard import ReplicaGuard
 from klamm.broker.replication.leader_replica import LeaderReplica
 from klamm.broker.replication.partition import Partition

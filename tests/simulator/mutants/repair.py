@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from klamm.broker.log.folder.scrubber import LogScrubber
-from klamm.broker.log.log_reader import LogReader
+from klamm.broker.log.reading.log_reader import LogReader
 from klamm.broker.replication.repair.repairs import Repairs
 from klamm.broker.replication.repair.replica_repair import ReplicaRepair
 from simulator.mutants.mutant import LIVENESS, Mutant, rewrite

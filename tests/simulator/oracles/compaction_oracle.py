@@ -16,7 +16,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from klamm.broker.log.compaction.cleaning import CleanedBytes, Cleaning, SourceFile
+from klamm.broker.log.upkeep.compaction.cleaning import CleanedBytes, Cleaning, SourceFile
 from klamm.proto.identifiers import TopicIdPartition
 from klamm.proto.records.batch import DELETE_HORIZON_FLAG, check_stored_batch
 from klamm.proto.records.codec import read_batch

@@ -15,15 +15,14 @@ from klamm.broker.groups.classic.rebalance import Rebalance
 from klamm.broker.groups.coordinator import GroupCoordinator
 from klamm.broker.groups.group_request import HeartbeatRequest, OffsetCommitRequest, SyncRequest
 from klamm.broker.groups.shard import GroupShard
-from klamm.broker.log import log_retention
 from klamm.broker.log.disks import opening
 from klamm.broker.log.disks.log_dirs import LogDirs
 from klamm.broker.log.folder.manager import LogManager
+from klamm.broker.log.formats.state_file import SECTOR_BYTES, STATE_FILE, _decode
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.recovery.log_files import placeholder_id
-from klamm.broker.log.rolling import UnpreparedAppend
-from klamm.broker.log.segments.segment_scan import SECTOR_BYTES
-from klamm.broker.log.state_file import STATE_FILE, _decode
+from klamm.broker.log.storage.rolling import UnpreparedAppend
+from klamm.broker.log.upkeep import log_retention
 from klamm.broker.membership.producer_ids import ProducerIds
 from klamm.broker.replication.fetch import Reader
 from klamm.broker.replication.leader_replica import LeaderReplica

@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 from klamm.broker.detection.cut_off import CutOffWatch
-from klamm.broker.log.log_tasks import start_log_task
+from klamm.broker.log.upkeep.log_tasks import start_log_task
 from klamm.client import AsyncAdmin, AsyncProducer, NewTopic
 from klamm.cluster.process.time_slice import next_turn
 from klamm.proto.problems_pb2 import ProblemKind

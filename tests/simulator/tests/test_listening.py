@@ -7,7 +7,7 @@ from unittest.mock import ANY, MagicMock
 
 from harness.fake_file_system import FakeFileSystem
 from harness.log_builder import append, new_log
-from klamm.broker.log import log_retention
+from klamm.broker.log.upkeep import log_retention
 from klamm.proto.identifiers import TopicIdPartition
 from simulator.machine.process import Process
 from simulator.oracles.hooks import Hooks

@@ -20,12 +20,12 @@ from harness.fake_file_system import FakeFileSystem
 from harness.inline_conflicts import InlineConflicts
 from harness.keyed_logs import KEY, TOPIC_ID, run_in_line
 from harness.record_batches import record_batch
-from klamm.broker.log import log_retention
 from klamm.broker.log.folder.config import LogManagerConfig
 from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.partition_log import PartitionLog
-from klamm.broker.log.rolling import UnpreparedAppend
+from klamm.broker.log.storage.rolling import UnpreparedAppend
+from klamm.broker.log.upkeep import log_retention
 from klamm.broker.replication.leader_replica import LeaderReplica
 from klamm.broker.replication.partition import Partition
 from klamm.broker.replication.problems import ReplicaProblems

@@ -14,10 +14,10 @@ from uuid import UUID
 from harness.fake_file_system import FakeFileSystem
 from harness.metadata_cluster import MetadataCluster
 from harness.virtual_loop import VirtualClock, VirtualLoop
-from klamm.broker.log.compaction.cleaner_config import LogCleanerConfig
 from klamm.broker.log.disks.log_dirs import LogDirs
 from klamm.broker.log.folder.config import LogManagerConfig
 from klamm.broker.log.folder.manager import LogManager
+from klamm.broker.log.upkeep.compaction.cleaner_config import LogCleanerConfig
 from klamm.broker.replication.replica_manager import ReplicaConfig, ReplicaManager
 from klamm.broker.replication.streams.leader_session import HIGH_WATERMARK_DELAY_MS
 from klamm.cluster.features import METADATA_VERSION

@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Any
 
-from klamm.broker.log.folder.checkpointer import Checkpointer
+from klamm.broker.log.formats.text_files.checkpointer import Checkpointer
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.recovery.epoch_recovery import EpochRun
 from klamm.broker.log.recovery.loader import LogLoader

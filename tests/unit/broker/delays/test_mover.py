@@ -14,7 +14,7 @@ from harness.record_batches import record_batch
 from harness.share_leader import ShareLeader, with_share_leader
 from klamm.broker.delays import backlog, mover
 from klamm.broker.delays.ladder import batch_of, body_of, level_for, wait_left_ms
-from klamm.broker.log.log_retention import delete_expired_segments
+from klamm.broker.log.upkeep.log_retention import delete_expired_segments
 from klamm.broker.replication.partition_request import PartitionProduce
 from klamm.proto.delays import BINDING, DELAY_MS_MAX, REQUIRED_SETTINGS
 from klamm.proto.errors import ErrorCode

@@ -9,10 +9,10 @@ import pytest
 from harness.fake_file_system import FakeFileSystem
 from harness.keyed_logs import run_in_line
 from harness.log_builder import DIRECTORY, append, end, new_log, write
-from klamm.broker.log.disk_calls import DiskCalls, DiskThreads
 from klamm.broker.log.flusher import SEGMENTS_MAX
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.partition_log import PartitionLog
+from klamm.broker.log.storage.disk_calls import DiskCalls, DiskThreads
 from klamm.proto.errors import KafkaStorageError
 from klamm.proto.identifiers import Offset
 

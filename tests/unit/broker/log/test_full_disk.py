@@ -11,11 +11,11 @@ from harness.fake_file_system import FakeFileSystem
 from harness.keyed_logs import KEY, TOPIC_ID, CleanedDisk, append_keyed, records, table
 from harness.log_builder import DIRECTORY, NOW_MS, SMALL, append, content, new_log, reopened
 from harness.log_listeners import listen
-from klamm.broker.log.checkpoints import read_epochs
+from klamm.broker.log.formats.text_files import read_epochs
 from klamm.broker.log.log_config import LogConfig
-from klamm.broker.log.log_retention import delete_expired_segments
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.segments import segment as segment_module
+from klamm.broker.log.upkeep.log_retention import delete_expired_segments
 from klamm.proto.errors import KafkaStorageError
 from klamm.proto.identifiers import LeaderEpoch, Offset
 

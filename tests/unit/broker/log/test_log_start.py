@@ -12,9 +12,9 @@ import pytest
 from harness.fake_file_system import FakeFileSystem, Killed
 from harness.log_builder import DIRECTORY, NOW_MS, SMALL, append, new_log, reopened
 from harness.log_listeners import play_role
-from klamm.broker.log.log_retention import delete_expired_segments
+from klamm.broker.log.formats.state_file import STATE_FILE, read_state
 from klamm.broker.log.partition_log import PartitionLog
-from klamm.broker.log.state_file import STATE_FILE, read_state
+from klamm.broker.log.upkeep.log_retention import delete_expired_segments
 from klamm.proto.errors import KafkaStorageError
 from klamm.proto.identifiers import Offset
 

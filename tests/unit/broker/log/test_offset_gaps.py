@@ -10,12 +10,12 @@ from harness.fake_file_system import FakeFileSystem
 from harness.keyed_logs import CleanedDisk, append_keyed, records, run_in_line
 from harness.log_builder import DIRECTORY, SMALL, append, content, new_log, offsets, reopened
 from harness.record_batches import record_batch
-from klamm.broker.log.compaction.batch_filter import empty_batch
 from klamm.broker.log.errors import LogCorruptError
+from klamm.broker.log.formats.state_file import NO_GAPS, STATE_FILE, read_state
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.producers.producer_state import ANY_PRODUCER, NO_PRODUCER
-from klamm.broker.log.state_file import NO_GAPS, STATE_FILE, read_state
+from klamm.broker.log.upkeep.compaction.batch_filter import empty_batch
 from klamm.proto.errors import CorruptRecordError, KafkaStorageError
 from klamm.proto.identifiers import LeaderEpoch, Offset
 from klamm.proto.records.batch import parse_header

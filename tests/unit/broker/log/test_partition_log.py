@@ -16,9 +16,9 @@ from harness.log_builder import DIRECTORY, NOW_MS, SMALL, append, content, new_l
 from harness.record_batches import record_batch
 from klamm.broker.log.folder.housekeeping import are_epochs_due
 from klamm.broker.log.log_config import LogConfig
-from klamm.broker.log.log_retention import delete_expired_segments, pass_expired_segments
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.segments.descriptor_pool import DescriptorPool
+from klamm.broker.log.upkeep.log_retention import delete_expired_segments, pass_expired_segments
 from klamm.proto.errors import CorruptRecordError, OffsetOutOfRangeError, RecordListTooLargeError
 from klamm.proto.identifiers import LeaderEpoch, Offset
 from klamm.proto.records.batch import batches, check_batch, parse_header

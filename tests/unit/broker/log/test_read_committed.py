@@ -13,8 +13,8 @@ from harness.committed_reader import CommittedRecord, fetch_committed
 from harness.fake_file_system import FakeFileSystem
 from harness.log_builder import append, end, new_log, reopened, write
 from klamm.broker.log.log_config import LogConfig
-from klamm.broker.log.log_retention import delete_expired_segments
 from klamm.broker.log.partition_log import PartitionLog
+from klamm.broker.log.upkeep.log_retention import delete_expired_segments
 from klamm.proto.identifiers import Offset
 
 CONFIG = LogConfig(segment_bytes=700, index_interval_bytes=120, segment_index_bytes=400, retention_ms=1000)

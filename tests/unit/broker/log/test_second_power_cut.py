@@ -8,8 +8,8 @@ from random import Random
 import pytest
 from harness.fake_file_system import FakeFileSystem, Killed
 from harness.log_builder import DIRECTORY, append, content, end, new_log, offsets, reopened, write
+from klamm.broker.log.formats.state_file import read_state
 from klamm.broker.log.partition_log import PartitionLog
-from klamm.broker.log.state_file import read_state
 from klamm.proto.errors import KafkaStorageError
 from klamm.proto.identifiers import Offset
 

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import pytest
-from klamm.broker.log.disk_calls import DiskCalls
+from klamm.broker.log.storage.disk_calls import DiskCalls
 from klamm.cluster.process.stalls import Stalls
 
 
 @pytest.mark.parametrize(("seconds", "count", "are_slow"), [(5, 3, True), (5, 2, False), (0.5, 100, False)])
 def test_calls_that_take_seconds_again_and_again_are_slow(monkeypatch, seconds, count, are_slow):
     now = [0.0]
-    monkeypatch.setattr("klamm.broker.log.disk_calls.time", type("Clock", (), {"monotonic": lambda: now[0]}))
+    monkeypatch.setattr("klamm.broker.log.storage.disk_calls.time", type("Clock", (), {"monotonic": lambda: now[0]}))
     calls = DiskCalls()
     for _ in range(count):
         calls.run(lambda: now.__setitem__(0, now[0] + seconds))

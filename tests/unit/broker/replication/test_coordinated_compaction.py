@@ -10,9 +10,9 @@ from harness.compaction_story import Story, told
 from harness.keyed_logs import CleanedDisk, append_keyed
 from harness.log_listeners import Overriding, play_role
 from harness.three_replicas import cut_off, led, partition, replica
-from klamm.broker.log.compaction.progress import NO_LIMIT
 from klamm.broker.log.errors import LogCorruptError
-from klamm.broker.log.state_file import STATE_FILE
+from klamm.broker.log.formats.state_file import STATE_FILE
+from klamm.broker.log.storage.compaction_progress import NO_LIMIT
 from klamm.broker.replication.rules.removals import Front, may_join
 from klamm.broker.replication.streams import leader_session
 from klamm.proto.identifiers import Offset

@@ -15,8 +15,8 @@ from harness.kafka_listener import OneBroker, one_broker, run_as_a_broker_does, 
 from harness.raw_client import lying_batch
 from harness.record_batches import record_batch
 from klamm.broker.bucket.downloading import BROKER
-from klamm.broker.log.log_retention import delete_expired_segments
 from klamm.broker.log.segments.batch_time import STEP_RECORDS
+from klamm.broker.log.upkeep.log_retention import delete_expired_segments
 from klamm.broker.replication.batches import batch_search
 from klamm.broker.replication.batches.prepared_batch import IN_LINE_BYTES_MAX, IN_LINE_RECORDS_MAX
 from klamm.broker.replication.offset_lookup import OffsetLookup

@@ -16,7 +16,7 @@ from harness.grpc_service import Call, grpc_service
 from harness.record_batches import record_batch
 from harness.three_replicas import NO_SYNCS, cut_off, fetch, led, manager, partition, produce, replica, simulated, topic
 from harness.virtual_loop import VirtualLoop
-from klamm.broker.log.consumer_read import read_for_consumer
+from klamm.broker.log.views.consumer_read import read_for_consumer
 from klamm.broker.replication import fetch as fetch_module
 from klamm.broker.replication.partition import Partition
 from klamm.broker.replication.partition_request import (

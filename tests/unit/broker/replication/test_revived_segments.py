@@ -8,7 +8,7 @@ import pytest
 from harness.committed_reader import read_committed
 from harness.compaction_story import SETTINGS, Story, told
 from harness.three_replicas import led, partition, replica, topic
-from klamm.broker.log.state_file import Doubt
+from klamm.broker.log.formats.state_file import Doubt
 
 pytestmark = pytest.mark.job("recovery")
 

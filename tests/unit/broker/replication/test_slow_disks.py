@@ -9,7 +9,7 @@ import pytest
 from harness.held_threads import HeldThreads
 from harness.record_batches import record_batch
 from harness.three_replicas import ALL, NO_SYNCS, manager, partition, produce, simulated, topic
-from klamm.broker.log.deferred_reads import LOOP_BYTES_MAX
+from klamm.broker.log.reading.deferred_reads import LOOP_BYTES_MAX
 from klamm.broker.replication.partition_request import PartitionProduce
 from klamm.proto.identifiers import BrokerId
 from simulator.worlds.replicas import ReplicaWorld

@@ -7,7 +7,7 @@ from random import Random
 
 import pytest
 from klamm.broker.bucket.objects import BLOCKS_MAX, OBJECT_BYTES, end_of, records_bytes_of
-from klamm.broker.log.retention import SegmentAge
+from klamm.broker.log.upkeep.retention import SegmentAge
 from klamm.broker.tiering.rules import (
     MERGE_PERIOD_MS_MAX,
     MERGED_BYTES_MAX,

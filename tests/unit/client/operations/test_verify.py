@@ -12,8 +12,8 @@ import pytest
 from harness.keyed_logs import COMPACTED, TOPIC_ID, CleanedDisk, Pair, append_keyed
 from harness.log_builder import end
 from harness.virtual_loop import run_virtual
-from klamm.broker.log import digest
 from klamm.broker.log.log_config import LogConfig
+from klamm.broker.log.views import digest
 from klamm.broker.rpc.replicas import digest_replica
 from klamm.client.operations.verify import partition as walking
 from klamm.client.operations.verify.findings import FINDINGS_MAX, Finding, PartitionResult, Verification

@@ -8,8 +8,8 @@ from typing import Any
 from uuid import uuid4
 
 import pytest
-from klamm.broker.log.checkpoints import write_topic_id
 from klamm.broker.log.folder.meta_properties import MetaProperties, write_meta_properties
+from klamm.broker.log.formats.text_files import write_topic_id
 from klamm.cluster.process.file_system import RealFileSystem
 from klamm.cluster.process.system_clock import SystemClock
 from klamm.cluster.records import cluster_record

@@ -15,7 +15,7 @@ from klamm.broker.faults.time_travel.advances import (
 )
 from klamm.broker.faults.time_travel.commands import AdvanceFiles
 from klamm.broker.log.log_config import LogConfig
-from klamm.broker.log.retention import SegmentAge
+from klamm.broker.log.upkeep.retention import SegmentAge
 from klamm.proto.identifiers import Offset
 
 NOW = 1_000_000

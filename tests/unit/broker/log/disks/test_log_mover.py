@@ -17,9 +17,9 @@ from harness.several_disks import KEY, NAME, filled, opened, places, registered,
 from harness.virtual_loop import run_virtual
 from klamm.broker.log.disks.log_dirs import LogDirs
 from klamm.broker.log.folder.manager import LogManager
-from klamm.broker.log.log_retention import delete_expired_segments
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.segments.descriptor_pool import DescriptorPool
+from klamm.broker.log.upkeep.log_retention import delete_expired_segments
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import LeaderEpoch, Offset, TopicPartition
 

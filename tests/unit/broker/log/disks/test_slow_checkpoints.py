@@ -7,10 +7,10 @@ from uuid import UUID
 
 from harness.fake_clock import FakeClock
 from harness.fake_file_system import FakeFileSystem
-from klamm.broker.log.disk_calls import DiskCalls
 from klamm.broker.log.disks.log_dirs import LogDirs
 from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.log.log_config import LogConfig
+from klamm.broker.log.storage.disk_calls import DiskCalls
 from klamm.proto.identifiers import BrokerId
 
 SYNC_MS = 2_000

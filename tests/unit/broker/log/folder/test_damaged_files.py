@@ -18,15 +18,15 @@ from harness.fake_clock import FakeClock
 from harness.fake_file_system import FakeFileSystem
 from harness.keyed_logs import append_keyed, run_in_line
 from harness.log_builder import append, content, end, flush_if_due, offsets, write
-from klamm.broker.log.checkpoints import write_topic_id
 from klamm.broker.log.errors import LogCorruptError, LogDirectoryError
 from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.log.folder.meta_properties import write_meta_properties
+from klamm.broker.log.formats.text_files import write_topic_id
 from klamm.broker.log.log_config import LogConfig
-from klamm.broker.log.log_retention import delete_expired_segments
-from klamm.broker.log.scrub import check_small_files, scrub_log
 from klamm.broker.log.segments.segment_summary import read_summary
 from klamm.broker.log.segments.segment_swap import SegmentSwap
+from klamm.broker.log.upkeep.log_retention import delete_expired_segments
+from klamm.broker.log.upkeep.scrub import check_small_files, scrub_log
 from klamm.cluster.process.file_system import RealFileSystem
 from klamm.proto.identifiers import BrokerEpoch, BrokerId, Offset, TopicIdPartition, TopicPartition
 from klamm.proto.records.batch import HEADER_SIZE, batches

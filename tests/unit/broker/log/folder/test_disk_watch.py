@@ -7,8 +7,8 @@ import logging
 import pytest
 from harness.fake_clock import FakeClock
 from harness.fake_file_system import FakeFileSystem
-from klamm.broker.log.disk_gauge import DiskGauge
 from klamm.broker.log.folder.disk_watch import DiskWatch
+from klamm.broker.log.storage.disk_gauge import DiskGauge
 from klamm.proto.controller_pb2 import DISK_FULL, DISK_NEARLY_FULL, DISK_OK
 
 

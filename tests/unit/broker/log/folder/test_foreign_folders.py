@@ -13,8 +13,8 @@ from harness.fake_clock import FakeClock
 from harness.fake_file_system import FakeFileSystem, Killed
 from harness.keyed_logs import run_in_line
 from harness.log_builder import append, content
-from klamm.broker.log.checkpoints import write_topic_id
 from klamm.broker.log.folder.manager import LogManager
+from klamm.broker.log.formats.text_files import write_topic_id
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.proto.identifiers import BrokerEpoch, BrokerId, Offset, TopicPartition

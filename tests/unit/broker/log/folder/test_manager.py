@@ -18,12 +18,12 @@ import pytest
 from harness.fake_clock import FakeClock
 from harness.fake_file_system import FakeFileSystem, Killed
 from harness.log_builder import append, content, offsets
-from klamm.broker.log import log_retention
 from klamm.broker.log.errors import LogDirectoryError
 from klamm.broker.log.folder import manager as manager_module
 from klamm.broker.log.folder.config import LogManagerConfig
 from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.log.log_config import LogConfig
+from klamm.broker.log.upkeep import log_retention
 from klamm.cluster.invariant import InvariantError, invariant
 from klamm.cluster.process.file_system import FileStatus
 from klamm.proto.errors import KafkaStorageError

@@ -9,12 +9,12 @@ from contextlib import suppress
 import pytest
 from harness.damaged_folder import FIRST, Folder, ends_of, ranges, set_aside
 from harness.keyed_logs import run_in_line
-from klamm.broker.log.digest import LogDigest
 from klamm.broker.log.errors import LogCorruptError
-from klamm.broker.log.log_repair import LogRepair
 from klamm.broker.log.partition_log import PartitionLog
-from klamm.broker.log.repair_piece import Piece
-from klamm.broker.log.scrub import scrub_log
+from klamm.broker.log.upkeep.log_repair import LogRepair
+from klamm.broker.log.upkeep.repair_piece import Piece
+from klamm.broker.log.upkeep.scrub import scrub_log
+from klamm.broker.log.views.digest import LogDigest
 from klamm.proto.digest_pb2 import DigestReplicaRequest
 from klamm.proto.identifiers import Offset
 

@@ -12,9 +12,9 @@ from harness.fake_file_system import FakeFileSystem
 from harness.keyed_logs import run_in_line
 from harness.log_builder import append
 from klamm.broker.log.folder.manager import LogManager
-from klamm.broker.log.folder.run_marker import RUN_MARKER
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.partition_log import PartitionLog
+from klamm.broker.log.storage.run_marker import RUN_MARKER
 from klamm.proto.errors import KafkaStorageError
 from klamm.proto.identifiers import BrokerEpoch, BrokerId
 from klamm.proto.records.batch import Buffer

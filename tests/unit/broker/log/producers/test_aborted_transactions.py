@@ -12,11 +12,11 @@ from harness.committed_reader import read_committed
 from harness.fake_file_system import FakeFileSystem
 from harness.log_builder import DIRECTORY, append, end, new_log, reopened, write
 from klamm.broker.log.log_config import LogConfig
-from klamm.broker.log.log_retention import delete_expired_segments
 from klamm.broker.log.partition_log import PartitionLog
+from klamm.broker.log.producers import transaction_index
 from klamm.broker.log.producers.aborted_transactions import AbortedTransactions
 from klamm.broker.log.producers.open_transactions import AbortMarker
-from klamm.broker.log.segments import transaction_index
+from klamm.broker.log.upkeep.log_retention import delete_expired_segments
 from klamm.proto.errors import KafkaStorageError
 from klamm.proto.identifiers import Offset
 

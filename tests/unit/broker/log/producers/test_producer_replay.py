@@ -11,15 +11,15 @@ from harness.fake_file_system import FakeFileSystem
 from harness.keyed_logs import run_in_line
 from harness.log_builder import NOW_MS, append, content, end, new_log, reopened, write
 from harness.record_batches import record_batch
-from klamm.broker.log.copy_source import producers_at
 from klamm.broker.log.errors import LogCorruptError
 from klamm.broker.log.log_config import LogConfig
-from klamm.broker.log.log_repair import LogRepair
-from klamm.broker.log.log_retention import delete_expired_segments
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.producers.producer_state import ProducerStates
-from klamm.broker.log.repair_piece import PeerLog, checked_piece
 from klamm.broker.log.segments import segment_scan
+from klamm.broker.log.upkeep.log_repair import LogRepair
+from klamm.broker.log.upkeep.log_retention import delete_expired_segments
+from klamm.broker.log.upkeep.repair_piece import PeerLog, checked_piece
+from klamm.broker.log.views.copy_source import producers_at
 from klamm.proto.identifiers import Offset
 from klamm.proto.records.batch import batches, filler
 

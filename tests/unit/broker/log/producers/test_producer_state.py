@@ -14,9 +14,9 @@ from harness.record_batches import record_batch
 from hypothesis import given
 from hypothesis import strategies as st
 from klamm.broker.log.errors import CorruptFileError
-from klamm.broker.log.log_retention import delete_expired_segments
 from klamm.broker.log.producers import producer_state
 from klamm.broker.log.producers.producer_state import ANY_PRODUCER, NO_PRODUCER, ProducerStates
+from klamm.broker.log.upkeep.log_retention import delete_expired_segments
 from klamm.proto.errors import InvalidProducerEpochError, InvalidRecordError, OutOfOrderSequenceNumberError
 from klamm.proto.identifiers import Offset
 from klamm.proto.records.batch import TRANSACTIONAL_FLAG, RecordBatchHeader, parse_header

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 from harness.keyed_logs import CleanedDisk, append_keyed, run_in_line
-from klamm.broker.log.copy_source import producers_at
 from klamm.broker.log.log_config import LogConfig
-from klamm.broker.log.log_retention import delete_expired_segments
+from klamm.broker.log.upkeep.log_retention import delete_expired_segments
+from klamm.broker.log.views.copy_source import producers_at
 from klamm.proto.identifiers import Offset
 
 TIERED = LogConfig(segment_bytes=100, retention_ms=None, retention_bytes=0, is_tiered=True)

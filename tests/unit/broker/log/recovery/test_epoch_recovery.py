@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from klamm.broker.log.epoch_cache import EpochCache, EpochEntry
+from klamm.broker.log.formats.epoch_cache import EpochCache, EpochEntry
 from klamm.broker.log.recovery.epoch_recovery import EpochRun, EpochVerdict, decide_epochs, epochs_of
 
 Pairs = list[tuple[int, int]]

@@ -12,7 +12,7 @@ from itertools import product
 from typing import Any, get_type_hints
 
 import pytest
-from klamm.broker.log.recovery.start_table import (
+from klamm.broker.log.integrity.start_table import (
     Content,
     DamageFacts,
     Facts,

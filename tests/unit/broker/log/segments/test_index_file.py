@@ -11,7 +11,7 @@ from harness.log_builder import NOW_MS, append, new_log, offsets, reopened
 from harness.record_batches import record_batch
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.partition_log import PartitionLog
-from klamm.broker.log.scrub import check_small_files
+from klamm.broker.log.upkeep.scrub import check_small_files
 from klamm.proto.identifiers import Offset
 
 CONFIG = LogConfig(index_interval_bytes=1)  # every batch but the first gets an entry

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 import pytest
 from harness.record_batches import record_batch
-from klamm.broker.log.epoch_cache import EpochCache, EpochEntry
+from klamm.broker.log.formats.epoch_cache import EpochCache, EpochEntry
 from klamm.broker.log.segments.segment_scan import MISSING, UNREADABLE, DamagedRange, IntactBatch, SegmentScan
 from klamm.proto.identifiers import LeaderEpoch, Offset
 from klamm.proto.records.batch import set_offset_and_epoch

@@ -12,7 +12,7 @@ from harness.damaged_replicas import COUNT, Replicas, simulated
 from harness.fake_file_system import FakeFileSystem
 from harness.log_listeners import Overriding
 from harness.three_replicas import NO_SYNCS
-from klamm.broker.log.log_retention import delete_expired_segments
+from klamm.broker.log.upkeep.log_retention import delete_expired_segments
 from klamm.broker.replication.problems import ProblemKind
 from klamm.proto.errors import ErrorCode, KafkaStorageError
 from klamm.proto.identifiers import BrokerId, Offset

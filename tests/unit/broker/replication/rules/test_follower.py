@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 import pytest
-from klamm.broker.log.epoch_cache import EpochCache, EpochEntry
+from klamm.broker.log.formats.epoch_cache import EpochCache, EpochEntry
 from klamm.broker.replication.rules.follower import (
     AppendRecords,
     AskAgain,

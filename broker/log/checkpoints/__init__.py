@@ -1,0 +1,1 @@
+"""The offsets of all logs in a directory, which are written to its checkpoint files."""

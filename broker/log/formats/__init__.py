@@ -1,0 +1,1 @@
+"""The formats of the small files and of the folders' names."""

@@ -1,0 +1,1 @@
+"""How a log notices files that are damaged, lost or replaced."""

@@ -1,0 +1,1 @@
+"""How a log finds and reads batches."""

@@ -1,0 +1,1 @@
+"""A log's folder and state, and the disk that it shares with other logs."""

@@ -1,0 +1,86 @@
+"""How far one log is compacted (rule 41)."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from ....proto.identifiers import LeaderEpoch, Offset
+from ..formats.epoch_cache import EpochCache
+from .log_state import LogState
+
+NO_LIMIT: Final = 2**63 - 1
+
+
+class CompactionProgress:
+    """What the cleaner and replication know about the compaction of one log."""
+
+    def __init__(
+        self, state: LogState, epochs: EpochCache, write_checkpoints: Callable[[], None], on_change: Callable[[], None]
+    ) -> None:
+        self._state = state
+        self._epochs = epochs
+        self._write_checkpoints = write_checkpoints
+        self._on_change = on_change
+        self._owes_checkpoint = False  # a lower `cleaned_to` could not be written yet
+        self.cleaned_to = Offset(0)
+        """Compaction has processed everything below this offset (Kafka's cleaner checkpoint)."""
+        self.uncleanable: str | None = None
+        """Why compaction skips this log until the next start."""
+        self._failed_with: tuple[int, int] | None = None  # the free bytes and the log end when it ran out of room
+
+    def ran_out_of_room(self, room_bytes: int, log_end_offset: int) -> None:
+        """Notes that the records which remain did not fit into the free space."""
+        self._failed_with = max(room_bytes, 0), log_end_offset
+
+    def lacks_room(self, room_bytes: int, log_end_offset: int) -> bool:
+        """Returns True if another attempt would read the whole log again in vain."""
+        failed = self._failed_with
+        return failed is not None and room_bytes <= failed[0] * 5 // 4 and log_end_offset == failed[1]
+
+    def advance_to(self, offset: Offset) -> None:
+        """Notes that compaction has processed everything below `offset`, in this process or in an earlier one."""
+        self.cleaned_to = offset
+        self._on_change()
+
+    def give_up(self, reason: str) -> None:
+        """Makes compaction skip this log."""
+        self.uncleanable = reason
+
+    def try_again(self) -> None:
+        """Ends what `give_up` began, because the log was emptied."""
+        self.uncleanable = None
+
+    def will_be_cleaned_by(
+        self, offset: Offset, epoch_of_last: LeaderEpoch | None = None, *, is_deferred: bool = False
+    ) -> None:
+        """Notes on disk that records may be missing from now on, because later ones below `offset` replaced them.
+        `epoch_of_last` is the leader epoch of the last of those, if they are not all here yet. Blocks, unless the
+        sync `is_deferred`; see `LogState`.
+
+        :raises OSError: the disk failed.
+        """
+        offset = max(self.cleaned_to, offset)
+        epoch = epoch_of_last if epoch_of_last is not None else self._epochs.epoch_for_offset(offset - 1)
+        self._state.allow_gaps(offset, epoch or 0, is_deferred=is_deferred)
+
+    def is_complete_below(self, offset: Offset) -> bool:
+        """Returns False if records below `offset` may be missing because records at or after it replaced them.
+
+        False does not mean that any is missing. A follower does not know the exact offset: it takes the end of the
+        chunk in which it finds a gap, and the last records of that need not be committed.
+        """
+        return offset >= max(self.cleaned_to, self._state.cleaned_by)
+
+    def uncleaned_from(self, offset: Offset) -> None:
+        """Makes compaction process the log again from `offset` on. Blocks.
+
+        :raises OSError: the disk failed.
+        """
+        if offset < self.cleaned_to:
+            self.cleaned_to = offset
+            self._on_change()
+            self._owes_checkpoint = True
+        if self._owes_checkpoint:
+            self._write_checkpoints()
+            self._owes_checkpoint = False

@@ -1,0 +1,1 @@
+"""Work on a log from outside: retention, compaction, scrub and repair."""

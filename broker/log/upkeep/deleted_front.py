@@ -1,0 +1,83 @@
+"""Frees the space of deleted records whose segment stays, because it also has records that are kept.
+
+Retention deletes only whole segments. On a full disk that is not enough: a partition may have just one, and a copy of
+its rest would need space. So the deleted batches become a hole in the file, which reads as zeros. To everything else,
+that is damage below the log start, which no reader meets and nothing repairs.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from contextlib import suppress
+from typing import Final
+
+from ....proto.identifiers import Offset
+from ....transport.shielding import to_the_end
+from ..errors import DiskFullError
+from ..partition_log import PartitionLog
+from ..segments.segment import Segment
+from ..segments.segment_scan import DamagedRange
+
+logger = logging.getLogger(__name__)
+
+_DELETED: Final = "its records were deleted"
+
+
+async def free_deleted_front(log: PartitionLog, now_ms: int) -> None:
+    """Turns the deleted batches of the segment in which the log starts into a hole.
+
+    :raises OSError, KafkaStorageError: the disk failed.
+    """
+    start = log.log_start_offset
+    segment = log.segments.containing(start)
+    if start <= segment.base_offset or not _may_change(log) or (hole := _hole_in(segment, start)) is None:
+        return
+    log.state.write_log_start(start, hidden_below=start)
+    log.state.store(log.state.stored)  # or a start could take the hole for a loss
+    _keep_producers(log, segment, now_ms)
+    outside = [known for known in segment.damage if not hole.position <= known.position < hole.end_position]
+    log.damage.record(segment, sorted([*outside, hole], key=lambda damaged: damaged.position))
+    log.internals.reader.forget_positions()
+    file_system = log.storage.file_system
+    descriptor = segment.pin()
+    try:
+        size = hole.end_position - hole.position
+        is_freed = await to_the_end(asyncio.to_thread(file_system.punch_hole, descriptor, hole.position, size))
+    finally:
+        segment.unpin()
+    if is_freed:
+        logger.info("log_front_freed partition=%s log_start_offset=%d bytes=%d", log.topic_partition, start, size)
+
+
+def freed_bytes(log: PartitionLog) -> int:
+    """Returns the size of the hole that this process has made, which `log.size_bytes` includes."""
+    ranges = log.segments.containing(log.log_start_offset).damage
+    return sum(hole.end_position - hole.position for hole in ranges if hole.reason == _DELETED)
+
+
+def _keep_producers(log: PartitionLog, segment: Segment, now_ms: int) -> None:
+    """Stores a snapshot after the hole, because a replay across it forgets the producers' last batches (rule 17)."""
+    with suppress(DiskFullError):  # then space matters more
+        if segment is log.segments.active:
+            log.roll(now_ms)
+        log.internals.snapshots.sync(log.segments.end_of(segment))
+
+
+def _may_change(log: PartitionLog) -> bool:
+    """A start that no deletion explains may still be lowered (rule 36). A tiered log needs its old producers."""
+    is_busy = log.closed or log.failure is not None or log.is_moving or bool(log.damage)
+    return not (is_busy or log.config.is_tiered) and log.state.explained_to >= log.log_start_offset
+
+
+def _hole_in(segment: Segment, start: Offset) -> DamagedRange | None:
+    """Returns the range to free, or None if there is nothing new.
+
+    Two deleted batches stay. The log knows its file by the first one (rule 40), and searches begin at the other one.
+    """
+    first = next(segment.headers(), None)
+    end_position, end_offset = segment.anchor(start)
+    if first is None or (position := first[0] + first[1].size_bytes) >= end_position:
+        return None
+    hole = DamagedRange(first[1].next_offset, end_offset, segment.base_offset, position, end_position, _DELETED)
+    return None if hole in segment.damage else hole

@@ -1,0 +1,1 @@
+"""What the rest of the broker may ask of a log, by subject, beside the methods of `PartitionLog`."""

@@ -1,0 +1,1 @@
+"""The parts of a log that roll, truncate and replace its segments."""
