@@ -79,8 +79,8 @@ class GrpcPorts:
         if for_nodes is not None and self._config.network.socket_dir is not None:
             # The user who runs the nodes needs no login on their machine: `klamm up` and `klamm status` connect here.
             broker_pb2_grpc.add_BrokerServicer_to_server(components.service, for_nodes)
-        partitions = components.replica_manager.partitions
-        replication = ReplicationServicer(partitions.streams, partitions.get)
+        replicas = components.replica_manager
+        replication = ReplicationServicer(replicas.streams, replicas.partitions.get)
         replication.add_to(for_nodes or for_clients)
         forwarding_pb2_grpc.add_ForwardingServicer_to_server(components.forwarder.service, for_nodes or for_clients)
         links_pb2_grpc.add_LinksServicer_to_server(components.link_watch, for_nodes or for_clients)

@@ -38,14 +38,18 @@ _LARGE_PAUSE_MS_MAX: Final = 4_000
 class LinkTable:
     """The links of one node. Times are monotonic, in milliseconds."""
 
-    def __init__(self, node: Node, version: str = "", timeout_factor: float = 1.0) -> None:
-        """Creates a table without links. `version` is Klamm's, and `timeout_factor` is from the node's network."""
+    def __init__(
+        self, node: Node, version: str = "", timeout_factor: float = 1.0, hears_controller: Callable[[], bool] = bool
+    ) -> None:
+        """Creates a table without links. `version` is Klamm's, and `timeout_factor` is from the node's network.
+
+        `hears_controller` says whether this node is a broker whose heartbeats are answered.
+        """
         self.node: Final = node
         self.links: Final[dict[Node, Link]] = {}
         self.on_demand: Callable[[Link], None] = lambda _: None
         """Called when a link may be due sooner than before."""
-        self.hears_controller: Callable[[], bool] = lambda: False
-        """Says whether this node is a broker whose heartbeats are answered."""
+        self._hears_controller = hears_controller
         self._version = version
         self._timeout_factor = timeout_factor
         self._reports = LinkMap()
@@ -166,7 +170,7 @@ class LinkTable:
             made_ms=now_ms,
             failures=() if self._has_stalled(now_ms) else tuple(failures),
             version=self._version,
-            hears_controller=self.hears_controller(),
+            hears_controller=self._hears_controller(),
             suspected_brokers=tuple(suspected),
         )
 

@@ -109,7 +109,7 @@ class LeaderCuts(ABC):
     async def _prepare(self, request: RoundRequest) -> RoundResponse:
         self._transactions.hold.end(self._cut)
         cut = self._cut = Cut(request.cut_id)
-        wait_ms = int(WAIT_MS * self._partitions.timeout_factor)
+        wait_ms = int(WAIT_MS * self._partitions.config.timeout_factor)
         if not await self._metadata.wait_for(request.round, wait_ms):
             raise RestorePointError("its metadata are behind")
         ends_ms = self._partitions.clock.monotonic_ms() + wait_ms

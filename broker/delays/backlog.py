@@ -17,6 +17,7 @@ from ...proto.forwarding_pb2 import ForwardedPartition, ForwardedRequest
 from ...transport.background import keep_running
 from ...transport.cancellation import end_tasks
 from ..log.partition_log import PartitionLog
+from ..log.views.copy_source import bytes_from
 from ..peers.forwarder import Forwarder
 
 MEASURE_SECONDS: Final = 1.0
@@ -115,10 +116,4 @@ def waiting_bytes(log: PartitionLog) -> int:
 
     :raises KafkaError: the log cannot be read.
     """
-    if log.log_start_offset >= log.log_end_offset:
-        return 0
-    try:
-        first, position, _ = log.internals.reader.locate(log.log_start_offset)
-    except OSError as error:
-        raise log.storage.error("measuring the waiting records failed", error) from error
-    return sum(segment.size for segment in log.segments.from_offset(first.base_offset)) - position
+    return bytes_from(log, log.log_start_offset)

@@ -148,7 +148,7 @@ class Mover:
     def __init__(self, host: MoverHost, topic: str, name: TopicIdPartition) -> None:
         self._host = host
         self._clock = host.clock
-        self._timeout_ms = int(_TIMEOUT_MS * host.partitions.timeout_factor)
+        self._timeout_ms = int(_TIMEOUT_MS * host.partitions.config.timeout_factor)
         self._woken = asyncio.Event()
         self._watch: WaitingFetch | None = None
         self._reads = DeferredReads()

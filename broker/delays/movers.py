@@ -46,8 +46,8 @@ class Movers(MoverHost):
         self._backlogs: dict[str, Backlog] = {}  # by the name of the inbox
         self._applied = MetadataImage.empty()
         self._is_stopped = False
-        forwarder.service.handlers["moved"] = self._delete_moved
-        forwarder.service.handlers["measure"] = self._measure
+        forwarder.service.add(moved=self._delete_moved)
+        forwarder.service.add(measure=self._measure)
         replicas.attach_delays(self)
 
     @property
@@ -74,7 +74,7 @@ class Movers(MoverHost):
             has_predecessor = partition.leader_epoch > partition.first_leader_epoch
             mover = self._movers.get(key) or self._start(name, key)
             if has_predecessor and not mover.is_wanted:
-                mover.begins_ms = self.clock.monotonic_ms() + int(HAND_OVER_MS * self.partitions.timeout_factor)
+                mover.begins_ms = self.clock.monotonic_ms() + int(HAND_OVER_MS * self.partitions.config.timeout_factor)
         routes_may_differ = image.topic_names is not before.topic_names or image.configs is not before.configs
         for key, mover in self._movers.items():
             if routes_may_differ or mover.is_wanted != (key in led):
@@ -105,7 +105,7 @@ class Movers(MoverHost):
             mover.is_wanted = False
             mover.wake()
         if finishes_steps and self._tasks:
-            await asyncio.wait(self._tasks.values(), timeout=_WAIT_MS * self.partitions.timeout_factor / 1000)
+            await asyncio.wait(self._tasks.values(), timeout=_WAIT_MS * self.partitions.config.timeout_factor / 1000)
         await end_tasks(*self._tasks.values())
         self._movers.clear()
         self._tasks.clear()
@@ -145,7 +145,7 @@ class Movers(MoverHost):
         partition, _ = leading
         log = partition.log
         is_here = end_offset <= log.log_end_offset
-        if not is_here or log.epoch_cache.epoch_for_offset(end_offset - 1) != request.moved.leader_epoch:
+        if not is_here or log.epoch_for_offset(end_offset - 1) != request.moved.leader_epoch:
             # Delete nothing: the records are deleted already, or an unclean election has replaced them.
             end_offset = log.log_start_offset
         deletion = RecordDeletion(TopicPartition(asked.topic, asked.partition), end_offset)

@@ -17,6 +17,7 @@ from ..bucket.downloading import Downloading
 from ..bucket.objects import Name
 from ..bucket.store import BucketError, Listed, Store
 from ..log.upkeep.retention import SegmentAge
+from ..log.views.layout import active_base_offset
 from ..replication.partition import Partition
 from ..replication.replica_manager import ReplicaManager
 from ..tiering.rules import ages_of
@@ -125,11 +126,11 @@ class BucketCommands:
             if partition is None or not partition.in_isr or partition.log.log_start_offset >= end:
                 continue
             reason = "it has not dropped the records"
-            if partition.log.segments.active.base_offset < end:
+            if active_base_offset(partition.log) < end:
                 partition.log.roll(self._tiering.clock.wall_ms())
             if partition.leader is not None:
                 reason = self.upload(partition, end) or reason
-                partition.leader.advance_log_start_to(Offset(min(end, partition.log.uploaded_below)))
+                partition.leader.advance_log_start_to(Offset(min(end, partition.bucket.uploaded_below)))
             waiting.append(f"{partition}: {reason}")
         if not waiting:
             await self._replicas.log_dirs.apply_retention()

@@ -46,8 +46,8 @@ _CUT_RESPONSE: Final = broker_pb2.ProduceResponse()
 class ServiceWithFaults(BrokerService):
     """Takes the arguments of `BrokerService` after the agent."""
 
-    def __init__(self, agent: Agent, *parts: Any) -> None:
-        super().__init__(*parts)
+    def __init__(self, agent: Agent, *parts: Any, **named_parts: Any) -> None:
+        super().__init__(*parts, **named_parts)
         self._agent = agent
         self._throttles: dict[str, tuple[ActiveFault, float]] = {}  # by peer: see `Stream.throttle`
         for name, api in APIS.items():

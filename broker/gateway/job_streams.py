@@ -30,7 +30,7 @@ class JobStreams:
         self._shares = share_manager.context
         self._streams: dict[JobStream, None] = {}
         leases = Leases(share_manager, forwarder)
-        forwarder.service.handlers.update(
+        forwarder.service.add(
             heartbeat=Heartbeats(groups, forwarder.links).heartbeat,
             open_session=leases.open_session,
             take=leases.take,

@@ -56,7 +56,8 @@ class BrokerMetrics:
         remote_offsets: RemoteOffsets,
         checks: BrokerChecks,
         client_warnings: ClientWarnings,
-        budgets: Sequence[Budget[Any]],
+        budgets: Callable[[], Sequence[Budget[Any]]],
+        bucket_families: Callable[[], Iterable[Family]],
         per_partition: bool,
         security: Callable[[], Iterator[Family]],
     ) -> None:
@@ -75,11 +76,11 @@ class BrokerMetrics:
         self._connections = connections
         self._remote_offsets = remote_offsets
         self._client_warnings = client_warnings
-        self.budgets = list(budgets)
+        self._budgets = budgets
         self._per_partition = per_partition
         self._security = security
         self._checks = checks
-        self.bucket_families: Callable[[], Iterable[Family]] = tuple
+        self._bucket_families = bucket_families
 
     def families(self) -> Iterator[Family]:
         yield gauge(
@@ -101,7 +102,7 @@ class BrokerMetrics:
         yield from replica_families(self._partitions)
         yield from traffic_families(self._partitions)
         yield from self._disk()
-        yield from self.bucket_families()
+        yield from self._bucket_families()
         yield from self._checks.copies.families()
         yield from self._checks.compaction.families()
         yield from self._checks.producers.families()
@@ -136,7 +137,7 @@ class BrokerMetrics:
         )
         yield from share_families(self._share_manager)
         yield from self._requests()
-        yield from budget_families(self.budgets)
+        yield from budget_families(self._budgets())
         yield from self._security()
         if self._per_partition:
             yield from partition_families(self._partitions)

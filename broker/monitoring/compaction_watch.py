@@ -16,6 +16,7 @@ from ...proto.problems_pb2 import ProblemKind
 from ..log.folder.manager import LogManager
 from ..log.partition_log import PartitionLog
 from ..log.upkeep.compaction.log_cleaner import LogCleaner
+from ..log.views.compaction import compaction_marks
 
 DELAY_SECONDS_MAX: Final = 15 * 60
 _BEHIND: Final = (
@@ -53,11 +54,11 @@ class CompactionWatch:
         messages = {}
         time_slice = TimeSlice()
         for cleaner, key, log in self._compacted_logs():
-            if log.compaction.uncleanable is not None:
+            if compaction_marks(log).is_given_up:
                 messages[log.topic_partition] = _GIVEN_UP
             elif (end_offset := _due_up_to(cleaner, key, log)) is not None:
                 backlog = self._backlogs.get(log)
-                if backlog is None or backlog.end_offset <= log.compaction.cleaned_to:
+                if backlog is None or backlog.end_offset <= compaction_marks(log).cleaned_to:
                     backlog = _Backlog(end_offset, now_s)
                 backlogs[log] = backlog
                 if now_s - backlog.due_since_s > DELAY_SECONDS_MAX + cleaner.backoff_ms / 1000:

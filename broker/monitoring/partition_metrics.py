@@ -131,7 +131,7 @@ def replica_families(partitions: Partitions) -> Iterator[Family]:
     yield gauge(
         "klamm_needed_replicas",
         "Under-replicated partitions that would have too few in-sync replicas without this broker and its workers.",
-        count_needed_replicas(partitions.image, partitions.broker_id, partitions.topic_defaults),
+        count_needed_replicas(partitions.image, partitions.broker_id, partitions.config.topic_defaults),
     )
     yield gauge(
         "klamm_replicas_under_repair",

@@ -13,6 +13,7 @@ from ...cluster.problems import Finding
 from ...cluster.process.monitoring.metrics import Family, gauge
 from ...proto.problems_pb2 import ProblemKind
 from ..log.folder.manager import LogManager
+from ..log.views.producers import producer_count
 
 PRODUCER_BYTES: Final = 600
 """The approximate memory of a producer that has sent one batch to one partition."""
@@ -51,7 +52,7 @@ class ProducerWatch:
         counts: Counter[str] = Counter()
         for manager in self._managers():
             for log in manager.logs.values():
-                if count := len(log.producer_states):
+                if count := producer_count(log):
                     counts[log.topic_partition.topic] += count
         return counts
 

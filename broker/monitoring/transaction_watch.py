@@ -13,6 +13,7 @@ from ...cluster.process.time_slice import TimeSlice
 from ...proto.identifiers import TopicIdPartition
 from ...proto.problems_pb2 import ProblemKind
 from ...proto.turns import in_turns
+from ..log.views.producers import first_open_offset
 from ..replication.partitions import Partitions
 from .stalls import duration_text
 
@@ -42,7 +43,7 @@ class TransactionWatch:
         findings = []
         time_slice = TimeSlice()
         for partition in tuple(self._partitions.by_key.values()):
-            first_offset = partition.log.producer_states.transactions.first_offset
+            first_offset = first_open_offset(partition.log)
             if first_offset is not None and not partition.config.klamm_copy_of:  # a copy's source ends it
                 key = (partition.topic_id_partition, first_offset)
                 since_ms[key] = self._since_ms.get(key, now_ms)

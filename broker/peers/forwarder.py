@@ -51,7 +51,7 @@ class Forwarder:
         self._routing = Routing(image, self.links)
         self._appends = Appends(self._routing, new_producer_id)
         leader = LeaderRequests(replicas, self.batches)
-        self.service.handlers.update(append=leader.append, read=leader.read, wait=leader.wait)
+        self.service.add(append=leader.append, read=leader.read, wait=leader.wait)
 
     async def append(self, partition: TopicIdPartition, batch: Buffer, timeout_ms: int, *, flush: bool = False) -> int:
         """Appends one record batch at most once, and returns its first offset when all in-sync replicas have it.

@@ -39,16 +39,20 @@ class ForwardingService(forwarding_pb2_grpc.ForwardingServicer):
     """One instance serves all brokers, including its own."""
 
     def __init__(self) -> None:
-        self.handlers: Final[dict[str, Handler]] = {}  # by the name of the request's content
+        self._handlers: dict[str, Handler] = {}
         self._limited: set[str] = set()
         self._closing = asyncio.Event()
+
+    def add(self, **handlers: Handler) -> None:
+        """Adds handlers, by the names of the requests' contents."""
+        self._handlers.update(handlers)
 
     def add_limited(self, **handlers: Handler) -> None:
         """Adds handlers whose requests count towards `IN_FLIGHT_MAX`.
 
         They must finish soon without further requests, because a stream at its limit does not read cancellations.
         """
-        self.handlers.update(handlers)
+        self._handlers.update(handlers)
         self._limited.update(handlers)
 
     def close(self) -> None:
@@ -59,12 +63,12 @@ class ForwardingService(forwarding_pb2_grpc.ForwardingServicer):
         """Answers a forwarded request. A failure is reported in the response, and not raised."""
         content = request.WhichOneof("content") or ""
         try:
-            if content not in self.handlers:
+            if content not in self._handlers:
                 raise UnsupportedVersionError(
                     "another broker cannot serve this request; give all brokers the same version, and the same bucket "
                     "if the cluster has one"
                 )
-            return await self.handlers[content](request, held)
+            return await self._handlers[content](request, held)
         except KafkaError as error:
             return ForwardedResponse(error_code=error.error_code, error_message=str(error))
         except Exception:  # outermost: the other broker would wait in vain

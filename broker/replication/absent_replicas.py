@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable
+from collections.abc import Set as AbstractSet
 from contextlib import suppress
 
 from ...cluster.delta import BrokerDelta, LocalPartition
@@ -43,6 +44,7 @@ class AbsentReplicas:
         tell_controllers: Callable[[MissingReplica], None],
         *,
         are_lost: bool,
+        former_replicas: AbstractSet[TopicIdPartition] | None,
     ) -> None:
         self._broker_id = broker_id
         self._log_dirs = log_dirs
@@ -50,6 +52,7 @@ class AbsentReplicas:
         self._tell_controllers = tell_controllers
         self._keys: set[TopicIdPartition] = set()
         self._found_at = 0  # the metadata offset at which they were found
+        self._former_replicas = former_replicas
         self._are_lost = are_lost
         """The operator says that the missing directories are gone for good."""
 
@@ -58,7 +61,7 @@ class AbsentReplicas:
 
     def are_being_reported_lost(self) -> bool:
         """Returns True until the controllers have noted the loss of all logs that the operator has declared lost."""
-        return self._are_lost and not all(map(self._log_dirs.may_have_failed, self._keys))
+        return self._are_lost and not all(map(self._may_have_failed, self._keys))
 
     def find(self, local: BrokerDelta, image: MetadataImage) -> None:
         """Finds the replicas whose logs may be on a missing disk.
@@ -96,7 +99,7 @@ class AbsentReplicas:
         key = local.topic_id_partition
         partition = local.partition
         broker_id = self._broker_id
-        has_failed = self._log_dirs.may_have_failed(key)
+        has_failed = self._may_have_failed(key)
         if not has_failed and _may_begin_empty(partition, broker_id):
             self.release(key)
             return False
@@ -110,6 +113,10 @@ class AbsentReplicas:
             message = self._why_it_waits(has_failed=has_failed)
             self._problems.report(ProblemKind.LOG_FAILED, message, local.topic.name, key.partition)
         return True
+
+    def _may_have_failed(self, key: TopicIdPartition) -> bool:
+        """Returns True if the log of this replica may be in a directory that had failed at the start."""
+        return self._log_dirs.has_failed_at_start and (self._former_replicas is None or key in self._former_replicas)
 
     def _why_it_waits(self, *, has_failed: bool) -> str:
         if has_failed:

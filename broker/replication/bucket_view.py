@@ -13,6 +13,9 @@ from ...proto.bucket_pb2 import RemoteLogRecord
 from ...proto.identifiers import LeaderEpoch, Offset
 from ..bucket.objects import Block
 from ..log.partition_log import PartitionLog
+from ..log.views.compaction import compaction_marks
+from ..log.views.integrity import damage_at, unrepairable_ranges
+from ..log.views.layout import earliest_epoch
 
 if TYPE_CHECKING:
     from ..bucket.history import History
@@ -27,6 +30,8 @@ class BucketView:
         """What the bucket has, according to the metadata."""
         self.tiered_start: Offset | None = None
         """The first offset that clients can read, or None if the partition is not tiered."""
+        self.uploaded_below = Offset(0)
+        """The end of the records that the bucket has, or 0 if the partition is not tiered."""
         self.history: History | None = None
         """Reads records from the bucket. None if this broker has no bucket."""
 
@@ -38,7 +43,7 @@ class BucketView:
         """Applies new metadata. Call it before `Partition.lead` gets the same metadata."""
         self.record = record
         self.tiered_start = Offset(record.start_offset) if record.is_tiered else None
-        self._log.note_uploaded(Offset(record.end_offset if record.is_tiered else 0))
+        self.uploaded_below = Offset(record.end_offset if record.is_tiered else 0)
 
     @property
     def follower_start(self) -> Offset:
@@ -46,12 +51,12 @@ class BucketView:
 
         That is where the bucket ends, unless this log starts later: recovered metadata may lack the latest uploads.
         """
-        uploaded_below = self._log.uploaded_below if self.record.newest else 0
+        uploaded_below = self.uploaded_below if self.record.newest else 0
         return Offset(max(uploaded_below, self._log.log_start_offset))
 
     def end_of_forgotten_epoch(self, epoch: LeaderEpoch) -> tuple[LeaderEpoch | None, Offset] | None:
         """Looks up the end of an epoch that is older than the log. Returns None if the log must answer instead."""
-        earliest = self._log.epoch_cache.earliest_epoch
+        earliest = earliest_epoch(self._log)
         if self.history is None or self.tiered_start is None or earliest is None or epoch >= earliest:
             return None
         return self.history.end_offset_for_epoch(epoch)
@@ -70,7 +75,7 @@ class BucketView:
         """Returns True unless the log is known to lack the batch of this epoch that ends at `end_offset`."""
         if self._has_older_epoch_at(end_offset, leader_epoch):
             return False
-        epoch_in_log = self._log.epoch_cache.epoch_for_offset(end_offset - 1)
+        epoch_in_log = self._log.epoch_for_offset(end_offset - 1)
         return end_offset <= self._log.log_end_offset and epoch_in_log in (None, leader_epoch)
 
     def overrules_log(self) -> bool:
@@ -82,9 +87,9 @@ class BucketView:
         if end_offset > log.log_end_offset:
             return True
         # Only the epochs differ. That proves nothing if the batch is damaged, because its epoch is then a guess.
-        if log.damage.at(end_offset - 1):
+        if damage_at(log, end_offset - 1):
             return False
-        if end_offset > max(log.compaction.cleaned_to, log.state.cleaned_by):
+        if end_offset > compaction_marks(log).compacted_below:
             return True
         # The gaps that compaction leaves can make an epoch seem newer than it was, but never older.
         last_epoch = self._last_epoch()
@@ -101,17 +106,16 @@ class BucketView:
         Epochs never fall within one history, so that shows a fork even if the log has dropped the records before it.
         """
         offset = max(offset, self._log.log_start_offset)
-        epoch = self._log.epoch_cache.epoch_for_offset(offset)
-        return epoch is not None and epoch < leader_epoch and not self._log.damage.at(offset)
+        epoch = self._log.epoch_for_offset(offset)
+        return epoch is not None and epoch < leader_epoch and not damage_at(self._log, offset)
 
     # --- damage on the disk or in the bucket -----------------------------------------------------------------
 
     @property
     def covers_damage_below(self) -> int:
         """The end of the last damaged range that no replica can repair, but that the bucket has. 0 if there is none."""
-        log = self._log
-        ends = [damaged.end_offset for damaged in log.damage.unrepairable if damaged.end_offset <= log.uploaded_below]
-        return max(ends, default=0)
+        ends = [damaged.end_offset for damaged in unrepairable_ranges(self._log)]
+        return max((end for end in ends if end <= self.uploaded_below), default=0)
 
     @property
     def blocks_only_on_disk(self) -> list[Block]:

@@ -8,11 +8,14 @@ was refused lately.
 from __future__ import annotations
 
 import logging
+from functools import partial
 from typing import TYPE_CHECKING
 
 from ...proto.errors import ErrorCode, KafkaError
 from ...proto.identifiers import MAX_TOPIC_NAME_LENGTH
 from ...proto.records.batch import HEADER_SIZE, parse_header
+from ..log.views.layout import gauge_of
+from ..log.views.producers import producer_entry, take_any_sequence
 from .partition_request import PartitionProduce, ProduceOutcome, refusal
 from .refused_batches import RefusedBatches
 
@@ -35,14 +38,14 @@ class ClientWorkarounds:
         may_exist = len(request.topic) <= MAX_TOPIC_NAME_LENGTH
         if not error.retriable or not may_exist or len(request.records) < HEADER_SIZE:
             return
-        states = None
+        known = None
         topic_id = None
         if partition is not None and request.topic_id in (None, partition.topic_id_partition.topic_id):
-            states = partition.log.producer_states
+            known = partial(producer_entry, partition.log)
             topic_id = partition.topic_id_partition.topic_id
         topic = request.topic or request.topic_id or ""  # this broker may not know the name yet
         header = parse_header(request.records)
-        self._refused_batches.refused(topic, request.partition, header, states, error, now_ms, topic_id)
+        self._refused_batches.refused(topic, request.partition, header, known, error, now_ms, topic_id)
         self.active = bool(self._refused_batches)
 
     def before_append(self, request: PartitionProduce, partition: Partition, now_ms: int) -> ProduceOutcome | None:
@@ -50,17 +53,17 @@ class ClientWorkarounds:
         if len(request.records) < HEADER_SIZE:
             return None
         header = parse_header(request.records)
-        states = partition.log.producer_states
+        known = partial(producer_entry, partition.log)
         topic_id, number = partition.topic_id_partition
         refused = self._refused_batches
-        overtaken = refused.overtaken_by(request.topic, number, header, states, now_ms, topic_id)
+        overtaken = refused.overtaken_by(request.topic, number, header, known, now_ms, topic_id)
         if overtaken is None and request.topic_id is not None:
-            overtaken = refused.overtaken_by(topic_id, number, header, states, now_ms, topic_id)
+            overtaken = refused.overtaken_by(topic_id, number, header, known, now_ms, topic_id)
         self.active = bool(refused)
         # client case: overtaking-batch
         if overtaken is None:
             return None
-        cause = " because the broker's disk is full" if partition.log.disk.is_full else ""
+        cause = " because the broker's disk is full" if gauge_of(partition.log).is_full else ""
         return ProduceOutcome(overtaken, f"a batch before this one was refused{cause}, and has not come again")
 
     def out_of_order(
@@ -75,10 +78,10 @@ class ClientWorkarounds:
         """
         if not leader.is_first:
             header = parse_header(request.records)
-            states = partition.log.producer_states
+            known = partial(producer_entry, partition.log)
             topic_id, number = partition.topic_id_partition
             refused = self._refused_batches
-            is_unknown = states.get(header.producer_id) is None and not header.is_transactional
+            is_unknown = producer_entry(partition.log, header.producer_id) is None and not header.is_transactional
             # client case: any-sequence-after-a-minute
             if is_unknown and refused.gave_up(topic_id, number, header, now_ms):
                 logger.warning(
@@ -88,9 +91,9 @@ class ClientWorkarounds:
                     header.producer_id,
                     header.base_sequence,
                 )
-                states.take_any_sequence_of(header.producer_id)
+                take_any_sequence(partition.log, header.producer_id)
                 return None
-            code = refused.came_early(request.topic, number, header, states, leader.leader_epoch, now_ms, topic_id)
+            code = refused.came_early(request.topic, number, header, known, leader.leader_epoch, now_ms, topic_id)
             self.active = bool(refused)
             # client case: early-batch
             if code is not None:

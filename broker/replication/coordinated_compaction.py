@@ -26,6 +26,8 @@ from ...proto.identifiers import BrokerId, Offset
 from ...proto.records.batch import parse_header
 from ...proto.replication_pb2 import ReplicaPartitionData
 from ..log.partition_log import PartitionLog
+from ..log.views.compaction import compaction_marks, limit_removal_marks, take_removal_marks
+from ..log.views.integrity import clear_doubt, has_stale_segments, is_damaged
 from .leader_replica import LeaderReplica
 from .problems import ProblemKind, ReplicaProblems
 from .repair.log_reads import LogReads
@@ -124,7 +126,7 @@ class CoordinatedCompaction:
         if leader is None:
             return self._removable_below
         followers = [self._clean_below.get(broker_id, 0) for broker_id in leader.state.followers]
-        return min([self._partition.log.clean_below, *followers])
+        return min([compaction_marks(self._partition.log).clean_below, *followers])
 
     # --- the leader ------------------------------------------------------------------------------------------
 
@@ -135,11 +137,7 @@ class CoordinatedCompaction:
 
         :raises KafkaStorageError: the disk failed
         """
-        log = self._partition.log
-        try:
-            log.state.limit_removal_marks(log.log_end_offset)
-        except OSError as error:
-            raise log.storage.error("cannot write the removal marks", error) from error
+        limit_removal_marks(self._partition.log)
 
     def follower_reported(self, broker_id: BrokerId, clean_below: int, *, is_recopying: bool = False) -> None:
         """Notes how far a follower has compacted its log.
@@ -159,10 +157,10 @@ class CoordinatedCompaction:
 
     def fill(self, data: ReplicaPartitionData) -> None:
         """Adds what a follower must know of this log's compaction."""
-        log = self._partition.log
+        marks = compaction_marks(self._partition.log)
         data.removable_below = self.removable_below()
-        data.removed_below = log.state.removed_below
-        data.clean_below = log.clean_below
+        data.removed_below = marks.removed_below
+        data.clean_below = marks.clean_below
 
     def answer_recopy(self, data: ReplicaPartitionData, broker_id: BrokerId, end_offset: Offset) -> None:
         """Tells a follower whether it may discard its log, which ends at this offset."""
@@ -171,7 +169,7 @@ class CoordinatedCompaction:
         data.must_wait = leader is None or not self._has_read_log(broker_id) or broker_id in leader.state.isr.maximal
         if (crc := _crc_before(self._partition.log, end_offset)) is not None:
             data.previous_crc = crc
-        data.has_damage = bool(self._partition.log.damage)
+        data.has_damage = is_damaged(self._partition.log)
 
     def _has_read_log(self, follower: BrokerId) -> bool:
         """Returns True if this log was read since the follower began to ask. The first call starts that."""
@@ -217,11 +215,11 @@ class CoordinatedCompaction:
     def keeps_copy(self) -> bool:
         """True if the log must be set aside before it is copied again. One that was still being copied need not."""
         log = self._partition.log
-        return self.recopy_reason is not None and log.state.copied_clean_below <= log.log_end_offset
+        return self.recopy_reason is not None and compaction_marks(log).copied_clean_below <= log.log_end_offset
 
     def is_concerned(self, data: ReplicaPartitionData) -> bool:
         """Returns True if `check` is needed although the topic is not compacted: it has been."""
-        return self._partition.log.state.has_gaps or data.offset_gaps or self.recopy_reason is not None
+        return self._partition.log.has_gaps or data.offset_gaps or self.recopy_reason is not None
 
     def check(self, action: AppendRecords, data: ReplicaPartitionData) -> Action:
         """Returns `action` if this log may be continued with the leader's, and else the next step of copying it again.
@@ -234,12 +232,12 @@ class CoordinatedCompaction:
         if data.answers_recopy or self.recopy_reason is not None:
             return self._next_step(data)
         log = partition.log
-        marks = partition.log.state
+        marks = compaction_marks(log)
         self._removable_below = data.removable_below
         end_offset = log.log_end_offset
         is_empty = log.log_start_offset == end_offset
         if data.removed_below > self._checked_below and not is_empty:
-            front = Front(end_offset, log.clean_below, log.last_stable_offset(end_offset) < end_offset)
+            front = Front(end_offset, marks.clean_below, log.last_stable_offset(end_offset) < end_offset)
             if not may_join(front, data.removed_below):
                 self.recopy(RecopyReason.MISSED_REMOVALS)
                 return AskAgain()
@@ -247,17 +245,14 @@ class CoordinatedCompaction:
         if data.removed_below > end_offset or max(data.clean_below, marks.copied_clean_below) > end_offset:
             removed_below = data.removed_below if data.removed_below > end_offset else 0
             clean_below = data.clean_below if is_empty else min(marks.copied_clean_below, data.clean_below)
-            try:
-                marks.set_removal_marks(max(marks.removed_below, removed_below), clean_below, is_deferred=True)
-            except OSError as error:
-                raise log.storage.error("cannot write the removal marks", error) from error
+            take_removal_marks(log, max(marks.removed_below, removed_below), clean_below)
         return action
 
     def _next_step(self, data: ReplicaPartitionData) -> Action:
         partition = self._partition
         if self.recopy_reason is None or not data.answers_recopy:
             return AskAgain()
-        if self.recopy_reason is RecopyReason.UNFIT_REPAIR and (data.has_damage or not partition.log.damage):
+        if self.recopy_reason is RecopyReason.UNFIT_REPAIR and (data.has_damage or not is_damaged(partition.log)):
             self.stop_recopying()  # a replica with a damaged range is better than none
             return AskAgain()
         is_compared = self.recopy_reason is RecopyReason.PRESUMED_ID and data.HasField("previous_crc")
@@ -277,7 +272,7 @@ class CoordinatedCompaction:
 
         That says nothing about stale segments. A leader keeps that mark: see `Repairs.replace_stale_segments`.
         """
-        if self._partition.log.state.has_stale_segments:
+        if has_stale_segments(self._partition.log):
             if not leads:
                 self.recopy(RecopyReason.STALE_SEGMENTS)
         elif is_elected:
@@ -286,7 +281,7 @@ class CoordinatedCompaction:
             self.recopy(RecopyReason.PRESUMED_ID)
 
     def _confirm_presumed_log(self) -> None:
-        self._partition.log.state.clear_doubt()
+        clear_doubt(self._partition.log)
         if self.recopy_reason in (RecopyReason.PRESUMED_ID, RecopyReason.STALE_SEGMENTS):
             self.stop_recopying()
 

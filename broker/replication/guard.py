@@ -31,6 +31,10 @@ from ...proto.records.batch import parse_header
 from ...proto.replication_pb2 import ReplicaPartitionData
 from ...proto.suggested_command import klamm_command
 from ..log.partition_log import PartitionLog
+from ..log.views.checkpoints import write_checkpoints
+from ..log.views.compaction import compaction_marks
+from ..log.views.integrity import is_in_doubt
+from ..log.views.log_start import accept_explanation, deletion_due_ms, has_lost_start
 from .problems import ProblemKind, ReplicaProblems
 from .rules.follower import (
     Action,
@@ -82,10 +86,12 @@ class GuardedReplica(Protocol):
     """The part of a `Partition` that its guard reads."""
 
     leader_id: BrokerId | None
-    leader_epoch: LeaderEpoch | None
     closed: ErrorCode | None
     in_isr: bool
     electable: bool
+
+    @property
+    def leader_epoch(self) -> LeaderEpoch | None: ...
 
     @property
     def host(self) -> GuardHost: ...
@@ -131,8 +137,7 @@ class ReplicaGuard:
     @property
     def has_lost_start(self) -> bool:
         """True if this replica's own log start is unexplained. It then copies the older records from its leader."""
-        log = self.replica.log
-        return log.state.explained_to < log.log_start_offset
+        return has_lost_start(self.replica.log)
 
     @property
     def may_be_last_copy(self) -> bool:
@@ -146,7 +151,7 @@ class ReplicaGuard:
 
         An unclean election leaves only the new leader electable, so any electable replica has matched since then.
         """
-        last_epoch = self.replica.log.epoch_cache.latest_epoch
+        last_epoch = self.replica.log.latest_epoch
         known_epoch = max(self._matched_epoch, NONE_ID if last_epoch is None else last_epoch)
         return known_epoch < self._unclean_epoch and not self.replica.electable
 
@@ -208,12 +213,12 @@ class ReplicaGuard:
         standing = Standing(
             high_watermark=replica.high_watermark,
             now_ms=own_wall_ms(replica.host.clock),
-            accepted_due_ms=log.state.due_ms,
+            accepted_due_ms=deletion_due_ms(log),
             first_batch_offset=partial(first_batch_offset, log),
-            starts_over=not (replica.electable or log.compaction.is_complete_below(action.offset)),
+            starts_over=not (replica.electable or action.offset >= compaction_marks(log).compacted_below),
             is_overruled=self._is_overruled,
             must_keep=self._must_keep,
-            was_disputed=self._is_disputed or log.state.is_in_doubt,
+            was_disputed=self._is_disputed or is_in_doubt(log),
             keeps_copy=data.answers_recopy and keeps_copy,
             set_aside=self._set_aside,
         )
@@ -237,7 +242,7 @@ class ReplicaGuard:
         If the process were killed, the old value would make the records that are copied next look committed.
         """
         try:
-            self.replica.log.write_checkpoints()
+            write_checkpoints(self.replica.log)
         except OSError as error:  # the next periodic checkpoint writes it
             logger.warning("checkpoint_failed partition=%s error=%s", self.replica, error)
 
@@ -283,14 +288,13 @@ class ReplicaGuard:
         log = self.replica.log
         explanation = _explanation_of(data)
         now_ms = own_wall_ms(self.replica.host.clock)
-        verdict = judge_log_start(log, Offset(data.log_start_offset), explanation, now_ms, log.state.due_ms)
+        verdict = judge_log_start(log, Offset(data.log_start_offset), explanation, now_ms, deletion_due_ms(log))
         if verdict is LogStart.EXPLAINED:
             self._accept(explanation)
         return verdict
 
     def _accept(self, explanation: Explanation) -> None:
-        log = self.replica.log
-        log.state.accept_explanation(explanation.explained_to, explanation.due_ms, log.log_start_offset)
+        accept_explanation(self.replica.log, explanation.explained_to, explanation.due_ms)
 
     def _stop(self, stop: StopFollowing, response: LeaderResponse) -> None:
         replica = self.replica
@@ -361,7 +365,7 @@ class ReplicaGuard:
 
 def first_batch_offset(log: PartitionLog, offset: Offset) -> Offset:
     """Returns the first offset at or after `offset` that is not in a gap left by compaction."""
-    if not log.state.has_gaps or not log.log_start_offset <= offset < log.log_end_offset:
+    if not log.has_gaps or not log.log_start_offset <= offset < log.log_end_offset:
         return offset
     try:
         batch = log.view(offset, max_bytes=1, end_offset=log.log_end_offset)

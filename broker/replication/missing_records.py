@@ -19,6 +19,8 @@ from ...cluster.image import PartitionImage
 from ...proto.identifiers import NONE_ID, LeaderEpoch, Offset
 from ..log.disks.log_dirs import LogDirs
 from ..log.folder.short_logs import ShortLog
+from ..log.views.compaction import compaction_marks
+from ..log.views.integrity import missing_up_to, stop_missing_records
 from .partition import Partition
 from .problems import ProblemKind, ReplicaProblems
 
@@ -60,16 +62,16 @@ class MissingRecords:
         end = log.log_end_offset
         message = f"At the start, the log was found to be short: {short.reason}."
         self._problems.report(ProblemKind.LOG_SHORTENED, message, *log.topic_partition, first_offset=end)
-        if log.missing_up_to:
+        if missing_up_to(log):
             self._problems.report(
                 ProblemKind.RECORDS_MISSING,
                 f"Committed records are missing on this replica: {short.reason}. It copies them as soon as a replica "
                 "that has them leads. If one is stopped, start it.",
                 *log.topic_partition,
                 first_offset=end,
-                end_offset=log.missing_up_to,
+                end_offset=missing_up_to(log),
             )
-        if log.missing_up_to or short.drops_records:
+        if missing_up_to(log) or short.drops_records:
             self._watched[partition] = _Watched(partition, short, end)
 
     def applied(self, partition: Partition, image: PartitionImage) -> None:
@@ -106,7 +108,7 @@ class MissingRecords:
         up_to = watched.short.missing_up_to
         log = partition.log
         is_filled = 0 < up_to <= partition.log.log_end_offset
-        epoch = log.epoch_cache.epoch_for_offset(up_to - 1) if is_filled else None
+        epoch = log.epoch_for_offset(up_to - 1) if is_filled else None
         replaced_from = _replaced_from(watched, min(up_to, log.log_end_offset))
         if watched.lost_in_epoch is not None:
             are_back = epoch is not None and epoch < watched.lost_in_epoch and replaced_from is None
@@ -117,7 +119,7 @@ class MissingRecords:
         is_intact = is_filled and replaced_from is None
         if not is_filled and not (partition.in_isr and partition.leader_id is not None):
             return True
-        log.stop_missing_records()
+        stop_missing_records(log)
         self._problems.clear(ProblemKind.RECORDS_MISSING, *log.topic_partition)
         # Records of which nobody knows that they were committed count only if no other replica could have them.
         is_best_log = partition.leader is not None and log.log_end_offset == watched.end_offset
@@ -154,13 +156,13 @@ def _replaced_from(watched: _Watched, end_offset: int) -> int | None:
     """
     log = watched.partition.log
     known = watched.short.latest_epoch
-    epoch = log.epoch_cache.epoch_for_offset(end_offset - 1)
+    epoch = log.epoch_for_offset(end_offset - 1)
     if epoch is None:
         return None
     if known is not None and known.start_offset < end_offset and epoch < known.epoch:
         return max(watched.end_offset, known.start_offset)  # the tail of a former leader, which was never committed
     # Where compaction has left gaps, a copy takes an epoch to begin too early.
-    is_compacted = end_offset <= max(log.compaction.cleaned_to, log.state.cleaned_by)
+    is_compacted = end_offset <= compaction_marks(log).compacted_below
     if watched.newest_epoch is not None and epoch > watched.newest_epoch and not is_compacted:
         return log.end_offset_for_epoch(LeaderEpoch(watched.newest_epoch))[1]
     return None

@@ -12,6 +12,7 @@ from ...proto.identifiers import LeaderEpoch, Offset
 from ..bucket.downloading import BROKER, Downloading, Requester
 from ..bucket.store import NO_BUCKET, BucketError
 from ..log.errors import LargeBatchError
+from ..log.views.timestamps import max_timestamp, offset_for_timestamp
 from .batches.batch_search import BatchSearch, UnsearchedBatch
 from .partition_request import (
     EARLIEST_LOCAL_TIMESTAMP,
@@ -164,8 +165,8 @@ def _search(partition: Partition, timestamp: int, batches: BatchSearch, requeste
         else:
             old = history.offset_for_timestamp(timestamp, log.log_start_offset, batches.find_first, requester)
     if timestamp != MAX_TIMESTAMP:
-        return old or log.offset_for_timestamp(timestamp, batches.find_first, partition.start_offset)
-    new = log.max_timestamp(batches.find_first, partition.start_offset)
+        return old or offset_for_timestamp(log, timestamp, batches.find_first, partition.start_offset)
+    new = max_timestamp(log, batches.find_first, partition.start_offset)
     return new if old is None or (new is not None and new[0] > old[0]) else old
 
 
@@ -174,7 +175,7 @@ def epoch_end_offset(partition: Partition, epoch: int) -> EpochEndOffsetOutcome:
 
     Nothing for an epoch that is still to come.
     """
-    latest = partition.log.epoch_cache.latest_epoch
+    latest = partition.log.latest_epoch
     if epoch < 0 or latest is None or epoch > latest:
         return EpochEndOffsetOutcome(ErrorCode.NONE)
     known_epoch, end_offset = partition.end_offset_for_epoch(LeaderEpoch(epoch))
@@ -191,14 +192,14 @@ def _boundary(partition: Partition, timestamp: int) -> ListOffsetOutcome | None:
         has_objects = partition.bucket.tiered_start is not None and partition.bucket.record.newest
         return _outcome(partition, None, Offset(partition.bucket.record.end_offset - 1)) if has_objects else _NOTHING
     if timestamp == EARLIEST_PENDING_UPLOAD_TIMESTAMP:
-        pending = max(partition.start_offset, partition.log.uploaded_below)
+        pending = max(partition.start_offset, partition.bucket.uploaded_below)
         is_empty = partition.start_offset == partition.high_watermark
         return _outcome(partition, None, pending) if partition.config.tiered and not is_empty else _NOTHING
     return None
 
 
 def _outcome(partition: Partition, timestamp: int | None, offset: Offset) -> ListOffsetOutcome:
-    epoch = partition.log.epoch_cache.epoch_for_offset(offset)
+    epoch = partition.log.epoch_for_offset(offset)
     if epoch is None and partition.bucket.history is not None:
         epoch = partition.bucket.history.epoch_for_offset(offset)
     return ListOffsetOutcome(ErrorCode.NONE, "", timestamp, offset, partition.leader_epoch if epoch is None else epoch)

@@ -12,7 +12,7 @@
 Each change happens without an await, so no other task sees an intermediate state. A full disk does not suspend a
 leader: it refuses new records, and still serves the ones that it has.
 
-Start with `lead` and `follow`. A leader's work is done by `LeaderReplica`, and a follower's by `apply_leader_response`.
+Start with `lead` and `follow`. A leader's work is done by `LeaderReplica`, and a follower's by `FollowerReplica`.
 """
 
 from __future__ import annotations
@@ -23,29 +23,31 @@ from typing import Final, Protocol
 from ...cluster.image import PartitionImage
 from ...cluster.invariant import invariant
 from ...cluster.topic_config import TopicConfig, is_throttled
-from ...cluster.topic_names import INTERNAL_TOPICS
 from ...proto.errors import ErrorCode, KafkaStorageError
 from ...proto.identifiers import BrokerId, LeaderEpoch, Offset, TopicIdPartition
 from ...proto.replication_pb2 import ReplicaPartitionData
 from ..log.errors import DescriptorsExhaustedError, DiskFullError, LogCorruptError
-from ..log.listeners import NO_MORE_ROLE
 from ..log.log_config import LogConfig
+from ..log.log_table import ReplicaLimits
 from ..log.partition_log import PartitionLog
 from ..log.storage.rolling import Rolling
-from ..log.upkeep.log_repair import LogRepair
+from ..log.views.integrity import is_in_doubt, is_offline
+from ..log.views.layout import gauge_of
+from ..log.views.log_start import explain_restart
 from .bucket_view import BucketView
 from .coordinated_compaction import CoordinatedCompaction
 from .epoch_state import EpochState
+from .follower_replica import Checks, FollowerReplica
 from .guard import GuardWork, ReplicaGuard
 from .leader_replica import LeaderHost, LeaderReplica, PartitionKey
 from .problems import ReplicaProblems
 from .purgatory import FetchQueue
 from .repair.log_reads import LogReads
-from .rules.follower import Action, AppendRecords, Discard, LeaderResponse, StartOverAt, TruncateTo, decide
+from .replica_state import ReplicaState
+from .rules.follower import Action, Discard
 from .rules.leader import LeaderState
-from .rules.offsets import check_order, follower_high_watermark
+from .rules.offsets import check_order
 from .traffic import TopicTraffic
-from .transactions.stable_fetches import SURELY_ENOUGH_BYTES, StableFetches
 
 logger = logging.getLogger(__name__)
 
@@ -82,12 +84,6 @@ class PartitionHost(LeaderHost, Protocol):
     def checkpoint_first(self, partition: Partition) -> None:
         """Stops fetching until the checkpoints of this follower's log directory have been written."""
 
-    def damage_found(self, partition: Partition) -> None:
-        """Starts to repair this replica's log."""
-
-    def is_being_repaired(self, partition: Partition) -> bool:
-        """Returns True until the repair of this replica has done its last write."""
-
 
 class Partition:
     """One replica. It has no role until `lead` or `follow` is called."""
@@ -110,13 +106,12 @@ class Partition:
         self.log: Final = log
         self.config = config
         self.traffic: Final = traffic or TopicTraffic()
-        self._high_watermark = high_watermark  # while this broker leads, `leader` has the current value
+        self._state = ReplicaState(log, high_watermark)
 
         # The role.
         self.leader: LeaderReplica | None = None  # None unless this broker leads
+        self.follower = FollowerReplica(self._state, host.clock)  # it does nothing while this broker leads
         self.leader_id: BrokerId | None = None
-        self.leader_epoch: LeaderEpoch | None = None
-        self.epoch_state = EpochState()
         self.closed: ErrorCode | None = None  # the error that requests get after `close`
 
         # The assignment, as the metadata has it.
@@ -126,21 +121,29 @@ class Partition:
         self.replication_factor = 1  # without replicas that are still being added
         self.preferred_leader: BrokerId | None = None
 
-        # Failures of the log.
-        self.failure: KafkaStorageError | None = None  # why a leader is suspended, or a follower could not append
-        self.is_half_emptied = False  # the disk failed while the log was being emptied
-
-        # Consumers that wait for records from this follower (KIP-392).
-        self._follower_fetches: FetchQueue | None = None
-        self._follower_stable_fetches: StableFetches | None = None
-
         self.bucket: Final = BucketView(log)
         self._guard: ReplicaGuard | None = ReplicaGuard(self)  # these two are None after `release`
         self._compaction: CoordinatedCompaction | None = CoordinatedCompaction(self)
-        log.attach_role(self)
 
     def __str__(self) -> str:
         return f"{self.topic}-{self.topic_id_partition.partition}"
+
+    @property
+    def leader_epoch(self) -> LeaderEpoch | None:
+        return self._state.leader_epoch
+
+    @property
+    def epoch_state(self) -> EpochState:
+        return self._state.epoch_state
+
+    @property
+    def failure(self) -> KafkaStorageError | None:
+        """Why a leader is suspended, or a follower could not append."""
+        return self._state.failure
+
+    @property
+    def is_half_emptied(self) -> bool:
+        return self._state.is_half_emptied
 
     @property
     def guard(self) -> ReplicaGuard:
@@ -193,6 +196,8 @@ class Partition:
         """
         self.config = config
         self.log.update_config(LogConfig.from_topic_config(config))
+        if self.leader is not None:
+            self.leader.flushed()  # flush.messages may have changed
         if self.leader is not None and self.leader_epoch == image.leader_epoch:
             self.leader.carry_out(self.leader.state.min_isr_changed(self._min_isr(), now_ms))
 
@@ -210,7 +215,6 @@ class Partition:
         self._compaction = None
         if self.bucket.history is not None:
             self.bucket.history.detach()
-        self.log.attach_role(NO_MORE_ROLE)
 
     def _begin_leadership(self, image: PartitionImage, now_ms: int, log_level: int) -> None:
         produces = None
@@ -242,6 +246,7 @@ class Partition:
             topic=self.topic,
             topic_id_partition=self.topic_id_partition,
             log=self.log,
+            is_first=image.leader_epoch == image.first_leader_epoch,
             produces=produces,
         )
         self.guard.take(image)
@@ -294,9 +299,7 @@ class Partition:
 
     def _begin_epoch(self, image: PartitionImage, *, leads: bool) -> None:
         self.leader_id = image.leader
-        self.leader_epoch = image.leader_epoch
-        self.epoch_state = EpochState()
-        self.failure = None
+        self._state.begin_epoch(image.leader_epoch)
         self.compaction.begin_epoch(leads=leads)
 
     def _resign(self, error: ErrorCode) -> None:
@@ -304,15 +307,11 @@ class Partition:
         leader = self.leader
         self.leader = None
         if leader is not None:
-            self._high_watermark = leader.state.high_watermark
+            self._state.set_high_watermark(leader.state.high_watermark)
             leader.resign(error)
-            leader.release()
-        if self._follower_fetches is not None:
-            self._follower_fetches.finish_all()
-            self._follower_fetches = None
-        if self._follower_stable_fetches is not None:
-            self._follower_stable_fetches.queue.finish_all()
-            self._follower_stable_fetches = None
+            leader.end()
+        self.follower.resign()
+        self.follower = FollowerReplica(self._state, self.host.clock)
 
     def _is_older(self, image: PartitionImage) -> bool:
         return self.leader_epoch is not None and image.leader_epoch < self.leader_epoch
@@ -321,13 +320,12 @@ class Partition:
         # Replicas that are still being added do not count. The controllers use the same rule.
         self.replication_factor = len(image.replicas) - len(image.adding_replicas)
         self.preferred_leader = next(iter(image.replicas), None)
-        self.log.set_first_leader_epoch(image.first_leader_epoch)
         was_in_isr = self.in_isr
         self.in_isr = self.host.broker_id in image.isr
         self.electable = self.in_isr or self.host.broker_id in image.eligible_leader_replicas
         if self.electable:
             self.last_electable_epoch = image.leader_epoch
-        if self.log.state.is_in_doubt and image.leader is not None:
+        if is_in_doubt(self.log) and image.leader is not None:
             self.compaction.settle_presumed_log(is_elected=self.in_isr, leads=image.leader == self.host.broker_id)
         if self.in_isr and not was_in_isr:
             # The high watermark waits for this replica again, so a full disk must be reported at once.
@@ -348,42 +346,12 @@ class Partition:
     def _min_isr(self) -> int:
         return self.config.effective_min_insync_replicas(self.replication_factor)
 
-    # --- the listener of the log (RoleListener) --------------------------------------------------------------
-
-    @property
-    def is_leader(self) -> bool:
-        return self.leader is not None
-
-    @property
-    def is_being_repaired(self) -> bool:
-        return self.closed is None and self.host.is_being_repaired(self)
-
-    def removable_below(self) -> int:
-        return self.compaction.removable_below()
-
-    def log_flushed(self) -> None:
-        if self.leader is not None:
-            self.leader.flushed()
-        elif self.epoch_state.waits_for_flush and not self._must_flush_first:
-            self.epoch_state.set_waiting_for_flush(False)
-            self.fetch_again()
-
-    def retention_applied(self) -> None:
-        if self.leader is not None:
-            self.leader.log_start_advanced()
-
-    def log_compacted(self, withheld_below: int) -> None:
-        self.compaction.log_compacted(withheld_below)
-
-    def damage_found(self) -> None:
-        self.host.damage_found(self)
-
     # --- offsets and readers ---------------------------------------------------------------------------------
 
     @property
     def high_watermark(self) -> Offset:
         """The end of the committed records, as far as this replica knows."""
-        return self._high_watermark if self.leader is None else self.leader.state.high_watermark
+        return self._state.high_watermark if self.leader is None else self.leader.state.high_watermark
 
     @property
     def last_stable_offset(self) -> Offset:
@@ -404,20 +372,17 @@ class Partition:
     @property
     def fetches(self) -> FetchQueue:
         """The fetches that wait for more records to be committed."""
-        if self.leader is not None:
-            return self.leader.fetches
-        if self._follower_fetches is None:
-            self._follower_fetches = FetchQueue()
-        return self._follower_fetches
+        return (self.leader or self.follower).fetches
 
     @property
     def stable_fetches(self) -> FetchQueue:
         """The fetches that wait for more stable records, under read_committed."""
-        if self.leader is not None:
-            return self.leader.stable_fetches
-        if self._follower_stable_fetches is None:
-            self._follower_stable_fetches = StableFetches(self.last_stable_offset, self.high_watermark)
-        return self._follower_stable_fetches.queue
+        return (self.leader or self.follower).stable_fetches
+
+    def limits(self, *, is_being_repaired: bool = False) -> ReplicaLimits:
+        """Returns what this replica allows the upkeep of its log."""
+        removable_below = self.compaction.removable_below()
+        return ReplicaLimits(self.leader is not None, self.bucket.uploaded_below, removable_below, is_being_repaired)
 
     def wake_fetches(self) -> None:
         """Makes the waiting fetches read again."""
@@ -450,62 +415,28 @@ class Partition:
         :raises KafkaStorageError: the disk failed.
         """
         invariant(self.leader is None, "a leader was handed another leader's records")
-        if records is None:
-            records = data.records
-        response = _response_of(data, has_records=bool(records))
-        if data.is_log_start_only or self.guard.waits_for is not None:
-            return self._apply_log_start_only(data, response)
-        action = decide(LeaderEpoch(-1) if self.leader_epoch is None else self.leader_epoch, self.log, response)
-        if isinstance(action, AppendRecords) and (self.config.compacted or self.compaction.is_concerned(data)):
-            action = self.compaction.check(action, data)
-        if isinstance(action, (TruncateTo, StartOverAt)):
-            action = self.guard.check_cut(action, response, data, keeps_copy=self.compaction.keeps_copy)
-        if isinstance(action, TruncateTo) and self._must_wait_to_cut(action.offset, response.log_start_offset):
-            self.host.checkpoint_first(self)  # the leader then gives the same answer again
+        checks = Checks(self.guard, self.compaction, self.electable, self.config.compacted)
+        action = self.follower.apply(data, data.records if records is None else records, rolling, checks)
+        if action is None:
+            self.host.checkpoint_first(self)
             return Discard()
-        old_high_watermark = self._high_watermark
-        if isinstance(action, AppendRecords):
-            self._append(data, records, response, rolling)
-        elif isinstance(action, TruncateTo):
-            self._remove_diverged_records(action.offset, response.log_start_offset)
-            self._note_epoch(response.leader_epoch)
-        elif isinstance(action, StartOverAt):
-            self._start_over(action.offset if self.electable else response.log_start_offset)
-            self._take_producers(data, response.log_start_offset)
-            self._note_epoch(response.leader_epoch)
-        if self._high_watermark < old_high_watermark:
-            self.guard.high_watermark_fell()
-        check_order(self.log.log_start_offset, self._high_watermark, self.log.log_end_offset)
         return action
+
+    def holds_position_back(self) -> bool:
+        """Returns True if this follower must sync its log before it sends its position, which it then does.
+
+        The leader counts every record below a position as replicated, so flush.messages applies to them (rule 3).
+        It also takes the position's log start as stored, and acknowledges a deletion with it.
+        """
+        if not self.log.owes_sync:
+            return False
+        self.log.sync(then=self.fetch_again)
+        return True
 
     @property
     def may_fetch(self) -> bool:
         """True if this replica is a follower that has begun to fetch, and is not closed."""
         return self.closed is None and self.leader is None and self.epoch_state.may_fetch
-
-    def holds_position_back(self) -> bool:
-        """Returns True if this follower must flush its log before it sends its position, which it then does.
-
-        The leader counts every record below a position as replicated, so flush.messages applies to them (rule 3).
-        It also takes the position's log start as stored, and acknowledges a deletion with it.
-        """
-        owes_flush = self._must_flush_first
-        if owes_flush:
-            self.epoch_state.set_waiting_for_flush(True)
-            self.log.want_flush()
-        return owes_flush
-
-    @property
-    def _must_flush_first(self) -> bool:
-        return self.log.owes_flush or self.log.owes_start_sync
-
-    def fetch_succeeded(self, confirm_round: int) -> None:
-        """Notes that a response was applied. If it asked for a confirmation, the next fetch sends that."""
-        self.epoch_state.fetch_succeeded(confirm_round)
-
-    def fetch_failed(self, first_pause_ms: int, pause_ms_max: int) -> float:
-        """Notes that a fetch failed, and returns the pause before the next one. It doubles with each failure."""
-        return self.epoch_state.fetch_failed(first_pause_ms, pause_ms_max)
 
     def fetch_again(self) -> None:
         """Sends this follower's position again, because something in it has changed."""
@@ -515,178 +446,14 @@ class Partition:
         """Asks the controllers to stop counting this follower as electable, because it must copy its log again."""
         self.host.replica_failed(self, KafkaStorageError(f"{self}: the log must be copied again"))
 
-    def _append(self, data: ReplicaPartitionData, records: bytes, response: LeaderResponse, rolling: Rolling) -> None:
-        """Appends the leader's records, and then follows its high watermark and its log start offset."""
-        log = self.log
-        if log.log_start_offset == log.log_end_offset:
-            self._take_producers(data, response.fetch_offset)
-        if response.has_records:
-            self._check_space(len(records))
-            now_ms = self.host.clock.wall_ms()
-            try:
-                log.append_as_follower(
-                    records,
-                    now_ms=now_ms,
-                    gaps=data.offset_gaps,
-                    # Each change of `cleaned_by` is written to disk, so prefer the leader's, which changes less often.
-                    cleaned_by=data.cleaned_by or response.high_watermark,
-                    cleaned_by_epoch=LeaderEpoch(data.cleaned_by_epoch) if data.cleaned_by else response.leader_epoch,
-                    rolling=rolling,
-                )
-            except KafkaStorageError:
-                self._clamp_high_watermark()  # an empty log may have moved its start offset for the first batch
-                if log.segments.is_empty:
-                    self._start_over_later()
-                raise
-            log.disk.note_written(len(records))
-            self.failure = None
-        else:
-            self._note_epoch(response.leader_epoch)
-        old_high_watermark = self._high_watermark
-        self._high_watermark = follower_high_watermark(old_high_watermark, response.high_watermark, log.log_end_offset)
-        if self._high_watermark > old_high_watermark:
-            transactions = log.producer_states.transactions
-            if transactions.any:
-                transactions.drop_stable(self._high_watermark)
-            if self._follower_fetches is not None:
-                self._follower_fetches.finish_all()
-            if self._follower_stable_fetches is not None:
-                committed = ((self._high_watermark, SURELY_ENOUGH_BYTES),)
-                self._follower_stable_fetches.advance(self._high_watermark, self.last_stable_offset, committed)
-        is_settled = response.log_start_offset == log.log_start_offset and self.guard.has_matched
-        if not is_settled and self.guard.allows_log_start(response, data):
-            log.advance_log_start_to(min(response.log_start_offset, self._high_watermark))
-            if response.log_start_offset < log.log_start_offset and self.guard.has_lost_start:
-                LogRepair(log).lower_start(response.log_start_offset, self.host.clock.wall_ms())
-
-    def _apply_log_start_only(self, data: ReplicaPartitionData, response: LeaderResponse) -> Action:
-        """Applies only the log start offset of a response, for a follower that has withdrawn its position.
-
-        Its own high watermark stands still, so it follows the leader's start past that, as far as its log goes.
-        """
-        is_current = data.is_log_start_only and response.leader_epoch == self.leader_epoch
-        if is_current and self.guard.waits_for is None and self.guard.explains_log_start(data):
-            start = min(response.log_start_offset, self.log.log_end_offset)
-            self._high_watermark = max(self._high_watermark, start)
-            self.log.advance_log_start_to(start)
-            self.epoch_state.heard_log_start(response.log_start_offset)
-        return Discard()
-
-    @property
-    def deleted_below(self) -> Offset:
-        """The offset below which a follower without a position has no record left, even after a power cut."""
-        start = self.log.stored_start_offset
-        return max(start, self.epoch_state.leaders_log_start) if start == self.log.log_end_offset else start
-
-    def _take_producers(self, data: ReplicaPartitionData, offset: Offset) -> None:
-        """Gives an empty log the leader's producer states, because it has no batches to learn them from."""
-        log = self.log
-        if data.producers and log.segments.is_empty and log.log_end_offset == offset and not len(log.producer_states):
-            log.take_producers(data.producers)
-
-    def _note_epoch(self, leader_epoch: LeaderEpoch) -> None:
-        """Stores the leader epoch of an empty log that ends at the same offset as this leader's log.
-
-        Without an epoch, this log cannot be checked for divergence. After an unclean election, a later leader may have
-        other records below that offset. It would not notice that they are missing here, and would take this replica
-        into the ISR (rule 12).
-        """
-        if self.log.epoch_cache.latest_epoch is None and self.log.log_end_offset > 0:
-            self.log.assign_epoch(leader_epoch, self.log.log_end_offset)
-
-    # --- truncating and emptying the log ---------------------------------------------------------------------
-
-    def _must_wait_to_cut(self, offset: Offset, leader_start_offset: Offset) -> bool:
-        """Returns True if `_remove_diverged_records` needs a new checkpoint, which must not hold up the event loop."""
-        if offset >= self.log.log_end_offset:
-            # Only the log start and the epochs change. With the new log start, the leader would accept this position
-            # and never repeat its answer, so both must change in one step.
-            return False
-        if offset == leader_start_offset and not self._must_copy_again(offset):
-            self._high_watermark = max(self._high_watermark, offset)
-            self.log.begin_to_hide_below(offset)
-        return self.log.prepare_cut(offset)
-
-    def _must_copy_again(self, offset: Offset) -> bool:
-        return not self.electable and not self.log.compaction.is_complete_below(offset)
-
-    def _remove_diverged_records(self, offset: Offset, leader_start_offset: Offset) -> None:
-        """Truncates the log to `offset`, or empties it if the rest cannot be trusted.
-
-        An electable replica always keeps the rest, because it may be elected before it has copied the log again. That
-        is safe: it only truncates records that were never committed, and its compaction has not relied on those.
-        """
-        if self._must_copy_again(offset):
-            # Compaction has removed records that the leader still has, because newer ones replaced them. Those newer
-            # ones would now be truncated, so the log must be copied again.
-            self._start_over(leader_start_offset)
-            return
-        if offset == leader_start_offset:
-            self._hide_below(offset)
-        self._truncate_to(offset)
-        # Without an epoch, nobody can tell whether the records that were deleted here matched the leader's.
-        may_have_diverged = self.log.epoch_cache.latest_epoch is None and leader_start_offset < offset
-        if may_have_diverged and not self.electable:
-            self._start_over(leader_start_offset)
-
-    def _truncate_to(self, offset: Offset) -> None:
-        logger.info(
-            "truncated partition=%s epoch=%s log_end_offset=%d to=%d high_watermark=%d",
-            self,
-            self.leader_epoch,
-            self.log.log_end_offset,
-            offset,
-            self.high_watermark,
-        )
-        try:
-            self.log.truncate_to(offset)
-        finally:
-            self._clamp_high_watermark()
-
-    def _hide_below(self, offset: Offset) -> None:
-        """Deletes the records below `offset`, where the leader's log starts.
-
-        The logs may have diverged in records that the leader has deleted (`end_offset_for`). In that case, this
-        replica's records were never committed, and must not be served, even after a restart (rule 2).
-        """
-        self._high_watermark = max(self._high_watermark, offset)
-        self.log.advance_log_start_to(offset, at_once=True)
-
     def _start_where_bucket_ends(self) -> None:
         end_offset = Offset(self.bucket.record.end_offset)
-        self.log.state.deleted_regardless_of_age()
-        self.log.state.explain(end_offset, self.log.log_start_offset)
+        explain_restart(self.log, end_offset)
         self._start_over(end_offset)
 
     def _start_over(self, offset: Offset) -> None:
-        """Empties the log, and lets it begin at `offset`."""
-        logger.warning(
-            "started_over partition=%s epoch=%s log_start_offset=%d log_end_offset=%d at=%d",
-            self,
-            self.leader_epoch,
-            self.log.log_start_offset,
-            self.log.log_end_offset,
-            offset,
-        )
-        try:
-            self.log.truncate_fully_and_start_at(offset)
-        except KafkaStorageError:
-            self._start_over_later()
-            raise
-        finally:
-            self._clamp_high_watermark()
-        self.failure = None
+        self._state.start_over(offset)
         self.compaction.stop_recopying()
-
-    def _start_over_later(self) -> None:
-        """Arranges for `follow` to finish emptying a log that failed half-way. Until then, it accepts no records.
-
-        This is also safe within the same leader epoch: the log end offset that the leader remembers is too old to bring
-        this replica into the ISR.
-        """
-        if self.log.failure is not None:
-            self.is_half_emptied = True
-            self.epoch_state.stop_fetching()
 
     def _finish_emptying(self) -> None:
         """Empties a half emptied log as soon as nothing depends on it.
@@ -700,11 +467,7 @@ class Partition:
             self.suspend(KafkaStorageError(f"{self}: the log is half emptied, and this replica may still be elected"))
         elif not self.epoch_state.may_fetch and not is_needed:
             self._start_over(Offset(0))  # its log start offset may come from a log that diverged from the leader's
-            self.is_half_emptied = False
-
-    def _clamp_high_watermark(self) -> None:
-        """Keeps the high watermark within the log, even if the disk failed after the log was truncated (rule 4)."""
-        self._high_watermark = min(max(self._high_watermark, self.log.log_start_offset), self.log.log_end_offset)
+            self._state.stop_emptying()
 
     # --- failures of the log ---------------------------------------------------------------------------------
 
@@ -730,16 +493,16 @@ class Partition:
         """
         now_ms = self.host.clock.monotonic_ms()
         leader = self.leader
-        if leader is not None and self.log.epoch_cache.latest_epoch != leader.leader_epoch:
+        if leader is not None and self.log.latest_epoch != leader.leader_epoch:
             try:
                 self.log.assign_epoch(leader.leader_epoch, self.log.log_end_offset)
             except KafkaStorageError as error:
-                self.failure = error
+                self._state.set_failure(error)
                 return False
-            self.failure = None
+            self._state.set_failure(None)
             leader.carry_out(leader.state.started(now_ms))
-        self.failure = None
-        self.is_half_emptied = False
+        self._state.set_failure(None)
+        self._state.stop_emptying()
         self.epoch_state.ignore_failures_until(now_ms + _IGNORE_FAILURES_MS)
         if leader is not None:
             self.host.unsettled(leader)
@@ -747,14 +510,14 @@ class Partition:
 
     def go_offline(self) -> None:
         """Handles a failure of the log directory. The controllers are told even if the log had failed before."""
-        self.failure = None
+        self._state.set_failure(None)
         self.epoch_state.ignore_failures_until(0)
         self._suspend_if_log_failed()
 
     @property
     def is_offline(self) -> bool:
         """True if the log directory has failed (rule 46)."""
-        return self.log.storage.is_offline
+        return is_offline(self.log)
 
     @property
     def failing(self) -> bool:
@@ -767,7 +530,7 @@ class Partition:
         if self.host.clock.monotonic_ms() < self.epoch_state.ignore_failures_until_ms:
             return
         was_suspended = self.failure is not None and self.leader is not None
-        self.failure = error
+        self._state.set_failure(error)
         if was_suspended:
             return
         level = logging.DEBUG if isinstance(error, DiskFullError) else logging.ERROR  # a full disk is logged once
@@ -802,37 +565,13 @@ class Partition:
         self.epoch_state.stop_waiting_for_space()
         self.fetch_again()
 
-    def _check_space(self, size_bytes: int) -> None:
-        disk = self.log.disk
-        try:
-            disk.admit(size_bytes, is_copy=True, is_own_state=self.topic in INTERNAL_TOPICS)
-        except DiskFullError:
-            self.epoch_state.disk_filled(is_follower=True)
-            disk.note_waiting()
-            raise
-
     def _offer_role(self, error: DiskFullError) -> None:
         """Asks the controllers to let a replica with free space take over from this one."""
         now_ms = self.host.clock.monotonic_ms()
         if error.was_tried:
-            self.log.disk.ran_out(now_ms)
+            gauge_of(self.log).ran_out(now_ms)
             self.epoch_state.disk_filled(is_follower=self.leader is None)
-            self.log.disk.note_waiting()
+            gauge_of(self.log).note_waiting()
         if self.in_isr and self.closed is None and now_ms >= self.epoch_state.next_offer_ms:
             self.epoch_state.offer_role(next_offer_ms=now_ms + _OFFER_INTERVAL_MS)
             self.host.replica_failed(self, error)
-
-
-def _response_of(data: ReplicaPartitionData, *, has_records: bool) -> LeaderResponse:
-    diverging = None
-    if data.HasField("diverging_epoch"):
-        diverging = (LeaderEpoch(data.diverging_epoch.epoch), Offset(data.diverging_epoch.end_offset))
-    return LeaderResponse(
-        leader_epoch=LeaderEpoch(data.leader_epoch),
-        fetch_offset=Offset(data.fetch_offset),
-        error=ErrorCode.of(data.error_code),
-        high_watermark=Offset(data.high_watermark),
-        log_start_offset=Offset(data.log_start_offset),
-        diverging_epoch=diverging,
-        has_records=has_records,
-    )

@@ -100,7 +100,7 @@ async def delete_records(
                 continue
     finally:
         for pending in waiting:
-            pending.leader.low_watermark_listeners.pop(moved.set, None)
+            pending.leader.log_starts.listeners.pop(moved.set, None)
 
 
 async def _begin(
@@ -134,7 +134,7 @@ async def _begin(
 
 def _finished(waiting: _Waiting, outcomes: list[RecordDeletionOutcome], listener: Callable[[], None]) -> bool:
     leader = waiting.partition.leader
-    waiting.leader.low_watermark_listeners.pop(listener, None)
+    waiting.leader.log_starts.listeners.pop(listener, None)
     if leader is None:
         outcomes[waiting.index] = RecordDeletionOutcome(waiting.partition.closed or ErrorCode.NOT_LEADER_OR_FOLLOWER)
         return True
@@ -145,5 +145,5 @@ def _finished(waiting: _Waiting, outcomes: list[RecordDeletionOutcome], listener
             ErrorCode.NONE, min(low_watermark, waiting.partition.start_offset)
         )
         return True
-    leader.low_watermark_listeners[listener] = None
+    leader.log_starts.listeners[listener] = None
     return False

@@ -27,12 +27,15 @@ from the start.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any, Final, NamedTuple
 
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import LeaderEpoch, TopicId
 from ...proto.records.batch import RecordBatchHeader
-from ..log.producers.producer_state import ProducerStates
+from ..log.producers.producer_entry import ProducerEntry
+
+type EntryOf = Callable[[int], ProducerEntry | None]
 
 FORGOTTEN_AFTER_MS: Final = 10_000
 """Clients retry within about a second."""
@@ -85,25 +88,25 @@ class RefusedBatches:
         topic: str | TopicId,
         partition: int,
         header: RecordBatchHeader,
-        states: ProducerStates | None,
+        entry_of: EntryOf | None,
         error: ErrorCode,
         now_ms: int,
         topic_id: TopicId | None,
     ) -> None:
         """Remembers a batch that was not appended, and that its client will send again.
 
-        `states` is what the partition knows about its producers, and `topic_id` the id of its topic. Both are None if
-        this broker has no replica.
+        `entry_of` returns what the partition knows about a producer, and `topic_id` is the id of its topic. Both are
+        None if this broker has no replica.
         """
         if header.producer_id < 0 or header.base_sequence < 0:
             return
         new = _Refused(header.producer_epoch, header.base_sequence, error, now_ms, topic_id)
-        if states is not None and not _is_missing(new, header.producer_id, states):
+        if entry_of is not None and not _is_missing(new, header.producer_id, entry_of):
             return  # a duplicate, or from an older producer epoch
         key = (topic, partition, header.producer_id)
         known = self._refused.get(key)
         if known is not None:
-            if _waits_for_it_still(known, header, states, now_ms) and _is_behind(new.sequence, known.sequence):
+            if _waits_for_it_still(known, header, entry_of, now_ms) and _is_behind(new.sequence, known.sequence):
                 return
             del self._refused[key]
         _evict_oldest_if_full(self._refused)
@@ -114,13 +117,13 @@ class RefusedBatches:
         topic: str | TopicId,
         partition: int,
         header: RecordBatchHeader,
-        states: ProducerStates,
+        entry_of: EntryOf,
         now_ms: int,
         topic_id: TopicId,
     ) -> ErrorCode | None:
         """Returns the error for a batch that overtook a refused one, or None if it did not.
 
-        `states` is what the partition knows about its producers, and `topic_id` the id of its topic.
+        `entry_of` returns what the partition knows about a producer, and `topic_id` is the id of its topic.
         """
         self._forget(now_ms)
         key = (topic, partition, header.producer_id)
@@ -129,7 +132,7 @@ class RefusedBatches:
             return None
         if header.producer_epoch < known.producer_epoch:
             return None
-        if header.base_sequence == known.sequence or not _waits_for_it_still(known, header, states, now_ms):
+        if header.base_sequence == known.sequence or not _waits_for_it_still(known, header, entry_of, now_ms):
             del self._refused[key]
             return None
         if not _is_behind(header.base_sequence, known.sequence):
@@ -137,7 +140,7 @@ class RefusedBatches:
         if known.topic_id == topic_id:
             return known.error
         del self._refused[key]  # if it is missing, it comes again before this one, and needs no entry for that
-        self.refused(topic, partition, header, states, _TRY_AGAIN, now_ms, topic_id)
+        self.refused(topic, partition, header, entry_of, _TRY_AGAIN, now_ms, topic_id)
         return _TRY_AGAIN
 
     def _forget(self, now_ms: int) -> None:
@@ -152,7 +155,7 @@ class RefusedBatches:
         topic: str,
         partition: int,
         header: RecordBatchHeader,
-        states: ProducerStates,
+        entry_of: EntryOf,
         leader_epoch: LeaderEpoch,
         now_ms: int,
         topic_id: TopicId,
@@ -166,14 +169,14 @@ class RefusedBatches:
         came = _Early(header.producer_epoch, header.base_sequence, leader_epoch, now_ms)
         again = early is not None and early[:3] == came[:3] and now_ms < early.at_ms + GIVEN_UP_AFTER_MS
         refused = _Refused(came.producer_epoch, came.sequence, _TRY_AGAIN, now_ms, topic_id)
-        if again or not _is_missing(refused, header.producer_id, states):
+        if again or not _is_missing(refused, header.producer_id, entry_of):
             if self._out_of_order.get(key, (-1, 0))[0] != header.producer_epoch:
                 _evict_oldest_if_full(self._out_of_order)
                 self._out_of_order[key] = (header.producer_epoch, now_ms)
             return None
         _evict_oldest_if_full(self._early)
         self._early[key] = came
-        self.refused(topic, partition, header, states, _TRY_AGAIN, now_ms, topic_id)
+        self.refused(topic, partition, header, entry_of, _TRY_AGAIN, now_ms, topic_id)
         return _TRY_AGAIN
 
     def gave_up(self, topic_id: TopicId, partition: int, header: RecordBatchHeader, now_ms: int) -> bool:
@@ -187,14 +190,12 @@ def _evict_oldest_if_full(entries: dict[_Key, Any]) -> None:
         del entries[next(iter(entries))]
 
 
-def _waits_for_it_still(
-    refused: _Refused, header: RecordBatchHeader, states: ProducerStates | None, now_ms: int
-) -> bool:
+def _waits_for_it_still(refused: _Refused, header: RecordBatchHeader, entry_of: EntryOf | None, now_ms: int) -> bool:
     """Returns False if this later batch of the producer shows that the refused one will not come again."""
     return (
         now_ms < refused.at_ms + FORGOTTEN_AFTER_MS
         and header.producer_epoch == refused.producer_epoch
-        and (states is None or _is_missing(refused, header.producer_id, states))
+        and (entry_of is None or _is_missing(refused, header.producer_id, entry_of))
     )
 
 
@@ -203,9 +204,9 @@ def _is_behind(sequence: int, other: int) -> bool:
     return 0 < (sequence - other) & _SEQUENCE_MASK < _HALF
 
 
-def _is_missing(refused: _Refused, producer_id: int, states: ProducerStates) -> bool:
+def _is_missing(refused: _Refused, producer_id: int, entry_of: EntryOf) -> bool:
     """Returns False if the batch has been appended since, here or by another leader."""
-    entry = states.get(producer_id)
+    entry = entry_of(producer_id)
     if entry is None or entry.epoch < refused.producer_epoch:
         return True
     if entry.epoch > refused.producer_epoch:

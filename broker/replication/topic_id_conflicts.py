@@ -34,7 +34,7 @@ def has_wrong_topic_id(logs: LogDirs, key: TopicIdPartition, image: MetadataImag
         and broker_id in partition.replicas
         and log.size_bytes > 0
         and not logs.is_being_deleted(key)
-        and not is_earlier_topic(log.epoch_cache.latest_epoch, partition.first_leader_epoch)
+        and not is_earlier_topic(log.latest_epoch, partition.first_leader_epoch)
     )
 
 

@@ -16,10 +16,14 @@ from .errors import Context, abort_with, abort_without
 _TIMEOUT_MS_MAX: Final = 60_000
 
 
+type TakeCut = Callable[[int], Awaitable[TakeCutResponse]]
+"""Takes the time limit in milliseconds."""
+
+
 class CutCalls(AdminCalls):
     """A part of `service.BrokerService`."""
 
-    take_cut: Callable[[int], Awaitable[TakeCutResponse]]
+    _take_cut: TakeCut
     """`BackupCuts.take`. The broker sets it."""
 
     async def TakeCut(self, request: TakeCutRequest, context: Context) -> TakeCutResponse:
@@ -27,7 +31,7 @@ class CutCalls(AdminCalls):
         if not client.allows(Operation.DESCRIBE, ResourceType.CLUSTER):
             await abort_without(context, Operation.DESCRIBE)
         try:
-            cut = await self.take_cut(min(request.timeout_ms, _TIMEOUT_MS_MAX))
+            cut = await self._take_cut(min(request.timeout_ms, _TIMEOUT_MS_MAX))
         except KafkaError as error:
             await abort_with(context, error)
         sees_topic = client.permissions.sees_topic

@@ -142,7 +142,7 @@ class ReplicaCalls(AdminCalls):
             await abort(context, leading, leading.message)
         client.permissions.log_change("giving_up_requested", topic=request.topic, partition=request.partition)
         try:
-            given_up = await partitions.repairs.give_up(leading[0], force=request.force)
+            given_up = await self._parts.replica_manager.repairs.give_up(leading[0], force=request.force)
         except KafkaError as failure:
             await abort_with(context, failure)
         response = GiveUpDamagedResponse()
@@ -170,5 +170,5 @@ async def digest_replica(partitions: Partitions, request: DigestReplicaRequest) 
     response.high_watermark = high_watermark
     response.last_stable_offset = last_stable_offset
     response.size_bytes = log.size_bytes
-    response.is_compacted = log.state.has_gaps or log.config.compacted
+    response.is_compacted = log.has_gaps or log.config.compacted
     return response

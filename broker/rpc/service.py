@@ -35,6 +35,7 @@ from ..access.partitions import NOT_READABLE, ClientPartitions, limit_wait
 from ..access.throttle import ClientThrottle
 from ..access.view import ClientView
 from ..groups.coordinator import GroupCoordinator
+from ..log.views.compaction import compaction_marks
 from ..membership.producer_ids import ProducerIds
 from ..replication.fetch_positions import FetchPositions
 from ..replication.partition_request import (
@@ -54,12 +55,12 @@ from ..security.client_quotas import ClientQuotas
 from ..security.sasl.exchange import LoginError
 from ..transactions.coordinator import TransactionCoordinator
 from ..transactions.marker_writer import MarkerWriter
-from .admin import NAMES_PER_REQUEST_MAX, AdminCommands
+from .admin import NAMES_PER_REQUEST_MAX, AdminCommands, NodeFacts
 from .client_listing import ClientListingCalls, Listeners
 from .client_memory import GrpcMemory
 from .clients import ServedParts
 from .copies import CopyCalls
-from .cuts import CutCalls
+from .cuts import CutCalls, TakeCut
 from .description import leader_hint
 from .errors import Context, abort, check_count
 from .fetch_stream import FetchStream as ServedFetchStream
@@ -153,8 +154,14 @@ class BrokerService(
         client_warnings: ClientWarnings | None = None,
         memory: GrpcMemory | None = None,
         listeners: Listeners | None = None,
+        *,
+        node: NodeFacts | None = None,
+        take_cut: TakeCut,
+        first: BrokerService | None = None,
     ) -> None:
-        super().__init__(commands)
+        """Creates the service. For a further listener, pass the `first` one, whose limits and shutdown cover both."""
+        super().__init__(commands, node or NodeFacts())
+        self._take_cut = take_cut
         self._parts = ServedParts(
             commands, authorizer, groups, marker_writer, replica_manager, transactions, quotas, logins
         )
@@ -164,18 +171,13 @@ class BrokerService(
         self._descriptions = MetadataDescriptions(commands.broker_id, self._parts.listener)
         self._memory = memory
         self._listeners = listeners
-        self._large_batches = LargeBatches()
-        self._streams: dict[_OpenStream, None] = {}  # a shutdown ends the oldest first
+        self._large_batches: LargeBatches = LargeBatches() if first is None else first._large_batches
+        self._streams: dict[_OpenStream, None] = {} if first is None else first._streams  # the oldest is ended first
         # Once set, new fetch streams end at once: consumers reopen theirs, which would hold up the shutdown. Nothing
         # waits for it; it is an event so that the services of all listeners can share it.
-        self._stopping = asyncio.Event()
-
-    def share_state_of(self, first: BrokerService) -> None:
-        """Makes this the service of a further listener. The limits, lists and shutdown of `first` then cover both."""
-        self._parts = replace(self._parts, callers=first.parts.callers)
-        self._large_batches = first._large_batches
-        self._streams = first._streams
-        self._stopping = first._stopping
+        self._stopping: asyncio.Event = asyncio.Event() if first is None else first._stopping
+        if first is not None:
+            self._parts = replace(self._parts, callers=first.parts.callers)
 
     @property
     def parts(self) -> ServedParts:
@@ -538,8 +540,8 @@ class BrokerService(
         if partition.timestamp == EARLIEST_TIMESTAMP and not outcome.error:
             replica = self._parts.replica_manager.partitions.get(partition.topic, partition.partition)
             if replica is not None:
-                response.removed_below = replica.log.state.removed_below
-                response.cleaned_by = replica.log.state.cleaned_by
+                response.removed_below = compaction_marks(replica.log).removed_below
+                response.cleaned_by = compaction_marks(replica.log).cleaned_by
         return response
 
     def _tiers(self, asked: broker_pb2.PartitionListOffsetsRequest) -> broker_pb2.PartitionTiers | None:

@@ -94,13 +94,13 @@ class Claims:
 
     def is_for_lost_record(self, claim: Claim) -> bool:
         """Returns True if the log has a different record at the claim's offset. Returns False if it was deleted."""
-        epoch = self._partition.log.epoch_cache.epoch_for_offset(claim.offset)
+        epoch = self._partition.log.epoch_for_offset(claim.offset)
         return epoch is not None and epoch != claim.batch_epoch
 
     def _is_in_log(self, claim: Claim) -> bool:
         """Returns True if the log has the claimed record, and no unclean election has replaced it with another one."""
         log = self._partition.log
-        return claim.offset < log.log_end_offset and log.epoch_cache.epoch_for_offset(claim.offset) == claim.batch_epoch
+        return claim.offset < log.log_end_offset and log.epoch_for_offset(claim.offset) == claim.batch_epoch
 
     def _read_on(self, core: SharePartition, end_offset: int) -> bool:
         """Reads records that the state does not know yet, and returns True if there were any.

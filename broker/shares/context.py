@@ -62,7 +62,7 @@ class ShareContext:
         self._tasks: dict[asyncio.Task[None], None] = {}
         self._log = BoundedLog(logger)
         self.replicas = replicas
-        self.timeout_factor = replicas.partitions.timeout_factor
+        self.timeout_factor = replicas.partitions.config.timeout_factor
         self.store = store
         self.forwarder = forwarder
         self.submit = submit

@@ -89,7 +89,9 @@ class JobRetention:
         end = partition.high_watermark
         if not partition.config.tiered:
             end = partition.log.log_end_offset if self._partitions.is_any_disk_full else end
-            return log_retention.has_expired_segments(partition.log, confirmed_wall_ms(self._clock), end)
+            return log_retention.has_expired_segments(
+                partition.log, confirmed_wall_ms(self._clock), end, partition.limits()
+            )
         bucket = self._partitions.bucket_listener
         return bucket is not None and bucket.expired_below(partition, end) > partition.start_offset
 
@@ -101,11 +103,16 @@ class JobRetention:
         is_urgent = self._partitions.is_any_disk_full
         if is_urgent and finished_below >= end:  # the start stops at the high watermark anyway
             finished_below = log.log_end_offset
+        start = log.log_start_offset
         try:
             now_ms = confirmed_wall_ms(self._clock)
-            log_retention.pass_expired_segments(log, now_ms, end, finished_below, is_urgent=is_urgent)
+            log_retention.pass_expired_segments(
+                log, now_ms, end, partition.limits(), finished_below, is_urgent=is_urgent
+            )
         except (OSError, KafkaStorageError, CorruptFileError) as error:
             logger.error("retention_failed partition=%s error=%s", partition, error)
+        if log.log_start_offset > start and partition.leader is not None:
+            partition.leader.log_start_advanced()
 
     async def _expire_in_bucket(self, partition: Partition, finished_below: Offset) -> None:
         bucket = self._partitions.bucket_listener

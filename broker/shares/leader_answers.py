@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from ...cluster.image import MetadataImage
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import TopicIdPartition, TopicPartition
 from ...proto.share_state_pb2 import SharePartitionRequest, SharePartitionResponse
-from ..log.errors import CorruptFileError
 from ..log.log_config import LogConfig
+from ..log.views.layout import estimated_bytes_from, first_stored_offset, newest_timestamp_near
 from ..replication.partition_request import LATEST_TIMESTAMP
 from .authors import requester_for
 from .snapshot_codec import decode_snapshot
@@ -76,7 +75,7 @@ class LeaderAnswers:
         """Returns True if the record at this offset has reached half of the topic's retention, by size or by time."""
         named = TopicPartition(self._image().topic_names.get(partition.topic_id, ""), partition.partition)
         replica = self._replicas.partitions.get(*named)
-        if replica is None or not replica.log.applies_retention:
+        if replica is None or replica.leader is None:
             return False
         log = replica.log
         config = LogConfig.of_both_tiers(replica.config) if log.config.is_tiered else log.config
@@ -89,7 +88,7 @@ class LeaderAnswers:
         if replica.bucket.history is not None and replica.start_offset < log.log_start_offset:
             # A search by time would download a block each time, and wait for the bucket.
             if offset >= log.log_start_offset:
-                return 0 <= log.segments.containing(offset).largest[0] < since_ms
+                return 0 <= newest_timestamp_near(log, offset) < since_ms
             listed = replica.bucket.history.known_list
             block = None if listed is None else next(listed.blocks_from(offset), None)
             return block is not None and 0 <= block.max_timestamp < since_ms
@@ -104,15 +103,11 @@ class LeaderAnswers:
 def _has_bytes_from(replica: Partition, offset: int, size_bytes: int) -> bool:
     """Returns True if the partition has at least this many bytes from the batch with this offset to its end."""
     log = replica.log
-    segments = log.segments.from_offset(offset)
-    found_bytes = sum(segment.size for segment in segments)
-    if offset >= log.segments.base_offset:
-        with suppress(CorruptFileError, OSError):  # then the whole segment counts
-            located = segments[0].locate(offset, log.state.has_gaps)
-            found_bytes -= segments[0].size if located is None else located[0]
-    elif replica.bucket.history is not None and (listed := replica.bucket.history.known_list) is not None:
+    found_bytes = estimated_bytes_from(log, offset)
+    history = replica.bucket.history
+    if offset < first_stored_offset(log) and history is not None and (listed := history.known_list) is not None:
         for block in listed.blocks_from(offset):
-            if block.base_offset >= log.segments.base_offset or found_bytes >= size_bytes:
+            if block.base_offset >= first_stored_offset(log) or found_bytes >= size_bytes:
                 break
             found_bytes += block.records_bytes
     return found_bytes >= size_bytes

@@ -29,7 +29,9 @@ from ..bucket.store import BucketError
 from ..coordination.batches import decode_batch
 from ..cuts.leader import Cut, LeaderCuts, RestorePointError, obstacle, partition_names
 from ..groups.share.stored_records import KEY_PREFIX, parse_stored_key
+from ..log.views.compaction import compaction_marks
 from ..log.views.copy_source import bytes_from, read_also_hidden
+from ..log.views.layout import first_stored_offset
 from ..membership.metadata_follower import MetadataFollower
 from ..replication.leader_replica import PartitionKey
 from ..replication.partition import Partition
@@ -140,7 +142,7 @@ class Cuts(LeaderCuts):
         """
         log = partition.log
         uploader = self._uploaders.get(partition)
-        if log.size_bytes <= BACKLOG_BYTES_MAX or offset < log.segments.base_offset:
+        if log.size_bytes <= BACKLOG_BYTES_MAX or offset < first_stored_offset(log):
             return
         if uploader is not None and uploader.backlog_bytes > BACKLOG_BYTES_MAX:
             uploader.is_flush_wanted = True
@@ -189,7 +191,7 @@ async def _state_records(partition: Partition, offset: int, end_offset: int) -> 
     offset = max(offset, partition.log.log_start_offset)
     time_slice = TimeSlice()
     while offset < end_offset:
-        piece = _read_piece(partition, offset, end_offset, partition.log.state.removed_below)
+        piece = _read_piece(partition, offset, end_offset, compaction_marks(partition.log).removed_below)
         data = piece.records
         for position, header in batches(data):
             if header.record_count:
@@ -204,7 +206,7 @@ async def _pieces(wanted: list[_TailRange], response: RoundResponse) -> AsyncIte
     """Yields the records of these ranges, and adds each partition that cannot be read to the response's obstacles."""
     time_slice = TimeSlice()
     for partition, offset, end_offset in wanted:
-        removed_below = partition.log.state.removed_below
+        removed_below = compaction_marks(partition.log).removed_below
         while offset < end_offset:
             try:
                 piece = _read_piece(partition, offset, end_offset, removed_below)
@@ -255,9 +257,11 @@ def _plan(partition: Partition, task: RoundRequest.Task, entry: RoundPartition, 
 
     def goes_on_at(offset: int, leader_epoch: int) -> bool:
         """Returns False if the log has other records below `offset` by now, or has dropped tombstones after it."""
-        return log.state.removed_below <= offset <= end_offset and partition.bucket.log_continues(offset, leader_epoch)
+        return compaction_marks(log).removed_below <= offset <= end_offset and partition.bucket.log_continues(
+            offset, leader_epoch
+        )
 
-    last_epoch = log.epoch_cache.epoch_for_offset(end_offset - 1)
+    last_epoch = log.epoch_for_offset(end_offset - 1)
     entry.last_leader_epoch = -1 if last_epoch is None else last_epoch
     has_objects = task.objects_epoch >= 0 and goes_on_at(task.objects_end, task.objects_epoch)
     if task.is_tiered:
@@ -287,13 +291,13 @@ def _plan(partition: Partition, task: RoundRequest.Task, entry: RoundPartition, 
 def _read_piece(partition: Partition, offset: int, end_offset: int, removed_below: int) -> Tail.Piece:
     """Reads the next piece of a tail. `removed_below` is the log's value when the first piece was read."""
     log = partition.log
-    state = log.state
+    marks = compaction_marks(log)
     if partition.leader is None or log.closed or log.log_end_offset < end_offset:
         raise RestorePointError(f"it no longer leads {partition}")
     # Compaction may have removed a record in favour of one that is after the cut.
-    if end_offset < state.cleaned_by <= log.log_end_offset or state.removed_below > max(removed_below, offset):
+    if end_offset < marks.cleaned_by <= log.log_end_offset or marks.removed_below > max(removed_below, offset):
         raise RestorePointError(f"{partition} was compacted during the backup")
-    if offset < log.segments.base_offset:
+    if offset < first_stored_offset(log):
         raise RestorePointError(f"offset {offset} of {partition} is in no object, and no longer on the disk")
     data = bytes(read_also_hidden(log, offset, end_offset, _READ_BYTES))
     next_offset = max((header.next_offset for _, header in batches(data)), default=end_offset)

@@ -66,6 +66,6 @@ def _is_complete_enough(partition: Partition, end: _End) -> bool:
     log = partition.log
     if partition.config.flush_messages != 1 or end.offset <= log.log_start_offset:
         return True
-    epoch = log.epoch_cache.epoch_for_offset(end.offset - 1)
+    epoch = log.epoch_for_offset(end.offset - 1)
     has_other_records = end.leader_epoch >= 0 and epoch is not None and epoch > end.leader_epoch
     return end.offset <= log.log_end_offset and not has_other_records

@@ -366,7 +366,7 @@ class RestorePoints:
         _check_obstacles(obstacles, request)
 
         before = None if last is None or is_full else last.state
-        state = Round(number=image.end_offset, time_ms=now_ms, topic_defaults=self._partitions.topic_defaults)
+        state = Round(number=image.end_offset, time_ms=now_ms, topic_defaults=self._partitions.config.topic_defaults)
         with suppress(BucketError):  # a failed clean-up must not prevent the backup
             await self._delete_abandoned_tails()
         try:

@@ -37,6 +37,7 @@ from ..bucket.downloads import Downloads
 from ..bucket.history import History
 from ..bucket.store import BucketError, UnreadableObjectError
 from ..log.storage.disk_gauge import DiskGauge
+from ..log.views.layout import gauge_of, segment_sizes
 from ..membership.metadata_follower import MetadataFollower
 from ..peers.links import Links
 from ..peers.service import ForwardingService
@@ -133,7 +134,7 @@ class Tiering:
             broker_epoch=broker_epoch,
             submit=submit,
         )
-        forwarding.handlers["round"] = self._take_part_in_restore_point
+        forwarding.add(round=self._take_part_in_restore_point)
         self._partitions.attach_bucket(self)
 
     @property
@@ -331,7 +332,7 @@ class Tiering:
         bucket does not delay the stop.
         """
         with suppress(KafkaError):
-            await self.restore_points.back_up(int(_LAST_RESTORE_POINT_MS * self._partitions.timeout_factor))
+            await self.restore_points.back_up(int(_LAST_RESTORE_POINT_MS * self._partitions.config.timeout_factor))
 
     async def _sweep(self) -> None:
         if not self.restore_points.is_in_charge:
@@ -423,10 +424,9 @@ class Tiering:
             log = partition.log
             config = partition.config
             if config.tiered and not config.remote_log_copy_disable:
-                inactive = log.segments.from_offset(log.uploaded_below)[:-1]
-                size_bytes = sum(segment.size for segment in inactive)
+                size_bytes = sum(segment_sizes(log, partition.bucket.uploaded_below)[:-1])
                 if size_bytes and is_upload_due(config, Backlog(size_bytes, waited_ms=0, ends_segment=True)):
-                    waiting[log.disk] += size_bytes
+                    waiting[gauge_of(log)] += size_bytes
         return any(size_bytes > _BACKLOG_SHARE_MAX * disk.free_bytes for disk, size_bytes in waiting.items())
 
     def check_uploads(self) -> Iterator[Finding]:

@@ -39,7 +39,11 @@ from ..bucket.objects import BLOCK_BYTES, Block, Name, ObjectWriter, blocks_of, 
 from ..bucket.store import BucketError, DamagedObjectError, UnreadableObjectError
 from ..log.producers.producer_state import ProducerStates
 from ..log.upkeep.retention import SegmentAge
+from ..log.views.compaction import compaction_marks
 from ..log.views.copy_source import LogChangedError, bytes_from, position_of, producers_at
+from ..log.views.integrity import may_be_damaged, repairable_from
+from ..log.views.layout import segment_ages, segment_end
+from ..log.views.log_start import deleted_below, has_lost_start
 from ..replication.leader_replica import LeaderReplica
 from ..replication.partition import Partition
 from .copying import encode_producers, fill_object
@@ -146,7 +150,7 @@ class Uploader:
             return False
         now_ms = self._host.clock.wall_ms()
         self._waiting_since_ms = min(self._waiting_since_ms or now_ms, now_ms)
-        ends_segment = log.segments.containing(offset) is not log.segments.containing(stable_offset)
+        ends_segment = segment_end(log, offset) != segment_end(log, stable_offset)
         backlog = Backlog(self.backlog_bytes, now_ms - self._waiting_since_ms, ends_segment)
         return self.is_flush_wanted or is_upload_due(partition.config, backlog)
 
@@ -168,15 +172,8 @@ class Uploader:
                 return [SegmentAge(Offset(log.log_end_offset + 1), size_bytes=0, max_timestamp_ms=-1, modified_ms=0)]
             self._backlog_offset = offset
 
-        segments = log.segments.from_offset(offset)
-        ends = [*(segment.base_offset for segment in segments[1:]), log.log_end_offset]
-        parts = []
-        uploaded_bytes = min(self._backlog_position, segments[0].size)
-        for segment, end in zip(segments, ends, strict=True):
-            max_timestamp_ms, _ = segment.largest
-            parts.append(SegmentAge(Offset(end), segment.size - uploaded_bytes, max_timestamp_ms, segment.modified_ms))
-            uploaded_bytes = 0  # only the first segment can be partly uploaded
-        return parts
+        first, *later = segment_ages(log, offset)  # only the first one can be partly uploaded
+        return [first._replace(size_bytes=max(first.size_bytes - self._backlog_position, 0)), *later]
 
     def expired_below(self, finished_below: Offset) -> Offset:
         """Returns where retention starts a tiered partition whose jobs are finished below this offset.
@@ -196,7 +193,7 @@ class Uploader:
             objects,
             self.rest_on_disk(),
             now_ms=confirmed_wall_ms(self._host.clock),
-            high_watermark=Offset(min(partition.high_watermark, self._log.damage.repairable_from())),
+            high_watermark=Offset(min(partition.high_watermark, repairable_from(self._log))),
             finished_below=finished_below,
         )
         return Offset(start)
@@ -215,7 +212,7 @@ class Uploader:
                     new = await self._next_record(old)
                 if new is None:
                     break
-                if new.is_tiered and self._log.flusher.recovery_point < new.end_offset:
+                if new.is_tiered and self._log.recovery_point < new.end_offset:
                     # Without this, a power cut could leave a log that ends before the bucket does. Such a log starts
                     # again at the bucket's end, and forgets its producers.
                     await self._log.flush()
@@ -270,7 +267,7 @@ class Uploader:
         self._check()
         # Use the log start only as far as a known deletion explains it. A later start means that this disk is damaged,
         # which is no reason to delete anything in the bucket.
-        start = old.start_offset if old.is_tiered else min(log.state.explained_to, log.log_start_offset)
+        start = old.start_offset if old.is_tiered else deleted_below(log)
         kept = self._usable(objects or [], max(start, old.start_offset))
         if objects is None or len(kept) < len(objects) or not partition.bucket.is_continued:
             return await self._copy_again(old, kept)
@@ -279,7 +276,7 @@ class Uploader:
             new.is_tiered = True
             return new
         if old.is_tiered and self.is_review_due:
-            end = Offset(min(partition.high_watermark, log.damage.repairable_from()))
+            end = Offset(min(partition.high_watermark, repairable_from(log)))
             now_ms = confirmed_wall_ms(self._host.clock)
             start = retained_from(partition.config, objects, self.rest_on_disk(), now_ms=now_ms, high_watermark=end)
         new = self._record(old, objects, max(start, old.start_offset))
@@ -314,7 +311,7 @@ class Uploader:
         if partition.config.compacted:
             # Compaction may have dropped a tombstone before it was uploaded. With the old objects, a restore would then
             # bring the deleted key back.
-            lacks_tombstones = log.state.removed_below > end_of(objects[-1])
+            lacks_tombstones = compaction_marks(log).removed_below > end_of(objects[-1])
             is_large = sum(map(records_bytes_of, objects)) > 2 * log.size_bytes
             # After an unclean election, no object can be kept. Even the first may lack a record that compaction removed
             # in favor of a newer one, which is now lost.
@@ -340,9 +337,9 @@ class Uploader:
         """
         partition = self.partition
         log = self._log
-        if partition.bucket.record.is_tiered or log.compaction.cleaned_to <= log.log_start_offset:
+        if partition.bucket.record.is_tiered or compaction_marks(log).cleaned_to <= log.log_start_offset:
             return False
-        if log.damage.any or start < log.log_start_offset:  # the objects may be the only intact copy
+        if may_be_damaged(log) or start < log.log_start_offset:  # the objects may be the only intact copy
             return False
         age_ms = self._host.clock.wall_ms() - objects[0].created_ms
         # Once the topic is tiered, consumers read these objects, and the disk can no longer replace them.
@@ -361,9 +358,11 @@ class Uploader:
         log = self._log
         stable_offset = self.partition.last_stable_offset
         bucket_end = old.end_offset if self.partition.bucket.is_continued else 0
-        if stable_offset < max(log.state.removed_below, bucket_end):
+        if stable_offset < max(compaction_marks(log).removed_below, bucket_end):
             raise LogChangedError("the high watermark has not reached the end of the bucket yet")
-        if old.is_tiered or (kept and end_of(kept[-1]) >= max(log.log_start_offset, log.state.removed_below)):
+        if old.is_tiered or (
+            kept and end_of(kept[-1]) >= max(log.log_start_offset, compaction_marks(log).removed_below)
+        ):
             return await self._copy(old, kept, old.start_offset, up_to=stable_offset)
         return await self._copy(old, [], log.log_start_offset, up_to=stable_offset)
 
@@ -378,7 +377,7 @@ class Uploader:
         log = self._log
         host = self._host
         objects = [entry for entry in earlier if end_of(entry) > start]
-        removed_below = log.state.removed_below
+        removed_below = compaction_marks(log).removed_below
         truncations = log.truncations
         # Resume a long copy after a failed call. If it restarted each time, it might never finish.
         basis = _CopyBasis(old.generation, start, len(objects), removed_below, truncations)
@@ -391,7 +390,7 @@ class Uploader:
 
         def check() -> None:
             self._check()
-            if log.truncations != truncations or log.state.removed_below > max(removed_below, offset):
+            if log.truncations != truncations or compaction_marks(log).removed_below > max(removed_below, offset):
                 raise LogChangedError(f"{partition} was compacted during its upload")
 
         producers = await self._producers_at(offset)
@@ -413,7 +412,7 @@ class Uploader:
             self.leader.keep_producers(writer.end_offset, snapshot)
             # Compaction has removed records in favor of newer ones below `cleaned_by`. The same commit must include
             # those newer records, or the bucket would have no value for their keys.
-            cleaned_by = log.state.cleaned_by if partition.config.compacted else 0
+            cleaned_by = compaction_marks(log).cleaned_by if partition.config.compacted else 0
             if offset >= max(up_to or 0, cleaned_by):
                 break
             stable_offset = partition.last_stable_offset
@@ -431,7 +430,9 @@ class Uploader:
         merged, so that the new records need not wait.
         """
         # A new object would prolong the stay of records that were deleted, or that compaction may have removed.
-        from_offset = max(start, self._log.compaction.cleaned_to, *(block.end_offset for block in self.history.damaged))
+        from_offset = max(
+            start, compaction_marks(self._log).cleaned_to, *(block.end_offset for block in self.history.damaged)
+        )
         replaced = objects_to_merge(self.partition.config, objects, writer.entry, from_offset=from_offset)
         if not replaced:
             return objects, writer
@@ -491,7 +492,7 @@ class Uploader:
         # Restore points from before the recovery may have higher generations. New objects must get a still higher one,
         # or the sweep would take them for abandoned and delete them.
         new.generation = max(new.generation, recovery_offset)
-        is_disk_damaged = log.damage.any or log.state.explained_to < log.log_start_offset
+        is_disk_damaged = may_be_damaged(log) or has_lost_start(log)
         if is_disk_damaged or self.partition.config.remote_log_copy_disable:  # nothing can replace the objects
             return new
         if new.start_offset < swept_below or (not new.is_tiered and self._may_lack_compacted_records(adopted)):

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Final
 
 from ...cluster.clock import Clock
 from ...cluster.image import MetadataImage
@@ -25,8 +26,11 @@ from .service import TransactionService
 from .verification_client import VerificationClient
 
 
-class TransactionSubsystem:
-    """Lives on the broker's event loop. Call `build` before anything else."""
+class TransactionLinks:
+    """The connections for markers and verifications, which must not wait behind the forwarder's large records.
+
+    They come first, because the replicas need the verifier, and the other components need the replicas.
+    """
 
     def __init__(
         self,
@@ -34,26 +38,27 @@ class TransactionSubsystem:
         image: Callable[[], MetadataImage],
         service: ForwardingService,
         clock: Clock,
+        verify_here: Callable[[VerificationRequest], Awaitable[Sequence[ErrorCode]]],
         network: NodeNetwork = TCP,
     ) -> None:
-        self._broker_id = broker_id
-        self._clock = clock
-        self._image = image
-        self._forwarding = service
-        self._network = network
-        # The forwarder's streams may be busy with large records, and a marker or a verification must not wait for them.
-        self.links = Links(broker_id, image, service, network)
-        self._peers = GrpcPeers(self.links)
-        # The verifier is created first, because the replicas need it and the other components need the replicas.
-        self.verifier = VerificationClient(
-            broker_id=broker_id, coordinator=self._verify_partitions, peers=self._peers, image=image, clock=clock
+        """Creates the links. `verify_here` asks this broker's own coordinator."""
+        self.links: Final = Links(broker_id, image, service, network)
+        self.peers: Final = GrpcPeers(self.links)
+        self.verifier: Final = VerificationClient(
+            broker_id=broker_id, coordinator=verify_here, peers=self.peers, image=image, clock=clock
         )
 
-    async def _verify_partitions(self, question: VerificationRequest) -> Sequence[ErrorCode]:
-        return await self.coordinator.verify_partitions(question)
 
-    def build(
+class TransactionSubsystem:
+    """Lives on the broker's event loop."""
+
+    def __init__(
         self,
+        broker_id: BrokerId,
+        image: Callable[[], MetadataImage],
+        service: ForwardingService,
+        clock: Clock,
+        links: TransactionLinks,
         *,
         config: TransactionConfig,
         appender: Appender,
@@ -62,22 +67,23 @@ class TransactionSubsystem:
         submit: Submit,
         producer_ids: ProducerIds,
         on_fatal: Callable[[Exception], None],
+        timeout_factor: float = 1.0,
     ) -> None:
-        """Creates the components that need the replicas."""
-        self.writer = MarkerWriter(appender, end_group_transaction, self._image)
-        self._sender = LeaderMarkerSender(self._broker_id, self.writer, self._peers)
-        self.coordinator = TransactionCoordinator(
-            broker_id=self._broker_id,
+        self.links: Final = links.links
+        self.writer: Final = MarkerWriter(appender, end_group_transaction, image)
+        self._sender = LeaderMarkerSender(broker_id, self.writer, links.peers)
+        self.coordinator: Final = TransactionCoordinator(
+            broker_id=broker_id,
             config=config,
             logs=logs,
             submit=submit,
-            clock=self._clock,
+            clock=clock,
             on_fatal=on_fatal,
             producer_ids=producer_ids,
             markers=self._sender,
-            timeout_factor=self._network.timeout_factor,
+            timeout_factor=timeout_factor,
         )
-        self._service = TransactionService(self._forwarding, self.coordinator.verify_partitions, self.writer)
+        self._service = TransactionService(service, self.coordinator.verify_partitions, self.writer)
 
     async def on_metadata(self, old: MetadataImage, new: MetadataImage) -> None:
         """Acts on a change, after the replica manager did."""

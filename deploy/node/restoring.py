@@ -288,7 +288,7 @@ class Machine:
         if partitions:
             await write_logs(self.store, plan, partitions, new)
         for manager in (manager for log_dirs in disks.values() for manager in log_dirs.managers):
-            manager.logs.noted_high_watermarks.update(
+            manager.logs.high_watermarks.noted.update(
                 {log.topic_partition: log.log_end_offset for log in manager.logs.values()}
             )
         return sum(partition.aborted_count for partition in partitions.values())

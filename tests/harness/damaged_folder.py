@@ -54,7 +54,7 @@ class Folder:
         manager = self.manager = LogManager.open(
             "/data", node_id=BrokerId(1), clock=FakeClock(), file_system=self.disk, log_config_of=lambda _: self.config
         )
-        manager.logs.high_watermark_of = lambda key: manager.logs[key].log_end_offset
+        manager.logs.high_watermarks.attach_replicas(lambda key: manager.logs[key].log_end_offset)
         run_in_line(manager.note_registered(BrokerEpoch(7)))
 
     def log(self, partition: int = 0) -> PartitionLog:
@@ -67,7 +67,7 @@ class Folder:
 
     def roll(self, partition: int = 0) -> None:
         log = self.log(partition)
-        log.begin_segment(log.log_end_offset, 0)
+        log.roller.begin_segment(log.log_end_offset, log.config, 0)
         run_in_line(log.flush())
 
     def compact(self, partition: int = 0) -> None:

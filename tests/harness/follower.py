@@ -20,8 +20,7 @@ def follower_of(disk: CleanedDisk, epoch: int, *, is_unclean: bool = False) -> P
     """Returns a replica that follows broker 2. With `is_unclean`, the epoch began with an unclean election."""
     host = cast(Any, SimpleNamespace(broker_id=BrokerId(1), clock=disk.clock))
     host.problems, host.conflicts = ReplicaProblems(1, disk.clock), InlineConflicts()
-    host.damage_found = lambda _: None
-    host.checkpoint_first = lambda partition: run_in_line(partition.log.checkpoint())
+    host.checkpoint_first = lambda _: run_in_line(disk.manager.checkpoint())
     partition = Partition(
         host,
         topic="topic",

@@ -70,6 +70,7 @@ async def serving(folder: Path, security: ListenerSecurity, password: str | None
             context.authorizer,
             context.quotas,
             login,
+            take_cut=None,
         )
         expelled: list[str] = []
         guard = LoginGuard(login, expelled.append, service.memory.identify)

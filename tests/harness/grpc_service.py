@@ -67,5 +67,14 @@ def grpc_service(
         commands.broker_id = 1
     memory = GrpcMemory(getattr(replica_manager, "large_responses", None) or LargeResponses(FakeClock()))
     return BrokerService(
-        commands, replica_manager, producer_ids, groups, transactions, marker_writer, authorizer, quotas, memory=memory
+        commands,
+        replica_manager,
+        producer_ids,
+        groups,
+        transactions,
+        marker_writer,
+        authorizer,
+        quotas,
+        memory=memory,
+        take_cut=None,
     )

@@ -25,7 +25,8 @@ from klamm.broker.log.disks.log_dirs import LogDirs
 from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.peers.forwarder import Forwarder
 from klamm.broker.peers.service import ForwardingService
-from klamm.broker.replication.replica_manager import ReplicaConfig, ReplicaManager
+from klamm.broker.replication.config import ReplicaConfig
+from klamm.broker.replication.replica_manager import ReplicaManager
 from klamm.broker.replication.streams.transport import GrpcReplicaTransport, ReplicaStream
 from klamm.broker.replication.transactions.verification import TransactionVerifier
 from klamm.broker.security.authorizer import Authorizer
@@ -35,7 +36,7 @@ from klamm.broker.shares.coordinator_store import CoordinatorStore
 from klamm.broker.shares.leader_answers import LeaderAnswers
 from klamm.broker.shares.partition_manager import SharePartitionManager
 from klamm.broker.transactions.config import TransactionConfig
-from klamm.broker.transactions.subsystem import TransactionSubsystem
+from klamm.broker.transactions.subsystem import TransactionLinks, TransactionSubsystem
 from klamm.cluster.image import Endpoint, MetadataImage
 from klamm.cluster.process.system_clock import SystemClock
 from klamm.cluster.settings.node_config import Address
@@ -126,7 +127,13 @@ class OneBroker:
         self.failures: list[Exception] = []  # violated invariants
         clock, settings = SystemClock(), broker_config(folder, **config)
         forwarding = ForwardingService()
-        self.transactions = TransactionSubsystem(BrokerId(1), lambda: self._seen, forwarding, clock)
+        links = TransactionLinks(
+            BrokerId(1),
+            lambda: self._seen,
+            forwarding,
+            clock,
+            lambda request: self.transactions.coordinator.verify_partitions(request),
+        )
         self.log_manager = LogManager.open(folder / "log", node_id=BrokerId(1), clock=clock)
         self.replica_manager = ReplicaManager(
             broker_id=BrokerId(1),
@@ -138,7 +145,7 @@ class OneBroker:
                 validates_records=settings.validates_records,
                 topic_defaults={"log.flush.interval.messages": str(2**63 - 1)},  # no background work runs here
             ),
-            verifier=verifier or self.transactions.verifier,
+            verifier=verifier or links.verifier,
             transport=_NoLeaders(),
         )
         self.groups = GroupCoordinator(
@@ -164,7 +171,12 @@ class OneBroker:
             on_fatal=self.failures.append,
         )
         self.share_manager = SharePartitionManager(share_context, sessions_max=settings.groups.share.max_share_sessions)
-        self.transactions.build(
+        self.transactions = TransactionSubsystem(
+            BrokerId(1),
+            lambda: self._seen,
+            forwarding,
+            clock,
+            links,
             config=TransactionConfig(topic_replication_factor=1),
             appender=self.replica_manager.appender,
             end_group_transaction=self.groups.end_transaction,
@@ -211,7 +223,7 @@ class OneBroker:
         before, self._seen = self._seen, self.cluster.image
         self.transactions.coordinator.resign(self._seen)
         self.groups.resign(self._seen)
-        await self.replica_manager.partitions.on_metadata(before, self._seen)
+        await self.replica_manager.assignment.on_metadata(before, self._seen)
         await self.groups.on_metadata(before, self._seen)
         await self.transactions.on_metadata(before, self._seen)
         self.share_manager.metadata_applied(self._seen)

@@ -130,12 +130,12 @@ class CleanedDisk:
         )
         self.high_watermark: int | None = None
         self.log: PartitionLog = self.manager.create("topic", TOPIC_ID, 0, config)
-        self.manager.logs.high_watermark_of = lambda _: (
-            self.log.log_end_offset if self.high_watermark is None else Offset(self.high_watermark)
+        self.manager.logs.high_watermarks.attach_replicas(
+            lambda _: self.log.log_end_offset if self.high_watermark is None else Offset(self.high_watermark)
         )
 
     def flush(self) -> None:
-        self.log.flusher.flush_now(self.log.log_end_offset)
+        self.log.unsynced.flush_now(self.log.log_end_offset)
 
     def clean(self) -> bool:
         """Flushes the log, and cleans it if it is due."""

@@ -68,11 +68,6 @@ class Host:
 
     def checkpoint_first(self, partition: Partition) -> None: ...
 
-    def damage_found(self, partition: Partition) -> None: ...
-
-    def is_being_repaired(self, partition: Partition) -> bool:
-        return False
-
 
 class SessionFixture:
     """Partitions that broker 1 leads in epoch 5, and a stream from broker 2."""

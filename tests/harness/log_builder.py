@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
-from functools import partial
 from uuid import UUID
 
 from harness.fake_file_system import FakeFileSystem
@@ -15,7 +13,7 @@ from klamm.broker.log.producers.producer_state import ProducerStates
 from klamm.broker.log.recovery.loader import LogPlace
 from klamm.broker.log.recovery.open_log import create_log, load_log
 from klamm.broker.log.segments.descriptor_pool import DescriptorPool
-from klamm.broker.log.storage.disk_calls import set_outcome
+from klamm.broker.log.views.compaction import compaction_marks
 from klamm.proto.identifiers import LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicPartition
 from klamm.proto.records.batch import batches, check_batch
 from klamm.proto.records.transaction_marker import TransactionMarker
@@ -56,10 +54,8 @@ def reopened(
 
 async def flush_if_due(log: PartitionLog) -> None:
     """Does what the log's directory would do in the background."""
-    while log.flush_due:
-        ended = asyncio.get_running_loop().create_future()
-        log.begin_due_flush(partial(set_outcome, ended))
-        await ended
+    while log.unsynced.is_due:
+        await log._syncer.sync_once(log.unsynced, log.unsynced.take_due_target(), is_awaited=log.unsynced.is_awaited)
 
 
 def expire(states: ProducerStates, monotonic_ms: int, expiration_ms: int) -> int:
@@ -134,3 +130,8 @@ def offsets(data: bytes) -> list[tuple[int, int]]:
         header = check_batch(data, position)
         found.append((header.base_offset, header.next_offset))
     return found
+
+
+def is_complete_below(log: PartitionLog, offset: int) -> bool:
+    """Returns False if records below `offset` may be missing because later ones have replaced them."""
+    return offset >= compaction_marks(log).compacted_below

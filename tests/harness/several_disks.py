@@ -50,7 +50,7 @@ def filled(dirs: LogDirs, count: int, partition: int = 0, *, epoch: int = 0) -> 
     for _ in range(count):
         append(log, b"%d" % log.log_end_offset * 40, epoch=epoch)
     for manager in dirs.managers:
-        manager.logs.high_watermark_of = lambda key: dirs.logs[key].log_end_offset
+        manager.logs.high_watermarks.attach_replicas(lambda key: dirs.logs[key].log_end_offset)
     return log
 
 

@@ -19,7 +19,10 @@ from ....proto.identifiers import Offset
 from ...config import BrokerConfig
 from ...log.log_config import LogConfig
 from ...log.partition_log import PartitionLog
-from ...log.upkeep.retention import SegmentAge
+from ...log.views.compaction import compaction_marks
+from ...log.views.integrity import is_damaged
+from ...log.views.layout import active_base_offset, first_stored_offset, segment_ages, segment_end
+from ...log.views.producers import forget_producer, producer_entries
 from ...replication.partition import Partition
 from ...replication.replica_manager import ReplicaManager
 from ...shares.job_retention import JobRetention
@@ -72,7 +75,7 @@ class LogTimeTravel:
             leads = partition.leader is not None
             end_offset = log.log_end_offset if leads else partition.high_watermark
             if end_offset:
-                times = [written_ms(segment, now_ms) for segment in _segments(log) if segment.size_bytes]
+                times = [written_ms(segment, now_ms) for segment in segment_ages(log) if segment.size_bytes]
                 ends[str(partition.topic_id_partition)] = [leads, end_offset, max(times, default=now_ms)]
             if leads and end_offset:
                 log.roll(now_ms)
@@ -100,7 +103,7 @@ class LogTimeTravel:
         end_offset = parts[0].end.offset
         if partition.leader is not None and (log.config.compacted or partition.high_watermark < end_offset):
             partition.leader.log_start_advanced()  # with that, idle followers also learn how far all are compacted
-        if log.segments.active.base_offset < end_offset <= log.log_end_offset:
+        if active_base_offset(log) < end_offset <= log.log_end_offset:
             log.roll(self._clock.wall_ms())
         self._forget_idle_producers(log, parts)
         finished_below = 0 if partition.config.klamm_keeps_jobs else None
@@ -123,7 +126,7 @@ class LogTimeTravel:
         log = partition.log
         if partition.leader is None or log.config.is_tiered:  # the ages of objects may have to be downloaded
             return partition.leader is not None
-        return deleted_below(parts, _segments(log), log.config, self._clock.wall_ms()) > log.log_start_offset
+        return deleted_below(parts, segment_ages(log), log.config, self._clock.wall_ms()) > log.log_start_offset
 
     def _can_coordinators_answer(self) -> bool:
         """Returns False if too few brokers are running for the group coordinators to respond."""
@@ -142,17 +145,15 @@ class LogTimeTravel:
         return partition.in_isr and len(self._in_sync(partition)) >= needed
 
     def _forget_idle_producers(self, log: PartitionLog, parts: list[AgedPart]) -> None:
-        states = log.producer_states
         limit_ms = self._logs.producer_id_expiration_ms
-        for producer_id in tuple(states):
-            entry = states.get(producer_id)
-            if entry is None or entry.transaction_start is not None:
+        for producer_id, entry in producer_entries(log):
+            if entry.transaction_start is not None:
                 continue
             idle_ms = self._advances.for_stored(entry.last_timestamp_ms)  # that of a marker, if one came last
             if entry.batches:
                 idle_ms = min(idle_ms, added_below(parts, entry.batches[-1].last_offset + 1))
             if idle_ms >= limit_ms:
-                states.forget(producer_id)
+                forget_producer(log, producer_id)
 
     async def _age_tiers(self, partition: Partition, parts: list[AgedPart], finished_below: int | None) -> str | None:
         """Applies the whole retention if this broker leads, and uploads what the local retention lets the disks drop.
@@ -162,7 +163,7 @@ class LogTimeTravel:
         log = partition.log
         bucket = self._bucket
         listener = self._replicas.partitions.bucket_listener
-        if partition.leader is None or log.damage or bucket is None or listener is None:
+        if partition.leader is None or is_damaged(log) or bucket is None or listener is None:
             return None
         if (ages := bucket.ages(partition)) is None:
             return "its objects are being listed"
@@ -175,21 +176,21 @@ class LogTimeTravel:
                 return "its new start is not committed"
         if bucket.is_down or partition.config.remote_log_copy_disable:
             return None
-        dropped = deleted_below(parts, _segments(log), log.config, now_ms)
+        dropped = deleted_below(parts, segment_ages(log), log.config, now_ms)
         return bucket.upload(partition, min(dropped, partition.last_stable_offset))
 
     def _delete(self, partition: Partition, parts: list[AgedPart], finished_below: int | None) -> list[int]:
         """Applies retention if this broker leads. Returns the followers in sync that have not done the same."""
         log = partition.log
         leader = partition.leader
-        if leader is None or log.damage:
+        if leader is None or is_damaged(log):
             return []
-        wanted = deleted_below(parts, _segments(log), log.config, self._clock.wall_ms(), finished_below)
+        wanted = deleted_below(parts, segment_ages(log), log.config, self._clock.wall_ms(), finished_below)
         if log.config.is_tiered:
-            wanted = max(min(wanted, log.uploaded_below), partition.start_offset)
+            wanted = max(min(wanted, partition.bucket.uploaded_below), partition.start_offset)
         if (start := min(wanted, partition.high_watermark)) > log.log_start_offset:
             leader.advance_log_start_to(Offset(start))
-        starts = leader.follower_log_starts
+        starts = leader.log_starts.reported
         in_sync = self._in_sync(partition)
         followers = [follower for follower in leader.state.followers if follower in in_sync]
         return [follower for follower in followers if starts.get(follower, 0) < log.log_start_offset]
@@ -205,14 +206,14 @@ class LogTimeTravel:
         wanted = min(compacted_below(parts, log.config, now_ms), partition.last_stable_offset)
         if wanted <= log.log_start_offset:
             return False
-        segment = log.segments.containing(wanted - 1)
-        if segment is log.segments.active or log.segments.end_of(segment) > partition.high_watermark:
+        end = segment_end(log, wanted - 1)
+        if end is None or end > partition.high_watermark:
             return self._is_replicating(partition)
-        if wanted > log.compaction.cleaned_to:
+        if wanted > compaction_marks(log).cleaned_to:
             await log.flush()
             await cleaner.clean_now(key, wanted, 0)
         expired = min(expired_below(parts, log.config, now_ms), wanted)
-        if expired > log.removable_below():
+        if expired > partition.compaction.removable_below():
             return len(self._in_sync(partition)) >= partition.replication_factor
         if expired and self._purged.get(str(key)) != (expired, len(parts)):
             for _ in range(_PASSES_MAX):
@@ -227,11 +228,6 @@ class LogTimeTravel:
         self._purged.clear()
 
 
-def _segments(log: PartitionLog) -> list[SegmentAge]:
-    ends = log.segments.ends(log.log_end_offset)
-    pairs = zip(log.segments, ends, strict=True)
-    return [SegmentAge(end, segment.size, segment.largest[0], segment.modified_ms) for segment, end in pairs]
-
-
 def _has_deleted_segment(log: PartitionLog) -> bool:
-    return log.segment_count > 1 and log.segments.ends(log.log_end_offset)[0] <= log.log_start_offset
+    end = segment_end(log, first_stored_offset(log))
+    return end is not None and end <= log.log_start_offset

@@ -19,11 +19,11 @@ from ....cluster.clock import Clock
 from ....cluster.process.file_system import FileSystem
 from ....cluster.process.time_slice import TimeSlice
 from ....proto.identifiers import Offset, TopicPartition
-from ..formats.epoch_cache import EpochEntry
-from ..log_table import LogTable, key_of_log
-from ..partition_log import PartitionLog
+from ..storage.log_events import LogEvents
 from ..storage.rebuilt_files import RebuiltFiles
 from .checked_checkpoint import LogFacts
+from .checkpointed_log import CheckpointedLog
+from .high_watermarks import HighWatermarks
 from .offset_checkpoints import CheckpointedOffsets, OffsetCheckpoints
 
 logger = logging.getLogger(__name__)
@@ -46,20 +46,30 @@ class Checkpointer:
     """Keeps the files in step with the logs."""
 
     def __init__(
-        self, logs: LogTable, file_system: FileSystem, folder: str, rebuilt: RebuiltFiles, clock: Clock
+        self, events: LogEvents, file_system: FileSystem, folder: str, rebuilt: RebuiltFiles, clock: Clock
     ) -> None:
-        self._logs = logs
+        self._events = events
+        self._logs: dict[TopicPartition, CheckpointedLog] = {}
+        self.high_watermarks: Final = HighWatermarks()
         self._folder = folder
         self._clock = clock
         self.files = OffsetCheckpoints(file_system, folder, rebuilt)
         self._noted = _NotedOffsets()
         # Their high watermarks can rise without a change of the log, so each checkpoint visits them.
-        self._uncommitted: dict[PartitionLog, None] = {}
-        self._cuts: dict[PartitionLog, _Cut] = {}
+        self._uncommitted: dict[CheckpointedLog, None] = {}
+        self._cuts: dict[CheckpointedLog, _Cut] = {}
         self._removed_names: set[TopicPartition] = set()  # since the last checkpoint
         self._one_at_a_time = asyncio.Lock()
         self._rounds_begun = 0
         self._last_round: tuple[int, bool | OSError] = (0, False)  # the number of the last that has ended, and how
+
+    def add(self, log: CheckpointedLog) -> None:
+        """Begins to write the offsets of a log that was loaded, created or moved here."""
+        self._logs[log.name] = log
+        self._events.changed(log.name)
+
+    def _take_changed(self) -> dict[CheckpointedLog, None]:
+        return {self._logs[name]: None for name in self._events.take_uncheckpointed() if name in self._logs}
 
     # -- in the background
 
@@ -84,7 +94,7 @@ class Checkpointer:
     async def _run_round(self) -> bool | OSError:
         now_ms = self._clock.monotonic_ms()
         self._cuts = {log: cut for log, cut in self._cuts.items() if cut.expires_ms is None or cut.expires_ms > now_ms}
-        logs = list(self._uncommitted | self._logs.take_uncheckpointed())
+        logs = list(self._uncommitted | self._take_changed())
         time_slice = TimeSlice()
         try:
             for log in logs:
@@ -96,7 +106,7 @@ class Checkpointer:
             raise
         for _ in range(_ATTEMPTS):
             # Nothing is awaited from here to the write, so no log can be cut unnoticed.
-            for log in self._logs.take_uncheckpointed():
+            for log in self._take_changed():
                 self._note(log)
             cuts = dict(self._cuts)
             names = set(self._removed_names)
@@ -108,7 +118,7 @@ class Checkpointer:
         return False
 
     async def _write_noted(self) -> bool | OSError:
-        offsets = self._noted.offsets(self._logs.noted_high_watermarks)
+        offsets = self._noted.offsets(self.high_watermarks.noted)
         if self.files.hold(offsets):
             return True
         try:
@@ -116,27 +126,26 @@ class Checkpointer:
         except OSError as error:
             return error
 
-    def _note(self, log: PartitionLog) -> None:
+    def _note(self, log: CheckpointedLog) -> None:
         """Notes the offsets of a log for the next write."""
-        key = key_of_log(log)
-        if self._logs.get(key) is not log:
+        if self._logs.get(log.name) is not log:
             self._uncommitted.pop(log, None)
             return
-        high_watermark = self._logs.high_watermark(key)
-        self._logs.noted_high_watermarks[log.topic_partition] = high_watermark
+        high_watermark = self.high_watermarks.of(log)
+        self.high_watermarks.noted[log.name] = high_watermark
         recovery_point = log.recovery_point
         cleaned_to = log.compaction.cleaned_to
         if (cut := self._cuts.get(log)) is not None:
-            high_watermark = max(min(high_watermark, cut.offset), log.log_start_offset)
+            high_watermark = max(min(high_watermark, cut.offset), log.offsets.start)
             recovery_point = min(recovery_point, high_watermark)
             cleaned_to = min(cleaned_to, cut.offset)
-        if high_watermark < log.log_end_offset:
+        if high_watermark < log.offsets.end:
             self._uncommitted[log] = None
         else:
             self._uncommitted.pop(log, None)
         self._noted.note(log, recovery_point, high_watermark, cleaned_to)
 
-    def _end_waits(self, cuts: dict[PartitionLog, _Cut], names: set[TopicPartition]) -> None:
+    def _end_waits(self, cuts: dict[CheckpointedLog, _Cut], names: set[TopicPartition]) -> None:
         """Lets these go on. If the write has failed, they meet the same error when they write at once."""
         self._removed_names -= names
         expires_ms = self._clock.monotonic_ms() + _CUT_WAIT_MS
@@ -144,30 +153,30 @@ class Checkpointer:
             if cut.expires_ms is None and self._cuts.get(log) is cut:
                 self._cuts[log] = cut._replace(expires_ms=expires_ms)
 
-    def forget(self, log: PartitionLog) -> None:
+    def forget(self, log: CheckpointedLog) -> None:
         """Notes that a log was removed from the folder."""
-        self._noted.forget(log.topic_partition)
+        del self._logs[log.name]
+        self.high_watermarks.noted.pop(log.name, None)
+        self._noted.forget(log.name)
         self._uncommitted.pop(log, None)
         self._cuts.pop(log, None)
-        self._removed_names.add(log.topic_partition)
+        self._removed_names.add(log.name)
         self.files.outdate()
 
     # -- asking beforehand
 
-    def prepare_cut(self, log: PartitionLog, offset: Offset) -> bool:
+    def prepare_cut(self, log: CheckpointedLog, offset: Offset, *, owes_start: bool) -> bool:
         """Returns True if a truncation to `offset` should wait for `checkpoint`, which then writes what it needs."""
         cut = self._cuts.pop(log, None)
         if cut is not None and cut.expires_ms is not None and cut.offset <= offset:
-            log.note_change()
+            log.storage.note_change()
             return False
-        is_committed = offset < max(self._logs.high_watermark(key_of_log(log)), log.compaction.cleaned_to)
-        is_flushed = offset < log.recovery_point and self.files.are_past(
-            log.topic_partition, offset, log.log_start_offset
-        )
-        if not (is_committed or is_flushed or log.owes_log_start):
+        is_committed = offset < max(self.high_watermarks.of(log), log.compaction.cleaned_to)
+        is_flushed = offset < log.recovery_point and self.files.are_past(log.name, offset, log.offsets.start)
+        if not (is_committed or is_flushed or owes_start):
             return False
         self._cuts[log] = _Cut(offset)
-        log.note_change()
+        log.storage.note_change()
         return True
 
     def is_name_in_use(self, name: TopicPartition) -> bool:
@@ -181,21 +190,21 @@ class Checkpointer:
 
         :raises OSError: the disk failed.
         """
-        self._logs.note_high_watermarks(self._logs)
+        self.high_watermarks.note(self._logs.values())
         self.files.write(self.offsets(), self.files.generation)
 
     def offsets(self) -> CheckpointedOffsets:
         """Returns the offsets of all logs as they are now; the high watermarks as they were noted last."""
         logs = self._logs.values()
         return CheckpointedOffsets(
-            recovery_points={log.topic_partition: log.recovery_point for log in logs},
-            log_starts={log.topic_partition: log.log_start_offset for log in logs},
-            high_watermarks=dict(self._logs.noted_high_watermarks),
-            cleaned={log.topic_partition: log.compaction.cleaned_to for log in logs if log.compaction.cleaned_to},
-            facts={log.topic_partition: _facts_of(log) for log in logs},
+            recovery_points={log.name: log.recovery_point for log in logs},
+            log_starts={log.name: log.offsets.start for log in logs},
+            high_watermarks=dict(self.high_watermarks.noted),
+            cleaned={log.name: log.compaction.cleaned_to for log in logs if log.compaction.cleaned_to},
+            facts={log.name: log.facts() for log in logs},
         )
 
-    def write_now(self, log: PartitionLog) -> None:
+    def write_now(self, log: CheckpointedLog) -> None:
         """Writes the checkpoints at once, unless they have this log's start and promise no more than it holds.
 
         This is needed after committed or compacted records were cut off, so that a restart does not take what comes
@@ -208,19 +217,19 @@ class Checkpointer:
         if versions is None or not all(self._fits(offsets, log) for offsets in versions):
             self.write()
 
-    def _fits(self, offsets: CheckpointedOffsets, log: PartitionLog) -> bool:
-        name = log.topic_partition
+    def _fits(self, offsets: CheckpointedOffsets, log: CheckpointedLog) -> bool:
+        name = log.name
         facts = offsets.facts.get(name)
         return (
             facts is not None
             and facts.missing_up_to == log.missing_up_to
-            and offsets.log_starts[name] == log.log_start_offset
+            and offsets.log_starts[name] == log.offsets.start
             and offsets.recovery_points[name] <= log.recovery_point
-            and offsets.high_watermarks.get(name, 0) <= self._logs.high_watermark(key_of_log(log))
+            and offsets.high_watermarks.get(name, 0) <= self.high_watermarks.of(log)
             and offsets.cleaned.get(name, 0) <= log.compaction.cleaned_to
         )
 
-    def lower(self, log: PartitionLog) -> None:
+    def lower(self, log: CheckpointedLog) -> None:
         """Lowers the checkpoints before flushed records are cut off, or others are written below an old log start,
         which would hide them.
 
@@ -230,9 +239,9 @@ class Checkpointer:
 
         :raises OSError: the disk failed.
         """
-        if not self.files.are_past(log.topic_partition, log.recovery_point, log.log_start_offset):
+        if not self.files.are_past(log.name, log.recovery_point, log.offsets.start):
             return
-        self._logs.note_high_watermarks(self._logs)
+        self.high_watermarks.note(self._logs.values())
         offsets = self.offsets()
         lowered = {
             name: min(recovery_point, offsets.high_watermarks[name])
@@ -252,20 +261,20 @@ class _NotedOffsets:
         self._facts: dict[TopicPartition, LogFacts] = {}
         self._copy: CheckpointedOffsets | None = None  # None: something has changed since it was made
 
-    def note(self, log: PartitionLog, recovery_point: Offset, high_watermark: Offset, cleaned_to: Offset) -> None:
-        name = log.topic_partition
-        facts = _facts_of(log)
+    def note(self, log: CheckpointedLog, recovery_point: Offset, high_watermark: Offset, cleaned_to: Offset) -> None:
+        name = log.name
+        facts = log.facts()
         if (
             self._high_watermarks.get(name) == high_watermark
             and self._recovery_points[name] == recovery_point
-            and self._log_starts[name] == log.log_start_offset
+            and self._log_starts[name] == log.offsets.start
             and self._cleaned.get(name, 0) == cleaned_to
             and self._facts[name] == facts
         ):
             return
         self._copy = None
         self._recovery_points[name] = recovery_point
-        self._log_starts[name] = log.log_start_offset
+        self._log_starts[name] = log.offsets.start
         self._high_watermarks[name] = high_watermark
         self._facts[name] = facts
         if cleaned_to:
@@ -293,15 +302,3 @@ class _NotedOffsets:
                 facts=dict(self._facts),
             )
         return self._copy
-
-
-def _facts_of(log: PartitionLog) -> LogFacts:
-    return LogFacts(log.topic_id, log.missing_up_to, _latest_epoch(log), log.state.durable_version)
-
-
-def _latest_epoch(log: PartitionLog) -> EpochEntry | None:
-    """Returns the log's latest epoch.
-
-    While records are missing, this is the epoch that they had, because the next start must tell them from others too.
-    """
-    return (log.missing_epoch if log.missing_up_to else None) or log.epoch_cache.latest_entry

@@ -14,7 +14,6 @@ import asyncio
 import logging
 import os
 from collections.abc import Callable, Iterable, Sequence
-from collections.abc import Set as AbstractSet
 from functools import partial
 from typing import Final, NamedTuple
 from uuid import UUID
@@ -24,15 +23,17 @@ from ....proto.errors import ErrorCode, KafkaStorageError
 from ....proto.identifiers import BrokerEpoch, TopicId, TopicIdPartition, TopicPartition
 from ....transport.background import keep_running, start_task
 from ....transport.cancellation import end_tasks
+from ..checkpoints.high_watermarks import HighWatermarkOf
 from ..errors import DiskFullError
-from ..folder.manager import LogManager, OnLogFailure
+from ..folder.manager import LogManager
 from ..folder.set_aside import SetAsideReason
 from ..folder.short_logs import ShortLog
 from ..formats.folder_names import is_partition_folder
 from ..log_config import LogConfig
-from ..log_table import HighWatermarkOf
+from ..log_table import LimitsOf, OnEvent
 from ..partition_log import PartitionLog
 from ..storage.disk_gauge import DiskGauge
+from ..storage.log_events import LogEvent, LogFailed
 from ..upkeep.compaction.cleaner_config import LogCleanerConfig
 from .all_logs import AllLogs, AllSetAside
 from .claims import FolderClaims
@@ -84,8 +85,6 @@ class LogDirs:
         self.outdated: Final = frozenset(outdated)
         """The logs whose successors may be in a missing directory (`replaced_logs.py`)."""
         self._failure_listeners: list[Callable[[str], None]] = []
-        self.former_replicas: AbstractSet[TopicIdPartition] | None = None
-        """Those that this broker had before its start, if that is known. Others are in no failed directory."""
         self._failed_at_start = {os.path.abspath(path): why for path, why in claims.failures.items()} if claims else {}
         self._preferred: dict[TopicPartition, LogManager] = {}
         self._probes = {manager: DiskProbe(manager) for manager in managers} if self.has_several else {}
@@ -133,10 +132,6 @@ class LogDirs:
         """Calls `on_failure` with the path of each directory that fails, before its logs report that."""
         self._failure_listeners.append(on_failure)
 
-    def note_former_replicas(self, replicas: AbstractSet[TopicIdPartition] | None) -> None:
-        """Notes the replicas that this broker had before its start; None if that is unknown."""
-        self.former_replicas = replicas
-
     @property
     def working(self) -> list[LogManager]:
         """The managers of the directories that have not failed."""
@@ -165,11 +160,10 @@ class LogDirs:
         """The paths of the directories that may have logs, and whose logs were not loaded (see `claims.py`)."""
         return sorted({*self._claims.missing.values(), *self._claims.failures}) if self._claims is not None else []
 
-    def may_have_failed(self, key: TopicIdPartition) -> bool:
-        """Returns True if the log of this replica, which was not loaded, may be in a directory that had failed at the
-        start.
-        """
-        return bool(self._failed_at_start) and (self.former_replicas is None or key in self.former_replicas)
+    @property
+    def has_failed_at_start(self) -> bool:
+        """True if the start could not read a directory, so that nobody knows which logs it has."""
+        return bool(self._failed_at_start)
 
     def forget_missing(self) -> None:
         """Forgets the missing directories.
@@ -251,6 +245,13 @@ class LogDirs:
             finally:
                 self.disk_calls.end(number)
 
+    async def checkpoint_of(self, log: PartitionLog) -> None:
+        """Returns when the directory of this log has tried to write its checkpoints."""
+        for manager in self.managers:
+            if manager.disk.gauge is log.disk:
+                await manager.checkpoint()
+                break
+
     def take_short_log(self, log: PartitionLog) -> ShortLog | None:
         """Returns what the start has found wrong with this log, or with the one whose place it takes.
 
@@ -298,16 +299,18 @@ class LogDirs:
         self,
         high_watermark_of: HighWatermarkOf | None = None,
         *,
-        on_log_failure: OnLogFailure | None = None,
+        limits_of: LimitsOf | None = None,
+        on_event: OnEvent | None = None,
         on_fatal: Callable[[Exception], None] | None = None,
     ) -> None:
-        def log_failed(key: TopicIdPartition, error: KafkaStorageError) -> None:
-            self._suspect(self.logs.manager_of(key))
-            if on_log_failure is not None:
-                on_log_failure(key, error)
+        def report(key: TopicIdPartition, event: LogEvent) -> None:
+            if isinstance(event, LogFailed):
+                self._suspect(self.logs.manager_of(key))
+            if on_event is not None:
+                on_event(key, event)
 
         for manager in self.working:
-            manager.start(high_watermark_of, on_log_failure=log_failed, on_fatal=on_fatal)
+            manager.start(high_watermark_of, limits_of=limits_of, on_event=report, on_fatal=on_fatal)
         if self.has_several:
             self._tasks = [keep_running(partial(self._watch, manager), name="disk-probe") for manager in self.working]
             # If a move ends half-way, only the recovery at the next start can tell which copy of the log is valid.

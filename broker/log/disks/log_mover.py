@@ -137,7 +137,7 @@ class LogMover:
         elif move.target.disk.gauge.is_full:
             self._end(move, f"the disk of {move.target.folder} is full")
         is_void = move.copy is not None and move.copy.has_changed
-        is_damaged = bool(move.log.damage) or move.log.is_being_repaired
+        is_damaged = bool(move.log.damage) or move.source.logs.limits(move.log).is_being_repaired
         return self._moves.get(move.key) is move and not is_void and not is_damaged
 
     async def _attempt(self, move: _Move) -> None:
@@ -145,7 +145,7 @@ class LogMover:
             return
         log = move.log
         try:
-            log.begin_move()
+            log.storage.set_moving(True)
             await move.source.cleaner.leave_alone(log)
             if self._may_go_on(move):
                 move.copy = LogCopy(move.target.file_system, log, move.directory)
@@ -153,7 +153,7 @@ class LogMover:
         except (OSError, KafkaStorageError) as error:
             await self._failed(move, error)
         finally:
-            log.end_move()
+            log.storage.set_moving(False)
             move.copy = None
 
     async def _failed(self, move: _Move, error: Exception) -> None:
@@ -182,11 +182,11 @@ class LogMover:
                 move.log.lost_files.notice()
                 continue
             try:
-                await move.log.flusher.pause()  # their threads use the old paths
+                await move.source.syncer.pause(move.log.unsynced)  # their threads use the old paths
                 if self._may_go_on(move) and self._finish(move, copy, rest_bytes_max):
                     return
             finally:
-                move.log.flusher.resume()
+                move.source.syncer.resume(move.log.unsynced)
             rest_bytes_max = min(2 * rest_bytes_max, _REST_BYTES_MAX)
 
     async def _copy_round(self, move: _Move, copy: LogCopy, parts: list[Part]) -> None:

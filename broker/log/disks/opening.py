@@ -27,8 +27,10 @@ from ....proto.errors import KafkaStorageError
 from ....proto.identifiers import BrokerId, TopicIdPartition
 from ..errors import DirectoryFailedError
 from ..folder.config import LogManagerConfig
-from ..folder.manager import LogManager, OnProgress, SharedParts
+from ..folder.manager import LogManager
 from ..folder.other_folders import FolderView, view_folder
+from ..folder.shared_parts import SharedParts
+from ..folder.startup import OnProgress
 from ..partition_log import PartitionLog
 from .claims import FolderClaims
 from .log_dirs import LogDirs

@@ -12,92 +12,55 @@ import asyncio
 import errno
 import logging
 import os
-import resource
-import time
-from collections.abc import Callable, Iterator, Sequence
-from concurrent.futures import Executor, ThreadPoolExecutor, wait
-from dataclasses import replace
-from functools import partial
+from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final
 from uuid import UUID, uuid4
 
 from ....cluster.clock import Clock
-from ....cluster.process.file_system import FileSystem, RealFileSystem, is_out_of_space, remove_if_present
-from ....cluster.process.folder_owner import META_PROPERTIES
+from ....cluster.process.file_system import FileSystem, RealFileSystem, is_out_of_space
 from ....proto.errors import KafkaStorageError
-from ....proto.identifiers import BrokerEpoch, BrokerId, Offset, TopicId, TopicIdPartition, TopicPartition
+from ....proto.identifiers import BrokerEpoch, BrokerId, TopicId, TopicIdPartition, TopicPartition
 from ..checkpoints.checkpointer import Checkpointer
-from ..checkpoints.last_run import LastRun
-from ..checkpoints.offset_checkpoints import CheckpointedOffsets
+from ..checkpoints.high_watermarks import HighWatermarkOf
+from ..directory_parts import DirectoryParts
 from ..errors import DirectoryFailedError, DiskFullError
 from ..formats.folder_names import deleted_name, is_partition_folder, stray_name
-from ..formats.state_file import STATE_FILE
 from ..formats.text_files import (
-    PARTITION_METADATA,
     read_clean_shutdown,
     remove_clean_shutdown,
-    restore_topic_id,
     write_clean_shutdown,
 )
 from ..log_config import UNKNOWN_CONFIG, LogConfig
-from ..log_table import HighWatermarkOf, LogTable
+from ..log_table import LimitsOf, LogTable, OnEvent
 from ..partition_log import PartitionLog
 from ..recovery.loader import LogPlace
 from ..recovery.log_files import placeholder_id
-from ..recovery.open_log import create_log, load_log
-from ..segments.descriptor_pool import DescriptorPool
-from ..storage.disk_calls import DiskCalls, DiskThreads
+from ..recovery.open_log import create_log
+from ..storage.disk_calls import DiskThreads
 from ..storage.disk_gauge import DiskGauge
-from ..storage.rebuilt_files import RebuiltFiles
+from ..storage.log_events import LogEvent, LogEvents, LogFailed
 from ..storage.run_marker import MarkedRun, RunMarker
+from ..syncer import Syncer
 from ..upkeep.compaction.cleaner_config import LogCleanerConfig
 from ..upkeep.compaction.log_cleaner import LogCleaner
 from ..upkeep.log_repair import LogRepair
+from ..upkeep.topic_id import adopt_topic_id
 from .claim import FolderClaim
 from .config import LogManagerConfig
-from .copied_folders import sort_out_folders
-from .cut_tails import set_aside_tail
 from .disk_watch import DiskWatch
-from .flushes import Flushes
-from .folder_scan import FoundLog, may_be_log, partition_folders, scan_folders
+from .folder_scan import may_be_log
 from .housekeeping import LogHousekeeping
-from .other_folders import FolderView, follow_moved_logs
+from .log_folders import exchange_folder, relocate, rename_folder
+from .other_folders import FolderView
 from .scrubber import LogScrubber
 from .set_aside import SetAside, SetAsideFolders, SetAsideReason
-from .short_logs import ShortLog, certain_end_offset, find_short_logs
+from .shared_parts import SharedParts
+from .short_logs import ShortLog, take_shortage
+from .startup import OnProgress, Startup
 
 logger = logging.getLogger(__name__)
-
-_OPEN_SEGMENTS_MAX: Final = 32_768
-"""Applies even if the system sets no limit."""
-_LOGS_AT_ONCE: Final = 50
-"""After loading this many logs, a start decides again whether it needs threads."""
-_BLOCKS_PER_PAGE: Final = 8
-_SLOW_DISK_FACTOR: Final = 3
-"""Threads pay off if loading takes this many times as long as the processor works for it."""
-
-OnLogFailure = Callable[[TopicIdPartition, KafkaStorageError], None]
-OnProgress = Callable[[int, int], None]
-"""Called with the number of loaded logs, and the number of all logs."""
-
-PROGRESS_MS: Final = 5_000
-"""A start that takes longer reports its progress at this interval."""
-
-
-class SharedParts(NamedTuple):
-    """What all log directories of a broker have in common."""
-
-    pool: DescriptorPool
-    rebuilt: RebuiltFiles
-    compaction: asyncio.Lock  # one log at a time, because its map of keys takes much memory
-    disk_calls: DiskCalls
-
-    @classmethod
-    def of(cls, config: LogManagerConfig) -> SharedParts:
-        """Creates the parts for a broker with this configuration."""
-        pool = DescriptorPool(config.open_segments_max or _open_segments_max())
-        return cls(pool, RebuiltFiles(), asyncio.Lock(), DiskCalls())
 
 
 class LogManager:
@@ -129,20 +92,21 @@ class LogManager:
         self.file_system: Final = file_system
         self._pool = shared.pool
         self.disk_calls: Final = shared.disk_calls
-        self._threads = DiskThreads(file_system, shared.disk_calls)
-        self._flushes = Flushes()
-        self.logs: Final = LogTable()
+        self.syncer: Final = Syncer(DiskThreads(file_system, shared.disk_calls))
+        self._events = LogEvents()
+        self.checkpointer: Final = Checkpointer(self._events, file_system, folder, shared.rebuilt, clock)
+        self.logs: Final = LogTable(self.checkpointer.high_watermarks)
         self._undeleted: set[TopicIdPartition] = set()  # logs to delete whose folders could not be renamed
         self._outvoted_ids: dict[TopicPartition, TopicId] = {}  # what the start has found in `partition.metadata`
-        self._on_log_failure: OnLogFailure | None = None
         self.rebuilt: Final = shared.rebuilt
         self.short_logs: dict[TopicPartition, ShortLog] = {}
         """What the start has found, until the replica of that name has been told."""
-        self.checkpointer = Checkpointer(self.logs, file_system, folder, self.rebuilt, clock)
         self.disk = DiskWatch(DiskGauge(config.reserved_bytes), file_system, folder, clock)
         self.set_aside_folders = SetAsideFolders(file_system, folder, clock, self.disk, config.set_aside_bytes_max)
+        self._parts = DirectoryParts(self.disk.gauge, self.syncer, self._events, self.checkpointer, run_marker)
         self._housekeeping = LogHousekeeping(
             self.logs,
+            self._events,
             self.checkpointer,
             config,
             clock,
@@ -338,7 +302,7 @@ class LogManager:
                 raise DiskFullError(what, was_tried=True) from error
             raise KafkaStorageError(what) from error
         self._add(log)
-        self._take_shortage(log)
+        take_shortage(log, self.short_logs)
         self._housekeeping.created(log)
         return log
 
@@ -357,7 +321,7 @@ class LogManager:
 
     def _forget_offsets(self, name: TopicPartition) -> None:
         if self.checkpointer.files.names(name):  # an earlier log of this name
-            self.logs.noted_high_watermarks.pop(name, None)
+            self.logs.high_watermarks.noted.pop(name, None)
             self.checkpointer.write()
 
     def take_over(self, key: TopicIdPartition, source: LogManager, copy: str) -> None:
@@ -372,20 +336,11 @@ class LogManager:
         directory = f"{self._folder}/{name}"
         old = f"{source._folder}/{deleted_name(name, uuid4().hex)}"
         self._forget_offsets(name)
-        if file_system.is_folder(directory):
-            raise FileExistsError(errno.EEXIST, "a folder is in the way", directory)
-        file_system.replace(copy, directory)
-        try:
-            file_system.sync_folder(directory)
-            file_system.sync_folder(self._folder)
-            file_system.replace(log.directory, old)
-        except OSError:
-            self._take_back(log, directory, copy)
-            raise
+        exchange_folder(log, copy, directory, old)
         source._forget(key)
-        log.relocate(directory)
+        relocate(log, directory)
         self._add(log)
-        self.logs.noted_high_watermarks[name] = high_watermark
+        self.logs.high_watermarks.noted[name] = high_watermark
         self._housekeeping.created(log)
         self.disk.gauge.note_waiting()  # a follower may have waited for space on the other disk
         source._housekeeping.remove_later(old, log.config.file_delete_delay_ms)
@@ -396,13 +351,6 @@ class LogManager:
         except OSError as error:
             logger.error("log_move_not_synced partition=%s error=%s", name, error)
             self.run_marker.revoke()
-
-    def _take_back(self, log: PartitionLog, directory: str, copy: str) -> None:
-        try:
-            self.file_system.replace(directory, copy)
-            self.file_system.sync_folder(self._folder)
-        except OSError as error:  # with further records, the copy would be an old one that passes for the log
-            log.storage.fail(f"a move could be neither completed nor taken back: {error}")
 
     def restore_topic_id(self, topic_partition: TopicPartition, topic_id: TopicId, *, epochs_fit: bool = False) -> None:
         """Gives the log of this name the id that the cluster's metadata have, if an operator has written that id into
@@ -417,22 +365,19 @@ class LogManager:
         was_lost = epochs_fit and key.topic_id == placeholder_id(topic_partition.topic)
         if not was_lost and self._outvoted_ids.get(topic_partition) != topic_id:
             return
-        log.restore_topic_id(topic_id, is_presumed=was_lost)
+        adopt_topic_id(log, topic_id, is_presumed=was_lost)
         self.logs.add(self.logs.remove(key))
+        self.logs.high_watermarks.noted.pop(topic_partition, None)
+        log.storage.note_change()
         self.checkpointer.files.outdate()
         if (short := self.short_logs.get(topic_partition)) is not None:
             self.short_logs[topic_partition] = short.kept(log) if was_lost else short._replace(topic_id=topic_id)
-            self._take_shortage(log)
+            take_shortage(log, self.short_logs)
 
     def _add(self, log: PartitionLog) -> None:
         self.logs.add(log)
-        log.storage.use_threads(self._threads)
-        log.join_directory(self, self.disk.gauge)
-
-    def _take_shortage(self, log: PartitionLog) -> None:
-        short = self.short_logs.get(log.topic_partition)
-        if short is not None and short.topic_id in (None, log.topic_id):
-            log.records_missing(short.missing_up_to, short.latest_epoch)
+        self.checkpointer.add(log.checkpointed)
+        log.join_directory(self._parts)
 
     def reconfigure(self, cleaner: LogCleanerConfig, producer_id_expiration_ms: int) -> None:
         """Applies the broker's settings that can change while it runs."""
@@ -501,35 +446,10 @@ class LogManager:
         """Removes a log, and returns the new path of its folder; None if that is gone."""
         log = self.logs[key]
         path = f"{self._folder}/{name}"
-        is_renamed = self.failure is None and self._rename_folder(log, path, is_deleted)
+        is_renamed = self.failure is None and rename_folder(log, path, is_deleted)
         log.close_files()
         self._forget(key)
-        log.release()
         return path if is_renamed else None
-
-    def _rename_folder(self, log: PartitionLog, path: str, is_deleted: bool) -> bool:
-        try:
-            self.file_system.replace(log.directory, path)
-        except OSError as error:
-            if is_deleted and error.errno == errno.EXDEV:  # overlayfs cannot rename a folder of a lower layer
-                self._remove_in_place(log)
-                return False
-            if not isinstance(error, FileNotFoundError) or not log.storage.has_lost_folder():
-                raise KafkaStorageError(f"{log.topic_partition}: cannot rename {log.directory}: {error}") from error
-            logger.warning("log_folder_lost partition=%s folder=%s", log.topic_partition, log.directory)
-            return False
-        return True
-
-    def _remove_in_place(self, log: PartitionLog) -> None:
-        """Removes the topic id last. After a crash, a new topic of this name could adopt records that have none."""
-        file_system = self.file_system
-        try:
-            for name in set(file_system.list_folder(log.directory)) - {PARTITION_METADATA, STATE_FILE}:
-                remove_if_present(file_system, f"{log.directory}/{name}")
-            file_system.sync_folder(log.directory)
-            file_system.remove_tree(log.directory)
-        except OSError as error:
-            raise KafkaStorageError(f"{log.topic_partition}: cannot remove {log.directory}: {error}") from error
 
     def _forget(self, key: TopicIdPartition) -> None:
         self._undeleted.discard(key)
@@ -537,45 +457,8 @@ class LogManager:
         self._outvoted_ids.pop(log.topic_partition, None)
         self._housekeeping.forget(log)
         self.cleaner.forget(log)
-        self.checkpointer.forget(log)
-
-    # -- the listener of the logs (DirectoryListener)
-
-    def write_checkpoints(self, log: PartitionLog) -> None:
-        self.checkpointer.write_now(log)
-
-    def lower_checkpoints(self, log: PartitionLog) -> None:
-        self.checkpointer.lower(log)
-
-    def prepare_cut(self, log: PartitionLog, offset: Offset) -> bool:
-        return self.failure is None and self.checkpointer.prepare_cut(log, offset)
-
-    async def checkpoint(self) -> None:
-        await self._housekeeping.write_checkpoints()
-
-    def log_changed(self, log: PartitionLog) -> None:
-        self.logs.note_change(log)
-
-    def flush_wanted(self, log: PartitionLog) -> None:
-        self._flushes.add(log)
-
-    def allow_unsynced_acks(self) -> bool:
-        return self.run_marker.clear_synced()
-
-    def log_failed(self, log: PartitionLog) -> None:
-        if self.failure is None:
-            self.run_marker.revoke()
-        if self._on_log_failure is not None:
-            # Not at once, so that the caller of the failed operation gets its error first.
-            asyncio.get_running_loop().call_soon(self._report_failure, log.topic_partition)
-
-    def _report_failure(self, topic_partition: TopicPartition) -> None:
-        key = self.logs.key_of(topic_partition)
-        if self._on_log_failure is None or key is None:
-            return
-        storage = self.logs[key].storage
-        if storage.failure is not None:
-            self._on_log_failure(key, storage.failed())
+        self.checkpointer.forget(log.checkpointed)
+        self._events.forget(log.topic_partition)
 
     # -- start
 
@@ -586,152 +469,27 @@ class LogManager:
         marked: MarkedRun,
         others: Sequence[FolderView],
     ) -> None:
-        if self.claim.was_damaged:
-            self.rebuilt.note(None, f"{self._folder}/{META_PROPERTIES} is damaged or missing", "its copy")
-        files = self.checkpointer.files
-        known = own = files.read(clean=self.was_clean)
-        if others:
-            known = follow_moved_logs(own, partition_folders(self.file_system, self._folder), others)
-        self.logs.noted_high_watermarks.update(known.high_watermarks)
-        ids = {name: facts.topic_id for name, facts in known.facts.items()}
-        found_logs, removable, self.future_folders = scan_folders(self.file_system, self._folder, ids)
-        for path in removable:
+        startup = Startup(
+            self.claim,
+            self.logs,
+            self.checkpointer,
+            self._parts,
+            config=self._config,
+            clock=self.clock,
+            file_system=self.file_system,
+            pool=self._pool,
+            rebuilt=self.rebuilt,
+            was_clean=self.was_clean,
+        )
+        startup.load(log_config_of, on_progress, marked, others)
+        for path in startup.removable:
             self._housekeeping.remove_later(path, 0)
-        began_ms = self.clock.monotonic_ms()
-        now_ms = self.clock.wall_ms()
-        of_all = LastRun(
-            self.was_clean,
-            kept_power=marked.kept_power,
-            committed=None if files.is_checked_lost else Offset(0),
-            synced_acks=marked.broker_epoch is not None and not marked.may_be_unsynced,
-            sync_may_have_failed=marked.is_missing and not self.was_clean,
-        )
-        checkpoints = (*(other.known for other in others), known)
-        topics = {facts.topic_id: name.topic for checkpoint in checkpoints for name, facts in checkpoint.facts.items()}
-        found_logs, lost = sort_out_folders(self.file_system, found_logs, known, topics)
-        if self.was_clean:  # a folder that the checkpoints do not know was no replica
-            lost = {name: reason for name, reason in lost.items() if name in known.recovery_points}
-
-        def load(found_log: FoundLog) -> PartitionLog:
-            name = found_log.topic_partition
-            log = load_log(
-                self.file_system,
-                self._pool,
-                LogPlace(name, found_log.topic_id, found_log.directory),
-                log_config_of(name.topic),
-                known.last_run(name, found_log.topic_id, of_all),
-                now_ms=now_ms,
-                rebuilt=self.rebuilt,
-                set_aside=partial(
-                    set_aside_tail, self.file_system, self._folder, now_ms, self._config.set_aside_bytes_max
-                ),
-                files=found_log.files,
-            )
-            if found_log.topic_id not in (found_log.files.written_id, placeholder_id(name.topic)):
-                self._replace_written_id(found_log)
-            return log
-
-        with ThreadPoolExecutor(self._config.recovery_threads, "log-recovery") as executor:
-            reported_ms = began_ms
-            number = 0
-            for log in _loaded(load, found_logs, executor, self.clock, is_clean=self.was_clean):
-                if log is not None:
-                    self._add(log)
-                    number += 1
-                if self.clock.monotonic_ms() - reported_ms >= PROGRESS_MS:
-                    reported_ms = self.clock.monotonic_ms()
-                    logger.info("logs_loading folder=%s logs=%d of=%d", self._folder, number, len(found_logs))
-                    if on_progress is not None:
-                        on_progress(number, len(found_logs))
-        self._take_cleaned(known)
-        self._check_nothing_is_missing(known, lost)
-        if known.facts.keys() - own.facts.keys():  # before the directories that had these logs forget them
-            self._checkpoint_findings(known)
-        logger.info(
-            "logs_loaded folder=%s logs=%d clean=%s took_ms=%d",
-            self._folder,
-            len(self.logs),
-            self.was_clean,
-            self.clock.monotonic_ms() - began_ms,
-        )
-
-    def _replace_written_id(self, found_log: FoundLog) -> None:
-        if found_log.files.written_id is not None:
-            self._outvoted_ids[found_log.topic_partition] = found_log.files.written_id
-        try:
-            restore_topic_id(self.file_system, found_log.directory, found_log.topic_id)
-        except OSError as error:  # the scrub or the next start writes it
-            if not is_out_of_space(error):
-                raise
-        damage = f"{found_log.directory}/{PARTITION_METADATA} is damaged or missing"
-        self.rebuilt.note(found_log.topic_partition, damage, "the other files")
-
-    def _take_cleaned(self, known: CheckpointedOffsets) -> None:
-        """Restores the progress of compaction. It begins again if the log may be an older copy: otherwise it would
-        remove tombstones, and never look at the records that they delete (rule 41).
-        """
-        is_void = False
-        for name, cleaned_to in known.cleaned.items():
-            key = self.logs.key_of(name)
-            if key is None:
-                continue
-            log = self.logs[key]
-            is_shorter = log.log_end_offset < max(cleaned_to, known.recovery_points.get(name, 0))
-            may_be_older = is_shorter or log.state.cleaned_by < cleaned_to or log.state.is_in_doubt
-            if not may_be_older and known.is_about(name, log.topic_id):
-                log.compaction.advance_to(cleaned_to)
-            is_void = is_void or not log.compaction.cleaned_to
-        if is_void:  # before the log grows past that offset again, with records that were never compacted
-            self.checkpointer.files.forget_cleaned()
-
-    def _check_nothing_is_missing(self, known: CheckpointedOffsets, set_aside: dict[TopicPartition, str]) -> None:
-        """Checks what a marker promises: that the logs are as the checkpoints say, and that recovery did not cut them
-        (rule 19).
-
-        If that is not so, the last stop counts as unclean. Then the controller removes this broker from every ISR, and
-        elects it only after it has compared the logs.
-        """
-        self.short_logs = find_short_logs(self.logs, known, set_aside, clean=self.was_clean)
-        self.was_wiped = self.was_clean and not self.checkpointer.files.has_any_file  # `rm *` leaves the markers
-        # A clean stop notes every log, so any other has come from a disk whose checkpoint is gone.
-        has_unlisted_logs = (
-            self.was_clean
-            and bool(self.claim.properties.siblings)
-            and any(log.size_bytes and log.topic_partition not in known.recovery_points for log in self.logs.values())
-        )
-        if self.short_logs or self.was_wiped or has_unlisted_logs:
+        self.future_folders = startup.future_folders
+        self.short_logs = startup.short_logs
+        self.was_wiped = startup.was_wiped
+        self._outvoted_ids = startup.outvoted_ids
+        if startup.may_lack_records:
             self.previous_broker_epoch = self.killed_broker_epoch = None
-        noted = self.logs.noted_high_watermarks
-        for log in self.logs.values():
-            self._take_shortage(log)
-            name = log.topic_partition
-            if not known.is_about(name, log.topic_id):
-                del noted[name]
-            elif name in noted:
-                # Or the records that take the place of missing ones would pass for committed.
-                noted[name] = min(noted[name], certain_end_offset(log, known))
-        if self.short_logs or any(log.damage for log in self.logs.values()):
-            self._checkpoint_findings(known)
-
-    def _checkpoint_findings(self, known: CheckpointedOffsets) -> None:
-        """Writes the checkpoints, which must not promise more than the logs hold now.
-
-        They go on naming the logs that are gone.
-        """
-        offsets = self.checkpointer.offsets()
-        gone = [name for name in self.short_logs if name in known.facts and self.logs.key_of(name) is None]
-        nothing = dict.fromkeys(gone, Offset(0))
-        offsets = replace(
-            offsets,
-            recovery_points={**offsets.recovery_points, **nothing},
-            log_starts={**offsets.log_starts, **nothing},
-            facts={**offsets.facts, **{name: known.facts[name] for name in gone}},
-        )
-        try:
-            self.checkpointer.files.write(offsets, self.checkpointer.files.generation)
-        except OSError as error:
-            if not is_out_of_space(error):
-                raise
 
     # -- background
 
@@ -739,22 +497,32 @@ class LogManager:
         self,
         high_watermark_of: HighWatermarkOf | None = None,
         *,
-        on_log_failure: OnLogFailure | None = None,
+        limits_of: LimitsOf | None = None,
+        on_event: OnEvent | None = None,
         on_fatal: Callable[[Exception], None] | None = None,
     ) -> None:
         """Starts the background work on the running event loop: flushes, checkpoints, retention, file removal.
 
-        `high_watermark_of` asks the replica manager, and returns None for partitions that it does not know (yet).
-        `on_log_failure` is called for each log that fails, even if no caller is waiting for it. `on_fatal` is called if
-        a bug has ended the background work; the process must end then.
+        The first three connect it to the replicas; see `HighWatermarks` and `LogTable`. `on_fatal` is called if a bug
+        has ended the background work; the process must end then.
         """
-        self.logs.attach_replicas(high_watermark_of)
-        self._on_log_failure = on_log_failure
+        self.logs.high_watermarks.attach_replicas(high_watermark_of)
+        self.logs.attach_replicas(limits_of, on_event)
+        self._events.deliver_to(None if on_event is None else self._report)
         self.disk.measure()
-        self._flushes.start()
+        self.syncer.start()
         self._housekeeping.start(on_fatal)
         self.cleaner.start()
         self.scrubber.start()
+
+    def _report(self, name: TopicPartition, event: LogEvent) -> None:
+        for log in self.logs.named([name]):
+            if log.failure is not None or not isinstance(event, LogFailed):  # it may have been emptied since
+                self.logs.report(log, event)
+
+    async def checkpoint(self) -> None:
+        """Writes the checkpoints in a thread. A failure is only logged."""
+        await self._housekeeping.write_checkpoints()
 
     def hurry_retention(self, is_urgent: bool) -> None:
         """Makes retention run every few seconds, as on a full disk, while the disk of another broker is full."""
@@ -771,7 +539,7 @@ class LogManager:
         await self.scrubber.stop()
         await self.cleaner.stop()
         await self._housekeeping.stop()
-        await self._flushes.stop()
+        await self.syncer.stop()
 
     async def shutdown(self, *, clean: bool = True, broker_epoch: BrokerEpoch | None = None) -> bool:
         """Ends the background work and unlocks the folder. Returns True if the clean-shutdown marker was written.
@@ -779,14 +547,14 @@ class LogManager:
         A clean stop flushes everything. If that fails for any log, there is no marker, and the next start recovers the
         logs.
         """
-        self._on_log_failure = None
+        self._events.deliver_to(None)
         await self.stop_work()
         try:
             if not clean or self.failure is not None:
                 return False
             for log in tuple(self.logs.values()):
                 await LogRepair(log).restore_open_files(self.clock.wall_ms())
-                log.producer_states.count_running_time(self.clock.monotonic_ms())
+                log.producers.states.count_running_time(self.clock.monotonic_ms())
             return self.failure is None and await asyncio.to_thread(self._close_all, broker_epoch)
         finally:
             for log in self.logs.values():
@@ -818,45 +586,3 @@ class LogManager:
             logger.error("shutdown_not_clean folder=%s error=%s", self._folder, error)
             return False
         return all_closed
-
-
-def _loaded(
-    load: Callable[[FoundLog], PartitionLog],
-    found_logs: list[FoundLog],
-    executor: Executor,
-    clock: Clock,
-    *,
-    is_clean: bool,
-) -> Iterator[PartitionLog | None]:
-    """Loads the logs, in their order. Yields None every few seconds while one is recovered, which can take minutes.
-
-    Threads help to wait for a disk. Without that wait they only hand Python's lock to each other at every system call,
-    which takes several times as long. So after a clean stop, they are used only while the files come from a slow disk.
-    """
-    if not is_clean:
-        try:
-            for recovery in [executor.submit(load, found_log) for found_log in found_logs]:
-                while wait([recovery], PROGRESS_MS / 1000).not_done:
-                    yield None
-                yield recovery.result()
-        finally:
-            executor.shutdown(cancel_futures=True)  # after a failure, the other logs are not needed
-        return
-    waits_for_disk = False
-    for first in range(0, len(found_logs), _LOGS_AT_ONCE):
-        logs = found_logs[first : first + _LOGS_AT_ONCE]
-        blocks_before = _blocks_read()
-        began_ms = clock.monotonic_ms()
-        worked_before_s = time.thread_time()
-        yield from executor.map(load, logs) if waits_for_disk else map(load, logs)
-        is_slow = clock.monotonic_ms() - began_ms > _SLOW_DISK_FACTOR * 1000 * (time.thread_time() - worked_before_s)
-        waits_for_disk = is_slow and _blocks_read() - blocks_before >= _BLOCKS_PER_PAGE * len(logs)
-
-
-def _blocks_read() -> int:
-    return resource.getrusage(resource.RUSAGE_SELF).ru_inblock
-
-
-def _open_segments_max() -> int:
-    soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-    return _OPEN_SEGMENTS_MAX if soft == resource.RLIM_INFINITY else min(max(64, soft // 2), _OPEN_SEGMENTS_MAX)

@@ -33,6 +33,7 @@ from ..formats.folder_names import deleted_name, parse_stray_name, stray_name
 from ..formats.text_files import PARTITION_METADATA, write_topic_id
 from ..partition_log import PartitionLog
 from ..segments.segment import Segment
+from ..segments.segment_search import locate
 from .disk_watch import DiskWatch
 
 logger = logging.getLogger(__name__)
@@ -363,7 +364,7 @@ def _parts(log: PartitionLog, first: Offset, end: Offset) -> list[_Part]:
     """Returns the parts from the batch that holds `first` to the end of the segment that holds the last offset."""
     head, *rest = log.segments.from_offset(first)
     try:
-        begin, base_offset = head.locate(first, log.state.has_gaps) or (head.size, first)
+        begin, base_offset = locate(head, first, log.state.has_gaps) or (head.size, first)
     except OSError, CorruptFileError:  # too much is better than too little
         begin = 0
         base_offset = head.base_offset

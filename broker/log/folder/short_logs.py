@@ -121,3 +121,10 @@ def _compare(log: PartitionLog, known: CheckpointedOffsets, *, clean: bool) -> S
     if log.state.is_in_doubt:
         return ShortLog("only its segments were left", log.topic_id)
     return None
+
+
+def take_shortage(log: PartitionLog, short_logs: Mapping[TopicPartition, ShortLog]) -> None:
+    """Tells a log of the records that it lacks, or that the log whose place it takes had."""
+    short = short_logs.get(log.topic_partition)
+    if short is not None and short.topic_id in (None, log.topic_id):
+        log.checkpointed.records_missing(short.missing_up_to, short.latest_epoch)

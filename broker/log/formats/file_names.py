@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from typing import Final
 
-from ..segments.segment_scan import RELATIVE_OFFSET_MAX as RELATIVE_OFFSET_MAX  # re-exported for code that appends
-
 LOG_SUFFIX: Final = ".log"
 INDEX_SUFFIX: Final = ".index"
 TIME_INDEX_SUFFIX: Final = ".timeindex"

@@ -29,6 +29,9 @@ from ..segments.segment import Segment
 from ..segments.segment_list import SegmentList
 from ..segments.segment_scan import DamagedRange as DamagedRange  # re-exported: this is where others look for it
 from ..segments.segment_scan import IntactBatch, SegmentScan
+from ..segments.segment_search import anchor
+from ..storage.log_events import DamageFound
+from ..storage.log_offsets import LogOffsets
 from ..storage.log_state import LogState
 from ..storage.log_storage import LogStorage
 from .segment_facts import compare, confirmed_bytes, has_other_first_batch, set_file_aside
@@ -64,19 +67,13 @@ class LogDamage:
         segments: SegmentList,
         epochs: EpochCache,
         state: LogState,
-        bounds: Callable[[], tuple[Offset, Offset]],
-        on_found: Callable[[], None],
+        offsets: LogOffsets,
     ) -> None:
-        """Begins to track the damage of a log.
-
-        `bounds` returns the log start and the log end. `on_found` is called whenever there is new damage.
-        """
         self._storage = storage
         self._segments = segments
         self._epochs = epochs
         self._state = state
-        self._bounds = bounds
-        self._on_found = on_found
+        self._offsets = offsets
         self.any = False  # checked at each read: if it is false, there is nothing
         self.producers_unknown_from: int | None = None
         self.aborts_unknown: tuple[int, int] | None = None
@@ -97,7 +94,7 @@ class LogDamage:
         """The ranges that reach past the log start, in order."""
         if not self.any:
             return ()
-        start = self._bounds()[0]
+        start = self._offsets.start
         ranges = (damaged for segment in self._segments for damaged in segment.damage)
         return tuple(damaged for damaged in ranges if _is_visible(damaged, start))
 
@@ -119,7 +116,7 @@ class LogDamage:
     def repairable_from(self) -> int:
         """Returns the first offset that waits for a repair; a very large one if there is none."""
         waiting = (damaged.first_offset for damaged in self.ranges if damaged not in self.unrepairable)
-        return max(next(waiting, _ANYWHERE), self._bounds()[0])
+        return max(next(waiting, _ANYWHERE), self._offsets.start)
 
     # -- what cannot be served
 
@@ -135,7 +132,7 @@ class LogDamage:
         A producer may always try again.
         """
         reason = "what is known of producers and transactions depends on the records there"
-        offset = next((damaged.first_offset for damaged in self.ranges), self._bounds()[0])
+        offset = next((damaged.first_offset for damaged in self.ranges), self._offsets.start)
         kind = UnrepairableError if is_read and self.unrepairable.intersection(self.ranges) else LogCorruptError
         return kind(self._storage.topic_partition, self._storage.directory, Offset(offset), reason)
 
@@ -160,7 +157,7 @@ class LogDamage:
         """
         segment = self._segments.containing(offset)
         self.check_identity(segment)
-        begin, first_offset = segment.anchor(offset)
+        begin, first_offset = anchor(segment, offset)
         scan = self.scan(segment)
         intact_batch: IntactBatch | None = None
         ranges: list[DamagedRange] = []
@@ -254,12 +251,12 @@ class LogDamage:
 
     def end_of(self, segment: Segment) -> int:
         """Returns the offset where this segment should end."""
-        return self._bounds()[1] if segment is self._segments.active else self._segments.end_of(segment)
+        return self._offsets.end if segment is self._segments.active else self._segments.end_of(segment)
 
     def record(self, segment: Segment, ranges: Iterable[DamagedRange]) -> None:
         """Sets the ranges of a segment."""
         known = set(segment.damage)
-        start = self._bounds()[0]
+        start = self._offsets.start
         segment.set_damage(ranges)
         self.any = self.any or bool(segment.damage)
         changed = (damaged for damaged in segment.damage if damaged not in known and _is_visible(damaged, start))
@@ -276,7 +273,10 @@ class LogDamage:
             )
         self.save_if_possible()
         if new:
-            self._on_found()
+            self._announce()
+
+    def _announce(self) -> None:
+        self._storage.events.post(self._storage.topic_partition, DamageFound())
 
     def repair_attempted(self, unrepairable: Iterable[DamagedRange]) -> None:
         """Notes the ranges that every other replica has said it lacks, in place of those of the last attempt."""
@@ -288,7 +288,7 @@ class LogDamage:
             logger.error("log_file_replaced partition=%s path=%s", self._storage.topic_partition, segment.path)
             self._differing.append(segment)
             self.any = True
-            self._on_found()
+            self._announce()
 
     def lose_state(self, producers_from: int | None = None, aborts: tuple[int, int] | None = None) -> None:
         """Notes what must be rebuilt once no range is left; see `FoundDamage`. Call `save` before any file depends on
@@ -302,7 +302,7 @@ class LogDamage:
             self.aborts_unknown = min(first, aborts[0]), max(end, aborts[1])
         if self.lacks_state:
             self.any = True
-            self._on_found()
+            self._announce()
 
     def truncated_to(self, end_offset: int) -> None:
         """Shortens the damaged ranges after the log was truncated."""
@@ -379,10 +379,9 @@ class LogDamage:
         self.lose_state(
             None if numbers[1] == _NONE else numbers[1], None if numbers[2] == _NONE else (numbers[2], numbers[3])
         )
-        start, end = self._bounds()
         for number in numbers[4:]:
             offset = max(number, ~number)
-            if start <= offset < end:
+            if self._offsets.start <= offset < self._offsets.end:
                 if number < 0:
                     self._segments.containing(offset).indexed_with_damage()
                 self.examine(offset)

@@ -7,14 +7,14 @@ and `replication/repair/` writes the segment again from its open descriptor or f
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
 
-from ....proto.identifiers import Offset
+from ....proto.errors import KafkaStorageError
 from ....proto.records.batch import HEADER_SIZE
 from ..formats.text_files import restore_topic_id
 from ..segments.segment import Segment
 from ..segments.segment_list import SegmentList
 from ..segments.segment_scan import IntactBatch, SegmentScan
+from ..storage.log_offsets import LogOffsets
 from ..storage.log_state import LogState
 from ..storage.log_storage import LogStorage
 from .damage import LogDamage
@@ -30,13 +30,13 @@ class LostFiles:
         storage: LogStorage,
         segments: SegmentList,
         damage: LogDamage,
-        log_start_offset: Callable[[], Offset],
+        offsets: LogOffsets,
         state: LogState,
     ) -> None:
         self._storage = storage
         self._segments = segments
         self._damage = damage
-        self._log_start_offset = log_start_offset
+        self._offsets = offsets
         self._state = state
 
     def check(self) -> None:
@@ -45,7 +45,7 @@ class LostFiles:
         :raises OSError: the disk failed.
         """
         for segment in tuple(self._segments):
-            if segment is self._segments.active or self._damage.end_of(segment) > self._log_start_offset():
+            if segment is self._segments.active or self._damage.end_of(segment) > self._offsets.start:
                 self._damage.check_file(segment)
 
     def restore_folder(self) -> bool:
@@ -99,3 +99,9 @@ class LostFiles:
                 self.check()
         except OSError as error:
             logger.warning("log_files_not_checked partition=%s error=%s", self._storage.topic_partition, error)
+
+    def error(self, what: str, error: Exception) -> KafkaStorageError:
+        """Returns `error` as callers of the log expect it. If a file was not found, it has that repaired."""
+        if isinstance(error, FileNotFoundError):
+            self.notice()
+        return self._storage.error(what, error)

@@ -21,10 +21,14 @@ from collections.abc import Iterable
 from ....cluster.process.file_system import write_all
 from ....proto.records.batch import HEADER_SIZE
 from ..errors import CorruptFileError
-from ..log_parts import LogParts
+from ..formats.epoch_cache import EpochCache
+from ..producers.aborted_transactions import AbortedTransactions
+from ..producers.producer_snapshots import ProducerSnapshots
 from ..producers.producer_state import ProducerStates
 from ..segments.segment import Segment
+from ..segments.segment_list import SegmentList
 from ..segments.segment_summary import SegmentSummary, read_summary
+from ..storage.log_state import LogState
 from ..storage.log_storage import LogStorage
 from .damage import LogDamage
 
@@ -34,13 +38,22 @@ logger = logging.getLogger(__name__)
 class Summaries:
     """The summaries of one log. A failure to write one is only logged: the next start then reads the segment."""
 
-    def __init__(self, storage: LogStorage, parts: LogParts, damage: LogDamage) -> None:
+    def __init__(
+        self,
+        storage: LogStorage,
+        segments: SegmentList,
+        epoch_cache: EpochCache,
+        aborted: AbortedTransactions,
+        snapshots: ProducerSnapshots,
+        state: LogState,
+        damage: LogDamage,
+    ) -> None:
         self._storage = storage
-        self._segments = parts.segments
-        self._epoch_cache = parts.epoch_cache
-        self._aborted = parts.aborted
-        self._snapshots = parts.snapshots
-        self._state = parts.state
+        self._segments = segments
+        self._epoch_cache = epoch_cache
+        self._aborted = aborted
+        self._snapshots = snapshots
+        self._state = state
         self._damage = damage
 
     def write(self, segment: Segment) -> None:
@@ -96,6 +109,11 @@ class Summaries:
         self.write(segment)
         if replaced is not None:
             self._snapshots.discard_interim(replaced)
+
+    def write_active_if_due(self, states: ProducerStates) -> None:
+        """Summarizes the active segment if it has grown enough, so that a start after a kill need not read it."""
+        if self._snapshots.is_summary_due and self._storage.failure is None and not self._storage.closed:
+            self.write_active(states)
 
     def count_unsummarized(self) -> None:
         """Finds out how much of the active segment has no summary: at a start, and after the summary was removed."""

@@ -26,6 +26,7 @@ from ....proto.records.transaction_marker import MARKER_BYTES_MAX, read_marker
 from ..segments.batch_run import lacks_records
 from ..segments.segment import Segment
 from ..segments.segment_scan import MISSING, DamagedRange, SegmentScan
+from ..segments.segment_search import anchor, position_before
 from .open_transactions import AbortMarker
 from .producer_state import ProducerStates
 
@@ -72,13 +73,13 @@ class ProducerReplay:
         read: Callable[[int, int], bytes]
         if checked is not None and checked.first_offset <= states.end_offset:
             # The index may lead to an earlier batch, whose header nobody has checked.
-            parts = segment.headers(max(checked.position, segment.position_before(states.end_offset)))
+            parts = segment.headers(max(checked.position, position_before(segment, states.end_offset)))
             read = segment.pread
         else:
             scan = SegmentScan(
                 segment.pread, segment.size, base_offset=segment.base_offset, end_offset=end_offset, gaps=self.has_gaps
             )
-            parts = scan.run(*segment.anchor(states.end_offset))
+            parts = scan.run(*anchor(segment, states.end_offset))
             read = scan.read
         for part in parts:
             if isinstance(part, DamagedRange):

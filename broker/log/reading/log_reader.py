@@ -20,6 +20,7 @@ from ..segments.batch_run import Trimmed, trim_run
 from ..segments.batch_time import FindFirst
 from ..segments.segment import Segment
 from ..segments.segment_list import SegmentList
+from ..segments.segment_search import anchor, locate, position_before
 from ..storage.log_state import LogState
 from ..storage.log_storage import LogStorage
 from .deferred_reads import DeferredReads, FileRange
@@ -301,7 +302,7 @@ class LogReader:
         span_bytes = 0
         index_error = ""
         try:
-            location = segment.locate(offset, self._state.has_gaps)
+            location = locate(segment, offset, self._state.has_gaps)
             if location is not None and location[1] <= offset:
                 return location
         except CorruptFileError as error:
@@ -381,7 +382,7 @@ class LogReader:
         """Returns the newest timestamp of all batches that begin at or after `start`; -1 if none has one."""
         first, *others = self._segments.from_offset(start)
         self.load_indexes(first)
-        headers = first.headers(first.position_before(start))
+        headers = first.headers(position_before(first, start))
         newest = [header.newest_timestamp for _, header in headers if header.base_offset >= start]
         return max([-1, *newest, *(segment.largest[0] for segment in others)])
 
@@ -416,7 +417,7 @@ class LogReader:
             if not segment.time_index.can_look_up(timestamp_ms):
                 self.load_indexes(segment)
             lowest = max(segment.time_index.lookup(timestamp_ms), start)
-            for item in self._damage.scan(segment).run(*segment.anchor(lowest)):
+            for item in self._damage.scan(segment).run(*anchor(segment, lowest)):
                 if isinstance(item, DamagedRange):
                     if item.end_offset > lowest:
                         self._damage.examine(max(item.first_offset, lowest))

@@ -84,9 +84,9 @@ def load_log(
     log.damage.load(parts.damage)
     for segment in parts.segments:  # an open log knows its files by their first batches
         segment.learn_first_batch()
-    log.internals.summaries.write_missing()
-    log.internals.summaries.count_unsummarized()
-    log.summarize_if_due()  # or a broker that is killed again soon would read the same batches again
+    log.summaries.write_missing()
+    log.summaries.count_unsummarized()
+    log.summaries.write_active_if_due(log.producers.states)  # or a kill soon after means reading them again
     for segment in parts.segments:
         segment.unload_indexes()  # there may be thousands of unused logs
         segment.adopt(pool)

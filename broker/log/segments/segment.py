@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from functools import partial
 from typing import Final
 
 from ....cluster.process.file_system import FileSystem, is_out_of_space, remove_if_present, write_all
-from ....proto.records.batch import HEADER_SIZE, Buffer, RecordBatchHeader, batches, parse_header
-from ..errors import CorruptFileError, DamagedBatchError, is_damage
+from ....proto.records.batch import HEADER_SIZE, Buffer, RecordBatchHeader, parse_header
+from ..errors import CorruptFileError, is_damage
 from ..formats.file_names import DELETED_SUFFIX, INDEX_SUFFIX, LOG_SUFFIX, SUMMARY_SUFFIX, TIME_INDEX_SUFFIX, file_name
 from ..log_config import LogConfig
 from .descriptor_pool import DescriptorPool
+from .header_scan import scan_headers
 from .offset_index import OffsetIndex
 from .segment_scan import RELATIVE_OFFSET_MAX as RELATIVE_OFFSET_MAX  # re-exported for code that appends
 from .segment_scan import DamagedRange, IntactBatch, SegmentScan
@@ -21,30 +22,7 @@ from .time_index import TimeIndex
 
 logger = logging.getLogger(__name__)
 
-_SCAN_BYTES: Final = 1 << 20
-_FIRST_SCAN_BYTES: Final = 16 << 10  # a search that begins at an entry of the index usually ends within this
 _LARGE_BYTES: Final = 16 << 20
-
-
-def scan_batches(pread: Callable[[int, int], bytes], size: int, position: int = 0) -> Iterator[tuple[bytes, int]]:
-    """Yields the unchecked batches of a file of `size` bytes from `position` on, as (buffer, position in it). A batch
-    is complete if it is complete in the file. `pread` takes position and size.
-    """
-    data = b""
-    data_position = position
-    while position < size:
-        at = position - data_position
-        need = min(HEADER_SIZE, size - position)
-        if len(data) - at >= HEADER_SIZE:
-            need = min(max(parse_header(data, at).size_bytes, HEADER_SIZE), size - position)
-        if len(data) - at < need:
-            data = pread(position, max(need, min(_SCAN_BYTES, size - position)))
-            data_position = position
-            if len(data) < need:
-                return
-            continue
-        yield data, at
-        position += max(parse_header(data, at).size_bytes, HEADER_SIZE) if need >= HEADER_SIZE else need
 
 
 class Segment:
@@ -461,46 +439,9 @@ class Segment:
         size = self.size
         for damaged in self.damage:
             if damaged.end_position > position:
-                yield from self._headers(position, damaged.position)
+                yield from scan_headers(self.pread, position, damaged.position)
                 position = damaged.end_position
-        yield from self._headers(position, size)
-
-    def _headers(self, position: int, size: int) -> Iterator[tuple[int, RecordBatchHeader]]:
-        data = b""
-        data_position = position
-        while size - position >= HEADER_SIZE:
-            if position - data_position + HEADER_SIZE > len(data):
-                ahead_bytes = _SCAN_BYTES if data else _FIRST_SCAN_BYTES
-                data = self.pread(position, min(ahead_bytes, size - position))
-                data_position = position
-                if len(data) < HEADER_SIZE:
-                    return
-            header = parse_header(data, position - data_position)
-            if header.size_bytes < HEADER_SIZE or position + header.size_bytes > size:
-                return
-            yield position, header
-            position += header.size_bytes
-
-    def anchor(self, offset: int) -> tuple[int, int]:
-        """Returns (position, base offset) of an intact batch before the one with `offset`, on which index and file
-        agree; or the start of the segment. A check of the batches can begin there, whatever is damaged.
-        """
-        step = 1
-        while offset - step >= self.base_offset:
-            try:
-                indexed_last, position = self.offset_index.lookup(offset - step)
-            except CorruptFileError, OSError:
-                break
-            if indexed_last is None:
-                break
-            data = self.pread_if_possible(position, HEADER_SIZE)
-            if len(data) == HEADER_SIZE and (header := parse_header(data)).last_offset == indexed_last:
-                scan = SegmentScan(self.pread, self.size, base_offset=self.base_offset, end_offset=None, gaps=False)
-                is_known = any(damaged.position <= position < damaged.end_position for damaged in self.damage)
-                if not is_known and scan.is_intact(position, header.base_offset):
-                    return position, header.base_offset
-            step = max(2 * step, offset - indexed_last + 1)
-        return 0, self.base_offset
+        yield from scan_headers(self.pread, position, size)
 
     def indexed(self, position: int, span_bytes: int) -> dict[int, int]:
         """Returns the last offsets by position that the index has for about `span_bytes` from `position` on."""
@@ -509,78 +450,7 @@ class Segment:
         except CorruptFileError, OSError:
             return {}
 
-    def is_indexed(self, records: bytes, position: int) -> bool:
-        """Returns True if both indexes are right for these batches, which lie at `position`."""
-        try:
-            indexed = self.offset_index.between(position, position + len(records))
-            for at, header in batches(records):
-                newest = header.newest_timestamp
-                if indexed.pop(position + at, header.last_offset) != header.last_offset or newest > self.largest[0]:
-                    return False
-                if self.time_index.lookup(newest) > header.last_offset:
-                    return False
-        except CorruptFileError, OSError:
-            return False
-        return not indexed
-
-    def position_before(self, offset: int) -> int:
-        """Returns a position such that all batches which begin at or after `offset` follow it."""
-        if offset <= self.base_offset:
-            return 0
-        try:
-            indexed_last, position = self.offset_index.lookup(offset - 1)
-        except CorruptFileError:
-            return 0
-        data = self.pread_if_possible(position, HEADER_SIZE) if position + HEADER_SIZE <= self.size else b""
-        return position if len(data) == HEADER_SIZE and parse_header(data).last_offset == indexed_last else 0
-
-    def scan(self, position: int = 0) -> Iterator[tuple[bytes, int]]:
-        """Yields the batches from `position` on, see `scan_batches`."""
-        return scan_batches(self.pread, self.size, position)
-
-    def locate(self, offset: int, has_gaps: bool) -> tuple[int, int] | None:
-        """Returns (position, base offset) of the batch that holds `offset` or, in a gap, of the next one; None if the
-        segment ends before it.
-
-        :raises CorruptFileError: the index is wrong.
-        :raises DamagedBatchError: a batch on the way is damaged.
-        """
-        indexed_last, position = self.offset_index.lookup(offset)
-        expected = self.base_offset
-        for damaged in self.damage:
-            if damaged.end_offset <= offset and damaged.end_position >= position:
-                indexed_last = None
-                position = damaged.end_position
-                expected = damaged.end_offset
-        for at, header in self.headers(position):
-            if indexed_last is not None:
-                if header.last_offset != indexed_last or header.magic != 2:
-                    raise CorruptFileError(f"{self.offset_index.path} does not fit the log at position {at}")
-                indexed_last = None
-            elif header.base_offset != expected and not (has_gaps and header.base_offset > expected):
-                raise DamagedBatchError(f"base offset {header.base_offset}, not {expected}, at position {at}")
-            if header.last_offset >= offset:
-                return at, header.base_offset
-            expected = header.next_offset
-            position = at + header.size_bytes
-        if indexed_last is not None:
-            raise CorruptFileError(f"{self.offset_index.path} points to position {position}, where no record batch is")
-        if position < self.size:
-            raise DamagedBatchError(f"there is no record batch at position {position}")
-        return None
-
     # -- cutting and deleting
-
-    def end_before(self, position: int, base_offset: int) -> int:
-        """Returns the end offset of the batch before the one at `position`, which begins with `base_offset`. If there
-        is none, that is the segment's own base offset.
-        """
-        end = self.base_offset
-        for at, header in self.headers(self.offset_index.lookup(base_offset - 1)[1]):
-            if at >= position:
-                break
-            end = header.next_offset
-        return end
 
     def cut_at(self, position: int, end_offset: int) -> None:
         """Truncates the file at `position`. The remaining batches end at `end_offset`."""

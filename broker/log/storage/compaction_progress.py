@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Final
 
 from ....proto.identifiers import LeaderEpoch, Offset
 from ..formats.epoch_cache import EpochCache
 from .log_state import LogState
+from .log_storage import LogStorage
 
 NO_LIMIT: Final = 2**63 - 1
 
@@ -15,14 +15,10 @@ NO_LIMIT: Final = 2**63 - 1
 class CompactionProgress:
     """What the cleaner and replication know about the compaction of one log."""
 
-    def __init__(
-        self, state: LogState, epochs: EpochCache, write_checkpoints: Callable[[], None], on_change: Callable[[], None]
-    ) -> None:
+    def __init__(self, storage: LogStorage, state: LogState, epochs: EpochCache) -> None:
+        self._storage = storage
         self._state = state
         self._epochs = epochs
-        self._write_checkpoints = write_checkpoints
-        self._on_change = on_change
-        self._owes_checkpoint = False  # a lower `cleaned_to` could not be written yet
         self.cleaned_to = Offset(0)
         """Compaction has processed everything below this offset (Kafka's cleaner checkpoint)."""
         self.uncleanable: str | None = None
@@ -39,9 +35,12 @@ class CompactionProgress:
         return failed is not None and room_bytes <= failed[0] * 5 // 4 and log_end_offset == failed[1]
 
     def advance_to(self, offset: Offset) -> None:
-        """Notes that compaction has processed everything below `offset`, in this process or in an earlier one."""
+        """Notes that compaction has processed everything below `offset`, in this process or in an earlier one.
+
+        To lower that offset, use `LogCheckpoint.uncleaned_from`.
+        """
         self.cleaned_to = offset
-        self._on_change()
+        self._storage.note_change()
 
     def give_up(self, reason: str) -> None:
         """Makes compaction skip this log."""
@@ -63,24 +62,3 @@ class CompactionProgress:
         offset = max(self.cleaned_to, offset)
         epoch = epoch_of_last if epoch_of_last is not None else self._epochs.epoch_for_offset(offset - 1)
         self._state.allow_gaps(offset, epoch or 0, is_deferred=is_deferred)
-
-    def is_complete_below(self, offset: Offset) -> bool:
-        """Returns False if records below `offset` may be missing because records at or after it replaced them.
-
-        False does not mean that any is missing. A follower does not know the exact offset: it takes the end of the
-        chunk in which it finds a gap, and the last records of that need not be committed.
-        """
-        return offset >= max(self.cleaned_to, self._state.cleaned_by)
-
-    def uncleaned_from(self, offset: Offset) -> None:
-        """Makes compaction process the log again from `offset` on. Blocks.
-
-        :raises OSError: the disk failed.
-        """
-        if offset < self.cleaned_to:
-            self.cleaned_to = offset
-            self._on_change()
-            self._owes_checkpoint = True
-        if self._owes_checkpoint:
-            self._write_checkpoints()
-            self._owes_checkpoint = False

@@ -7,7 +7,6 @@ Then nothing may be appended until the log is emptied, or opened again and there
 from __future__ import annotations
 
 import logging
-from typing import Protocol
 
 from ....cluster.process.file_system import FileSystem, is_out_of_space
 from ....proto.errors import KafkaStorageError
@@ -15,36 +14,24 @@ from ....proto.identifiers import TopicPartition
 from ..errors import DescriptorsExhaustedError, DiskFullError, lacks_descriptors
 from ..segments.descriptor_pool import DescriptorPool
 from .disk_calls import DiskThreads
+from .log_events import LogEvents, LogFailed
 from .rebuilt_files import RebuiltFiles
+from .run_marker import RunMarker
 
 logger = logging.getLogger(__name__)
-
-
-class StorageListener(Protocol):
-    """The open log. While a log is loaded, its storage has no listener."""
-
-    def storage_failed(self) -> None:
-        """Signals that `failure` was set."""
-
-    def file_not_found(self) -> None:
-        """Signals that a file of the log was not found."""
-
-    def note_change(self) -> None:
-        """Signals a change that the checkpoints or the housekeeping must see."""
-
-    def note_flushed(self) -> None:
-        """Signals that a flush has ended, and may have moved the recovery point."""
 
 
 class LogStorage:
     """One per log. `failure` says why the log cannot be used; None while it can."""
 
     __slots__ = (
-        "_listener",
+        "_run_marker",
         "closed",
         "directory",
+        "events",
         "failure",
         "file_system",
+        "is_moving",
         "is_offline",
         "pool",
         "rebuilt",
@@ -69,19 +56,31 @@ class LogStorage:
         self.failure: str | None = None
         self.is_offline = False  # its whole log directory has failed, so not even emptying it ends the failure
         self.closed = False
-        self._listener: StorageListener | None = None
+        self.is_moving = False  # True during a move to another log directory, when the upkeep skips the log
+        self.events = LogEvents()
+        self._run_marker: RunMarker | None = None
 
-    def attach(self, listener: StorageListener) -> None:
-        """Reports to this log from now on, which has just been opened."""
-        self._listener = listener
-
-    def detach(self) -> None:
-        """Stops reporting, because the log was removed."""
-        self._listener = None
-
-    def use_threads(self, threads: DiskThreads) -> None:
-        """Syncs in the threads of the log's directory from now on."""
+    def join_directory(self, threads: DiskThreads, events: LogEvents, run_marker: RunMarker | None) -> None:
+        """Uses these parts of a log directory from now on."""
         self.threads = threads
+        self.events = events
+        self._run_marker = run_marker
+
+    def set_moving(self, is_moving: bool) -> None:
+        """Keeps the upkeep away from the log while it is copied to another log directory."""
+        self.is_moving = is_moving
+
+    def note_change(self) -> None:
+        """Has the background work visit this log, which it does not do for an idle one.
+
+        Call this when anything changes that the checkpoints hold, or that the housekeeping looks at every few seconds.
+        """
+        if not self.closed:
+            self.events.changed(self.topic_partition)
+
+    def allow_unsynced_acks(self) -> bool:
+        """Notes on disk that records may be acknowledged without a sync. Returns False if that has failed. Blocks."""
+        return self._run_marker is None or self._run_marker.clear_synced()
 
     def relocate(self, directory: str) -> None:
         """Goes on with a copy of the log's folder."""
@@ -104,8 +103,9 @@ class LogStorage:
         """Marks the log as unusable."""
         logger.error("log_failed partition=%s directory=%s reason=%s", self.topic_partition, self.directory, reason)
         self.failure = reason
-        if self._listener is not None:
-            self._listener.storage_failed()
+        if self._run_marker is not None and not self.is_offline:
+            self._run_marker.revoke()
+        self.events.post(self.topic_partition, LogFailed())
 
     def go_offline(self, reason: str) -> None:
         """Marks the log as unusable for good, because its log directory has failed."""
@@ -116,21 +116,6 @@ class LogStorage:
     def clear_failure(self) -> None:
         """Makes the log usable again, after it was emptied."""
         self.failure = None
-
-    def file_not_found(self) -> None:
-        """Reports that a file of the log was not found; see `LostFiles.notice`. Call this on the event loop."""
-        if self._listener is not None:
-            self._listener.file_not_found()
-
-    def note_change(self) -> None:
-        """Reports a change to the open log; see `PartitionLog.note_change`."""
-        if self._listener is not None:
-            self._listener.note_change()
-
-    def note_flushed(self) -> None:
-        """Reports the end of a flush to the open log."""
-        if self._listener is not None:
-            self._listener.note_flushed()
 
     def note_rebuilt(self, damage: object, source: str = "the batches") -> None:
         """Reports that a small file of this log is being rebuilt; see `RebuiltFiles.note`."""
@@ -143,10 +128,8 @@ class LogStorage:
     def error(self, what: str, error: Exception) -> KafkaStorageError:
         """Returns `error` as callers of the log expect it.
 
-        For the next attempt, it frees descriptors if they ran out, and has lost files repaired.
+        For the next attempt, it frees descriptors if they ran out. `LostFiles.error` also looks for missing files.
         """
-        if isinstance(error, FileNotFoundError):
-            self.file_not_found()
         if lacks_descriptors(error):
             self.pool.free_descriptors()
             return DescriptorsExhaustedError(self.topic_partition, error)

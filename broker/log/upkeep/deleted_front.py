@@ -18,6 +18,7 @@ from ..errors import DiskFullError
 from ..partition_log import PartitionLog
 from ..segments.segment import Segment
 from ..segments.segment_scan import DamagedRange
+from ..segments.segment_search import anchor
 
 logger = logging.getLogger(__name__)
 
@@ -38,7 +39,7 @@ async def free_deleted_front(log: PartitionLog, now_ms: int) -> None:
     _keep_producers(log, segment, now_ms)
     outside = [known for known in segment.damage if not hole.position <= known.position < hole.end_position]
     log.damage.record(segment, sorted([*outside, hole], key=lambda damaged: damaged.position))
-    log.internals.reader.forget_positions()
+    log.reader.forget_positions()
     file_system = log.storage.file_system
     descriptor = segment.pin()
     try:
@@ -61,12 +62,12 @@ def _keep_producers(log: PartitionLog, segment: Segment, now_ms: int) -> None:
     with suppress(DiskFullError):  # then space matters more
         if segment is log.segments.active:
             log.roll(now_ms)
-        log.internals.snapshots.sync(log.segments.end_of(segment))
+        log.snapshots.sync(log.segments.end_of(segment))
 
 
 def _may_change(log: PartitionLog) -> bool:
     """A start that no deletion explains may still be lowered (rule 36). A tiered log needs its old producers."""
-    is_busy = log.closed or log.failure is not None or log.is_moving or bool(log.damage)
+    is_busy = log.closed or log.failure is not None or log.storage.is_moving or bool(log.damage)
     return not (is_busy or log.config.is_tiered) and log.state.explained_to >= log.log_start_offset
 
 
@@ -76,7 +77,7 @@ def _hole_in(segment: Segment, start: Offset) -> DamagedRange | None:
     Two deleted batches stay. The log knows its file by the first one (rule 40), and searches begin at the other one.
     """
     first = next(segment.headers(), None)
-    end_position, end_offset = segment.anchor(start)
+    end_position, end_offset = anchor(segment, start)
     if first is None or (position := first[0] + first[1].size_bytes) >= end_position:
         return None
     hole = DamagedRange(first[1].next_offset, end_offset, segment.base_offset, position, end_position, _DELETED)

@@ -15,6 +15,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import struct
+from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import replace
 from typing import Final
@@ -33,7 +34,8 @@ from ..segments.descriptor_pool import DescriptorPool
 from ..segments.segment import RELATIVE_OFFSET_MAX, Segment
 from ..segments.segment_copy import COPY_SUFFIX, Patch, copy_segment
 from ..segments.segment_scan import UNREADABLE, DamagedRange
-from .repair_piece import Piece, epochs_with
+from ..segments.segment_search import is_indexed
+from .repair_piece import PeerLog, Piece, checked_piece, empty_piece, epochs_with
 
 logger = logging.getLogger(__name__)
 
@@ -48,7 +50,40 @@ class LogRepair:
 
     def __init__(self, log: PartitionLog) -> None:
         self._log = log
-        self._reader, self._inactive_segments, self._epochs, self._snapshots, _ = log.internals
+        self._reader = log.reader
+        self._inactive_segments = log.inactive_segments
+        self._epochs = log.epochs
+        self._snapshots = log.snapshots
+
+    @property
+    def differing(self) -> tuple[Segment, ...]:
+        """The segments that `restore_file` must write again."""
+        return tuple(self._log.damage.differing)
+
+    def examine(self, offset: int) -> None:
+        """Reads the batch at this offset again, because an error of the disk may have passed."""
+        try:
+            self._log.damage.examine(offset)
+        except OSError as error:
+            raise self._log.lost_files.error(f"offset {offset} cannot be read", error) from error
+
+    def checked_piece(self, records: bytes, offset: int, end_offset: int, peer: PeerLog) -> Piece | None:
+        """Returns what of another replica's batches may go into this log; see `repair_piece.checked_piece`."""
+        log = self._log
+        is_log_start = offset == log.log_start_offset
+        return checked_piece(records, offset, end_offset, epochs=log.epoch_cache, peer=peer, is_log_start=is_log_start)
+
+    def empty_piece(self, offset: int, end_offset: int) -> Piece:
+        """Returns a piece without records, for offsets that are given up."""
+        return empty_piece(offset, end_offset, self._log.epoch_cache, has_gaps=self._log.has_gaps)
+
+    def attempted(self, unrepairable: Iterable[DamagedRange]) -> None:
+        """Notes the ranges that every other replica has said it lacks, in place of those of the last attempt."""
+        self._log.damage.repair_attempted(unrepairable)
+
+    def ended(self) -> None:
+        """Brings the file about damage up to date."""
+        self._log.damage.save_if_possible()
 
     async def apply(self, damaged: DamagedRange, piece: Piece, now_ms: int) -> bool:
         """Replaces the front of the range by the piece. Returns False if the log has changed since it was fetched."""
@@ -77,7 +112,7 @@ class LogRepair:
             data = _PLACEHOLDER * has_hole + piece.records + rest
             return await self._copy(segment, Patch(damaged.position, damaged.end_position, data), now_ms)
         except (OSError, CorruptFileError) as error:
-            raise log.storage.error(f"offset {piece.first_offset} cannot be repaired", error) from error
+            raise log.lost_files.error(f"offset {piece.first_offset} cannot be repaired", error) from error
 
     async def restore_file(self, segment: Segment, now_ms: int) -> bool:
         """Writes a segment again from its open descriptor, because its file was deleted or replaced. Returns False if
@@ -103,7 +138,7 @@ class LogRepair:
             self._roll_past(segment, now_ms)
             return await self._copy(segment, Patch(segment.size, segment.size, b""), now_ms)
         except (OSError, CorruptFileError) as error:
-            raise log.storage.error(f"{segment.path} cannot be written again", error) from error
+            raise log.lost_files.error(f"{segment.path} cannot be written again", error) from error
 
     async def restore_open_files(self, now_ms: int) -> None:
         """Restores segment files that were deleted or replaced while they were open.
@@ -129,7 +164,7 @@ class LogRepair:
         log = self._log
         storage = self._log.storage
         base_offset = log.segments.base_offset
-        replay = log.producer_replay()
+        replay = log.producers.replay()
         ranges = (damaged for segment in log.segments for damaged in segment.damage)
         revealed = next((damaged for damaged in ranges if replay.drops_state(damaged, offset)), None)
         try:
@@ -147,13 +182,20 @@ class LogRepair:
                 segment = Segment(storage.file_system, storage.pool, storage.directory, offset, log.config, now_ms)
                 segment.create()
                 log.segments.insert(segment)
-            log.reveal_from(offset)
+            self._reader.forget_positions()
+            log.offsets.move_start(offset)
+            storage.note_change()
             if segment is not None:
                 log.damage.record(segment, [DamagedRange(offset, base_offset, offset, 0, 0, "its segment is missing")])
             log.state.store_log_start(offset)
-            log.lower_checkpoints()
+            log.checkpoint.lower()
         except OSError as error:
-            raise storage.error(f"the log cannot start at offset {offset}", error) from error
+            raise log.lost_files.error(f"the log cannot start at offset {offset}", error) from error
+
+    def _invalidate_reads(self) -> None:
+        """Notes that batches or files are being replaced, so that positions and reads in other threads are void."""
+        self._log.offsets.count_truncation()
+        self._reader.forget_positions()
 
     def _is_ready(self) -> bool:
         if self._log.closed or self._log.failure is not None:
@@ -173,7 +215,8 @@ class LogRepair:
     def _roll_past(self, segment: Segment, now_ms: int) -> None:
         if segment is self._log.segments.active:
             self._reader.load_indexes(segment)  # a roll writes them, and their files may be gone too
-            self._log.begin_segment(self._log.log_end_offset, now_ms)
+            self._log.roller.begin_segment(self._log.log_end_offset, self._log.config, now_ms)
+            self._log.sync()
 
     def _closed(self, piece: Piece) -> Piece:
         """Returns the piece with a batch at its end, which is an empty one if necessary.
@@ -207,10 +250,10 @@ class LogRepair:
         """Writes what a restart must know before it sees the batches."""
         log = self._log
         peer = piece.peer
-        log.invalidate_reads()
+        self._invalidate_reads()
         log.segments.containing(damaged.segment).remove_summary()
         if piece.is_compacted or log.state.has_gaps or not damaged.position:  # otherwise it gets its old bytes back
-            log.internals.summaries.next_generation()
+            log.summaries.next_generation()
         if piece.is_compacted:
             is_known = peer.cleaned_by > piece.next_offset
             epoch = LeaderEpoch(peer.cleaned_by_epoch) if is_known else None
@@ -225,7 +268,7 @@ class LogRepair:
                 log.damage.lose_state(aborts=(piece.first_offset, compacted_to))
                 log.damage.save()
             if peer.cleaned_to < log.compaction.cleaned_to:
-                log.compaction.uncleaned_from(Offset(max(piece.first_offset, peer.cleaned_to)))
+                log.checkpoint.uncleaned_from(Offset(max(piece.first_offset, peer.cleaned_to)))
             marks = log.state
             removed_below = min(peer.removed_below, piece.next_offset) if peer.removed_below > piece.first_offset else 0
             clean_below = min(marks.copied_clean_below, max(piece.first_offset, peer.cleaned_to))
@@ -258,7 +301,7 @@ class LogRepair:
         segment.forget_first_timestamp()
         if not damaged.position:
             segment.first_batch_written(piece.records)
-        if not segment.is_indexed(piece.records, damaged.position):
+        if not is_indexed(segment, piece.records, damaged.position):
             self._reader.rebuild_indexes(segment, "it was made while batches were damaged", was_damaged=False)
         return True
 
@@ -363,7 +406,7 @@ class LogRepair:
             old.remove_summary()
             new.rename_files("")
             new.adopt(log.storage.pool)
-            log.invalidate_reads()
+            self._invalidate_reads()
             new.set_damage(old.damage)
             log.segments.replace([old], new)
             old.retire()
@@ -420,7 +463,7 @@ class LogRepair:
                 first, end = min(first, trusted), log.log_end_offset + 1
                 # If the damaged segment was deleted, even the snapshot where the log begins lacks its batches.
                 self._snapshots.remove_between(trusted + 1, log.segments.base_offset + 1)
-                log.replay_producers(trusted, ignore_abort)  # the indexes are rebuilt segment by segment
+                log.producers.rebuild(trusted, ignore_abort)  # the indexes are rebuilt segment by segment
             for segment in log.segments.from_offset(first):
                 if is_outdated():
                     return
@@ -434,7 +477,7 @@ class LogRepair:
                 index.sync()
             log.storage.file_system.sync_folder(log.directory)  # incomplete snapshots must not come back
         except (OSError, CorruptFileError) as error:
-            raise log.storage.error("the state of the producers cannot be rebuilt", error) from error
+            raise log.lost_files.error("the state of the producers cannot be rebuilt", error) from error
         damage.state_was_rebuilt()
         logger.info("log_state_rebuilt partition=%s first_offset=%d", log.topic_partition, first)
 

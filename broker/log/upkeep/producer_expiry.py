@@ -29,7 +29,7 @@ async def expire_producers(log: PartitionLog, clock: Clock, expiration_ms: int |
 
     It works in short steps, between which the log may change.
     """
-    states = log.producer_states
+    states = log.producers.states
     states.begin_check(clock.monotonic_ms(), expiration_ms)
     producer_ids = list(states)
     chunks = [producer_ids[first : first + CHUNK_PRODUCERS] for first in range(0, len(producer_ids), CHUNK_PRODUCERS)]
@@ -40,7 +40,7 @@ async def expire_producers(log: PartitionLog, clock: Clock, expiration_ms: int |
         await time_slice.pause()
     if not has_idle or expiration_ms is None:
         return
-    while _may_store(log) and log.producer_states.draft_snapshot():
+    while _may_store(log) and log.producers.states.draft_snapshot():
         await time_slice.pause()
     if _may_store(log):
         await _store_snapshot(log)
@@ -50,7 +50,7 @@ async def expire_producers(log: PartitionLog, clock: Clock, expiration_ms: int |
 
 
 def _may_store(log: PartitionLog) -> bool:
-    is_writable = not (log.closed or log.is_moving or log.disk.is_full) and log.failure is None
+    is_writable = not (log.closed or log.storage.is_moving or log.disk.is_full) and log.failure is None
     return is_writable and log.damage.producers_unknown_from is None
 
 
@@ -61,8 +61,8 @@ async def _store_snapshot(log: PartitionLog) -> None:
     deleted.
     """
     file_system = log.storage.file_system
-    snapshots = log.internals.snapshots
-    states = log.producer_states
+    snapshots = log.snapshots
+    states = log.producers.states
     offset = states.end_offset
     truncations = log.truncations
     active = log.segments.active
@@ -70,10 +70,10 @@ async def _store_snapshot(log: PartitionLog) -> None:
     try:
         _write_file(file_system, path, states.encode(with_idle_times=True))
         await asyncio.to_thread(sync_file, file_system, path)
-        is_current = log.producer_states is states and log.truncations == truncations and log.segments.active is active
+        is_current = log.producers.states is states and log.truncations == truncations and log.segments.active is active
         if is_current and _may_store(log):
             snapshots.adopt(path, offset, active)
-            log.note_change()  # another snapshot may be waiting for its removal
+            log.storage.note_change()  # another snapshot may be waiting for its removal
             return
     except OSError as error:
         if not log.closed:

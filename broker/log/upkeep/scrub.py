@@ -23,6 +23,7 @@ from ..formats.text_files import PARTITION_METADATA, read_topic_id, restore_topi
 from ..partition_log import PartitionLog
 from ..segments.segment import Segment
 from ..segments.segment_scan import DamagedRange, IntactBatch, SegmentScan
+from ..segments.segment_search import anchor
 
 logger = logging.getLogger(__name__)
 
@@ -101,7 +102,7 @@ async def scrub_steps(log: PartitionLog, offset: int = 0, end_offset: int | None
                         return
     except OSError as error:
         if not log.closed:
-            raise log.storage.error("the log cannot be checked", error) from error
+            raise log.lost_files.error("the log cannot be checked", error) from error
 
 
 async def _steps_in(log: PartitionLog, segment: Segment, offset: int) -> AsyncGenerator[ScrubStep]:
@@ -109,9 +110,9 @@ async def _steps_in(log: PartitionLog, segment: Segment, offset: int) -> AsyncGe
     log.damage.check_identity(segment)
     truncations = log.truncations
     end_offset = log.damage.end_of(segment)
-    position, expected = (0, segment.base_offset) if offset == segment.base_offset else segment.anchor(offset)
+    position, expected = (0, segment.base_offset) if offset == segment.base_offset else anchor(segment, offset)
     indexed: dict[int, int] = {}
-    is_cold = segment is not log.segments.active and not log.internals.reader.is_reading(segment)
+    is_cold = segment is not log.segments.active and not log.reader.is_reading(segment)
     scan = SegmentScan(
         partial(_pread, log.storage.file_system, segment, is_cold),
         segment.size,
@@ -211,32 +212,31 @@ def check_small_files(log: PartitionLog, segment: Segment, *, is_index_wrong: bo
 
     :raises OSError: the disk failed.
     """
-    parts = log.internals
     active = log.segments.active
     if is_index_wrong:
-        parts.reader.rebuild_indexes(segment, f"{segment.offset_index.path} does not fit the batches")
+        log.reader.rebuild_indexes(segment, f"{segment.offset_index.path} does not fit the batches")
         segment.maybe_write_indexes(final=segment is not active)
     for index in (segment.offset_index, segment.time_index):
         try:
             index.verify()
         except CorruptFileError as error:
             if not index.is_loaded:
-                parts.reader.rebuild_indexes(segment, str(error))
+                log.reader.rebuild_indexes(segment, str(error))
                 break
             log.storage.note_rebuilt(error, "memory")
             index.disown_file()
     if segment is not active:
         segment.maybe_write_indexes(final=False)
     log.aborted.verify(segment.base_offset)
-    parts.snapshots.verify(segment.base_offset)
-    parts.summaries.verify(segment)
+    log.snapshots.verify(segment.base_offset)
+    log.summaries.verify(segment)
     if segment is active or (not active.size and log.segments.end_of(segment) == active.base_offset):
-        parts.epochs.verify()
+        log.epochs.verify()
         _check_topic_id(log)
         log.state.verify()
     if segment is active:
         segment.unload_index_fronts()
-    elif not parts.reader.is_reading(segment):
+    elif not log.reader.is_reading(segment):
         segment.unload_indexes()
 
 

@@ -45,18 +45,18 @@ def bytes_from(log: PartitionLog, offset: int) -> int:
 
 def _locate(log: PartitionLog, offset: int) -> tuple[Segment, int]:
     try:
-        segment, position, _ = log.internals.reader.locate(offset)
+        segment, position, _ = log.reader.locate(offset)
     except (OSError, CorruptFileError) as error:
-        raise log.storage.error(f"cannot find offset {offset}", error) from error
+        raise log.lost_files.error(f"cannot find offset {offset}", error) from error
     return segment, position
 
 
 def read_also_hidden(log: PartitionLog, offset: int, end_offset: int, max_bytes: int) -> Buffer:
     """Reads like `PartitionLog.view`, but `offset` may be below the log start, as long as a segment has it."""
     try:
-        return log.internals.reader.read(offset, max_bytes, end_offset, True, log_end_offset=log.log_end_offset)
+        return log.reader.read(offset, max_bytes, end_offset, True, log_end_offset=log.log_end_offset)
     except OSError as error:
-        raise log.storage.error(f"read at offset {offset} failed", error) from error
+        raise log.lost_files.error(f"read at offset {offset} failed", error) from error
 
 
 def abort_markers(log: PartitionLog, start: int, end: int) -> list[AbortMarker]:
@@ -64,7 +64,7 @@ def abort_markers(log: PartitionLog, start: int, end: int) -> list[AbortMarker]:
     try:
         return log.aborted.markers(Offset(start), Offset(end))
     except (OSError, CorruptFileError) as error:
-        raise log.storage.error("cannot read the aborted transactions", error) from error
+        raise log.lost_files.error("cannot read the aborted transactions", error) from error
 
 
 async def producers_at(log: PartitionLog, offset: int) -> ProducerStates:
@@ -74,8 +74,8 @@ async def producers_at(log: PartitionLog, offset: int) -> ProducerStates:
     :raises LogChangedError: see there.
     """
     truncations = log.truncations
-    snapshots = log.internals.snapshots
-    replay = log.producer_replay()
+    snapshots = log.snapshots
+    replay = log.producers.replay()
     unknown_from = log.damage.producers_unknown_from  # later snapshots lack batches
     trusted = offset if unknown_from is None else min(offset, unknown_from)
     work_bytes = 0
@@ -100,6 +100,6 @@ async def producers_at(log: PartitionLog, offset: int) -> ProducerStates:
                     if log.closed or log.truncations != truncations or has_lost_segment:
                         raise LogChangedError(f"{log.topic_partition} has changed while it was read")
     except (OSError, CorruptFileError) as error:
-        raise log.storage.error("cannot read the state of the producers", error) from error
+        raise log.lost_files.error("cannot read the state of the producers", error) from error
     states.advance_to(offset)
     return states

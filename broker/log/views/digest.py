@@ -112,7 +112,7 @@ class LogDigest:
         try:
             self._log.damage.check_identity(self._log.segments.containing(offset))
         except OSError as error:
-            raise self._log.storage.error(f"offset {offset} cannot be checked", error) from error
+            raise self._log.lost_files.error(f"offset {offset} cannot be checked", error) from error
 
     def _is_aborted(self, header: RecordBatchHeader) -> bool:
         if not header.is_transactional or header.is_control:

@@ -62,9 +62,10 @@ class InactiveSegments:
         self._aborted.remove_between(0, self._segments.base_offset)
 
     def take_deleted_files(self) -> list[str]:
-        """Returns the files that were renamed since the last call."""
+        """Returns the files that were renamed since the last call. The caller removes them later."""
         files, self.deleted_files = self.deleted_files, []
-        return list(dict.fromkeys(files))  # a log may have restarted twice at the same offset
+        # A log may have restarted twice at the same offset.
+        return [*dict.fromkeys(files), *self._snapshots.take_deleted_files()]
 
     # -- compaction
 

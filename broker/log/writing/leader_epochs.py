@@ -12,10 +12,10 @@ from collections.abc import Sequence
 
 from ....proto.identifiers import LeaderEpoch, Offset
 from ..errors import CorruptFileError
-from ..flusher import Flusher
 from ..formats.epoch_cache import EpochCache, EpochEntry
 from ..formats.text_files import LEADER_EPOCH_CHECKPOINT, overwrite_epochs, read_epochs, write_epochs
 from ..storage.log_storage import LogStorage
+from ..unsynced import Unsynced
 
 logger = logging.getLogger(__name__)
 
@@ -23,11 +23,11 @@ logger = logging.getLogger(__name__)
 class LeaderEpochs:
     """`latest` repeats the cache's latest epoch as a plain attribute, because every append reads it."""
 
-    def __init__(self, cache: EpochCache, storage: LogStorage, flusher: Flusher, *, is_owed: bool) -> None:
+    def __init__(self, cache: EpochCache, storage: LogStorage, unsynced: Unsynced, *, is_owed: bool) -> None:
         self._cache = cache
         self._storage = storage
         self._path = f"{storage.directory}/{LEADER_EPOCH_CHECKPOINT}"
-        self._flusher = flusher
+        self._unsynced = unsynced
         # True if the checkpoint on disk differs from the cache. Then `latest` is None, so that the next append calls
         # `assign`.
         self._is_owed = is_owed
@@ -46,7 +46,7 @@ class LeaderEpochs:
                 # is synced before the recovery point passes batches of this epoch. After a power cut before that,
                 # recovery truncates the log where the batches contradict the checkpoint, and trusts the batches if the
                 # checkpoint is torn. That is wrong only while a truncated tail may still be on disk; then it is synced.
-                sync = self._flusher.truncation_pending
+                sync = self._unsynced.truncation_pending
                 if sync or not self._overwrite():
                     self._write(sync=sync)
             except OSError:
@@ -79,7 +79,7 @@ class LeaderEpochs:
     def truncate_from_start(self, start_offset: Offset) -> None:
         """Removes every epoch that ended before `start_offset`. It does not wait for the disk, like `assign`."""
         if self._cache.truncate_from_start(start_offset):
-            self._write_cut(sync=self._flusher.truncation_pending)
+            self._write_cut(sync=self._unsynced.truncation_pending)
 
     def clear(self) -> None:
         """Removes all epochs."""
@@ -122,7 +122,7 @@ class LeaderEpochs:
             self._is_owed = True  # it may be torn
             self.latest = None
             return False
-        self._flusher.epochs_written(synced=False)
+        self._unsynced.epochs_written(synced=False)
         self._is_owed = False
         return True
 
@@ -131,5 +131,5 @@ class LeaderEpochs:
         storage = self._storage
         storage.note_change()  # the cache has changed, even if the write fails
         storage.pool.with_descriptor_retry(lambda: write_epochs(storage.file_system, self._path, entries, sync=sync))
-        self._flusher.epochs_written(synced=sync)
+        self._unsynced.epochs_written(synced=sync)
         self._is_owed = False

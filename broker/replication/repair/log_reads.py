@@ -15,7 +15,8 @@ from ....proto.errors import KafkaStorageError
 from ....transport.background import keep_running
 from ....transport.cancellation import end_tasks
 from ...log.partition_log import PartitionLog
-from ...log.upkeep.scrub import check_identities, scrub_log
+from ...log.upkeep.scrub import scrub_log
+from ...log.views.integrity import look_for_wrong_files
 
 logger = logging.getLogger(__name__)
 
@@ -70,8 +71,7 @@ def check_files(log: PartitionLog) -> bool:
     if log.closed:
         return False
     try:
-        log.lost_files.check()
-        check_identities(log, log.segments.from_offset(log.log_start_offset))
+        look_for_wrong_files(log)
     except OSError as error:
         logger.warning("log_scrub_failed partition=%s error=%s", log.topic_partition, error)
         return False

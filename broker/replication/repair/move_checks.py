@@ -25,6 +25,7 @@ from ....proto.command_pb2 import Command, CommandResponse, CompleteReassignment
 from ....proto.identifiers import BrokerEpoch, BrokerId
 from ....transport.background import keep_running
 from ....transport.cancellation import end_tasks
+from ...log.views.integrity import is_damaged
 from ..streams.command_sender import CommandSender, Submit
 from .log_reads import READ_AGAIN_SECONDS, LogReads, check_files
 
@@ -116,7 +117,12 @@ class MoveChecks:
         for partition in replicas:
             partition_image = self._awaited(partition)
             log = partition.log
-            if partition_image is not None and partition in self._checked and not log.damage and log.failure is None:
+            if (
+                partition_image is not None
+                and partition in self._checked
+                and not is_damaged(log)
+                and log.failure is None
+            ):
                 topic_id, number = partition.key
                 command.partitions.add(
                     topic_id=topic_id, partition=number, partition_epoch=partition_image.partition_epoch

@@ -15,8 +15,9 @@ from ....proto.records.batch import batches
 from ....proto.replication_pb2 import FetchRangeRequest, FetchRangeResponse
 from ...log.integrity.damage import DamagedRange
 from ...log.upkeep.log_repair import LogRepair
-from ...log.upkeep.repair_piece import PeerLog, Piece, checked_piece, empty_piece
+from ...log.upkeep.repair_piece import PeerLog, Piece
 from ...log.upkeep.scrub import scrub_log
+from ...log.views.integrity import damage_at, damaged_ranges, lacks_producer_state
 from ..coordinated_compaction import RecopyReason
 from ..problems import ProblemKind
 from .compacted_piece import fits_removals
@@ -51,18 +52,17 @@ class ReplicaRepair:
     async def attempt(self, peers: Sequence[BrokerId], *, gives_up: bool = False) -> list[tuple[int, int]]:
         """Repairs what `peers` have. `gives_up`: what they lack becomes empty offsets, which are returned."""
         log = self._log
-        damage = self._log.damage
         clock = self._partition.host.clock
         self.silent.clear()
         with_unfit_copy: set[BrokerId] = set()
         given_up: list[tuple[int, int]] = []
         lacked: set[DamagedRange] = set()
-        for segment in tuple(damage.differing):
+        for segment in self._writer.differing:
             if await self._writer.restore_file(segment, clock.wall_ms()) and segment.removed:
                 self._note(ProblemKind.FILE_REBUILT, f"{segment.path} was deleted or replaced, and is written again.")
         offset = 0
         while not log.closed and (
-            next_range := next((span for span in damage.ranges if span.end_offset > offset), None)
+            next_range := next((span for span in damaged_ranges(log) if span.end_offset > offset), None)
         ):
             damaged = self._examined(next_range)
             if damaged is not None:
@@ -77,9 +77,9 @@ class ReplicaRepair:
                     lacked.add(rest)
                     with_unfit_copy.update(self._unfit)
             offset = next_range.end_offset
-        damage.repair_attempted(lacked)
+        self._writer.attempted(lacked)
         self.with_unfit_copy = with_unfit_copy
-        if damage.lacks_state and not damage.ranges:
+        if lacks_producer_state(log) and not damaged_ranges(log):
             first_offset, end_offset = self._writer.state_span()
             await scrub_log(log, first_offset=first_offset, end_offset=end_offset)
             await self._writer.rebuild_state()
@@ -89,11 +89,8 @@ class ReplicaRepair:
         log = self._log
         offset = max(damaged.first_offset, self._log.log_start_offset)
         if damaged.end_position - damaged.position <= _EXAMINED_BYTES_MAX:
-            try:
-                log.damage.examine(offset)
-            except OSError as error:
-                raise log.storage.error(f"offset {offset} cannot be read", error) from error
-        return log.damage.at(offset)
+            self._writer.examine(offset)
+        return damage_at(log, offset)
 
     async def _repair(
         self, damaged: DamagedRange, peers: Sequence[BrokerId], given_up: list[tuple[int, int]] | None
@@ -110,12 +107,12 @@ class ReplicaRepair:
             truncations = log.truncations
             offset = max(rest.first_offset, log.log_start_offset)
             piece = await self._gather(offset, rest, peers, sources, takes_any=given_up is not None)
-            if log.truncations != truncations or rest not in log.damage.ranges:
+            if log.truncations != truncations or rest not in damaged_ranges(log):
                 break
             is_fetched = piece is not None
             if piece is None and given_up is not None:
                 end = rest.end_offset if self._others_from == NONE_ID else min(self._others_from, rest.end_offset)
-                piece = empty_piece(offset, end, log.epoch_cache, has_gaps=log.state.has_gaps)
+                piece = self._writer.empty_piece(offset, end)
             if piece is None:
                 lacked = rest
             elif await self._writer.apply(rest, piece, self._partition.host.clock.wall_ms()):
@@ -124,10 +121,10 @@ class ReplicaRepair:
                     has_records = has_records or any(header.record_count for _, header in batches(piece.records))
                 elif given_up is not None:
                     given_up.append((piece.first_offset, piece.next_offset))
-                rest = log.damage.at(piece.next_offset) if piece.next_offset < rest.end_offset else None
+                rest = damage_at(log, piece.next_offset) if piece.next_offset < rest.end_offset else None
             else:
                 break
-        if sources and log.damage.at(max(first_offset, log.log_start_offset)) is None:
+        if sources and damage_at(log, max(first_offset, log.log_start_offset)) is None:
             end_offset = damaged.end_offset if rest is None else rest.first_offset
             self._repaired(damaged, end_offset, size_bytes, sources, has_records=has_records)
         return lacked
@@ -165,7 +162,7 @@ class ReplicaRepair:
         log = self._log
         topic_id, number = self._partition.key
         anchor = self._anchor(end_offset)
-        epoch = log.epoch_cache.epoch_for_offset(anchor)
+        epoch = log.epoch_for_offset(anchor)
         request = FetchRangeRequest(
             topic_id=topic_id,
             partition=number,
@@ -196,10 +193,7 @@ class ReplicaRepair:
             response.is_intact,
         )
         try:
-            is_log_start = offset == log.log_start_offset
-            return checked_piece(
-                records, offset, end_offset, epochs=log.epoch_cache, peer=peer_log, is_log_start=is_log_start
-            )
+            return self._writer.checked_piece(records, offset, end_offset, peer_log)
         except KafkaError as error:
             logger.warning("repair_refused partition=%s peer=%d error=%s", self._partition, peer, error)
             return None
@@ -211,7 +205,7 @@ class ReplicaRepair:
         An epoch cache that was rebuilt from the batches knows nothing of damaged ones.
         """
         last = self._log.log_end_offset - 1
-        while offset < last and (damaged := self._log.damage.at(offset)) is not None:
+        while offset < last and (damaged := damage_at(self._log, offset)) is not None:
             offset = damaged.end_offset
         return min(offset, last)
 

@@ -24,6 +24,7 @@ from ....proto.replication_pb2 import ReplicaFetchRequest, ReplicaFetchResponse,
 from ....transport.backoff import equal_jitter
 from ...log.errors import DiskFullError
 from ...log.storage.rolling import Rolling, UnpreparedAppend
+from ...log.views.compaction import compaction_marks
 from ..rules.follower import BackOff, Discard
 from ..rules.replication_quota import ReplicationQuota
 
@@ -107,7 +108,7 @@ class FollowerSession:
                 # It still needs the leader's log start offset, which is its only way to delete records and free space.
                 position = request.positions.add(topic_id=key[0], partition=key[1], remove=True, wants_log_start=True)
                 position.current_leader_epoch = partition.leader_epoch
-                position.log_start_offset = partition.deleted_below
+                position.log_start_offset = partition.follower.deleted_below
             elif not partition.holds_position_back():
                 position = request.positions.add(topic_id=key[0], partition=key[1])
                 _fill(position, partition)
@@ -172,7 +173,7 @@ class FollowerSession:
             level = logging.INFO if action.for_metadata else logging.WARNING
             self._back_off(key, partition, first_ms, action.error.name, received, level)
             return
-        partition.fetch_succeeded(data.confirm_round)
+        partition.follower.fetch_succeeded(data.confirm_round)
         if partition.holds_position_back():
             received.flushing.append(key)
         else:
@@ -193,8 +194,8 @@ class FollowerSession:
         received: Received,
         level: int = logging.WARNING,
     ) -> None:
-        is_first = partition.epoch_state.backoff is None
-        pause_ms = partition.fetch_failed(first_ms, _BACKOFF_MS_MAX)
+        is_first = partition.follower.backoff is None
+        pause_ms = partition.follower.fetch_failed(first_ms, _BACKOFF_MS_MAX)
         wait_ms = equal_jitter(self._random, pause_ms)
         logger.log(
             level if is_first else logging.DEBUG,
@@ -210,7 +211,7 @@ class FollowerSession:
 
 def _fill(position: ReplicaPosition, partition: Partition) -> None:
     log = partition.log
-    last_epoch = log.epoch_cache.latest_epoch
+    last_epoch = log.latest_epoch
     position.current_leader_epoch = NONE_ID if partition.leader_epoch is None else partition.leader_epoch
     position.fetch_offset = log.log_end_offset
     # Take the epoch from the log, because an empty response must not make the follower forget it (KAFKA-15510).
@@ -219,20 +220,21 @@ def _fill(position: ReplicaPosition, partition: Partition) -> None:
     if log.log_start_offset and partition.guard.has_lost_start:
         position.has_lost_start = True
     position.high_watermark = partition.high_watermark
-    position.confirmed_round = partition.epoch_state.confirmed_round
-    if log.state.has_gaps:
-        position.clean_below = log.clean_below
+    position.confirmed_round = partition.follower.confirmed_round
     if partition.compaction.recopy_reason is not None:
         position.is_recopying = True
-    if last_epoch is not None and log.state.cleaned_by > log.log_end_offset and not _was_electable(partition):
-        position.cleaned_by = log.state.cleaned_by
-        position.cleaned_by_epoch = log.state.cleaned_by_epoch
+    if log.has_gaps:
+        marks = compaction_marks(log)
+        position.clean_below = marks.clean_below
+        if last_epoch is not None and marks.cleaned_by > log.log_end_offset and not _was_electable(partition):
+            position.cleaned_by = marks.cleaned_by
+            position.cleaned_by_epoch = marks.cleaned_by_epoch
 
 
 def _was_electable(partition: Partition) -> bool:
     """Returns True if the replica has been electable under its current leader, so that its gaps are harmless.
 
-    At that time it held every committed record; see `Partition._remove_diverged_records`. If it asked the leader to
-    check its gaps later, it could be told to empty its log just as the leader takes it into the ISR.
+    At that time it held every committed record; see `FollowerReplica._remove_diverged_records`. If it asked the leader
+    to check its gaps later, it could be told to empty its log just as the leader takes it into the ISR.
     """
     return partition.electable or partition.last_electable_epoch == partition.leader_epoch

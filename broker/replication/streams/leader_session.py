@@ -25,27 +25,25 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Mapping
-from enum import Enum, auto
 from typing import TYPE_CHECKING, Final
 
 from ....cluster.clock import Clock
 from ....cluster.memory_scale import MEMORY_SCALE
 from ....proto.errors import ErrorCode, KafkaStorageError, OffsetOutOfRangeError
-from ....proto.identifiers import NONE_ID, BrokerEpoch, BrokerId, LeaderEpoch, Offset
+from ....proto.identifiers import BrokerEpoch, BrokerId, Offset
 from ....proto.records.batch import Buffer
 from ....proto.replication_pb2 import (
-    EpochEndOffset,
     ReplicaFetchRequest,
     ReplicaPartitionData,
     ReplicaPosition,
 )
-from ....proto.value import Value
 from ...log.reading.deferred_reads import DeferredReads, ReadDeferred
-from ..guard import first_batch_offset
+from ...log.views.compaction import compacted_end
 from ..rules.replication_quota import ReplicationQuota
 from .encoded_response import EncodedResponse
 from .gathering import BYTES_MIN, Gathering
 from .in_flight import InFlight
+from .position import Position, answer_obstacle, error_or_divergence, fill_log_start, leader_for, position_of
 from .send_queue import BEHIND, LARGE, SMALL, SendQueue
 
 if TYPE_CHECKING:
@@ -92,49 +90,6 @@ REST_MS_MAX: Final = 1_000
 PROMPT_DELAY_MS: Final = 50
 """Replaces `HIGH_WATERMARK_DELAY_MS` for log start offsets, and for high watermarks if consumers read from followers.
 """
-
-
-class Position(Value):
-    """A follower's request for one partition: where its log ends, and what it already knows."""
-
-    def __init__(
-        self,
-        leader_epoch: int,
-        fetch_offset: Offset,
-        last_fetched_epoch: LeaderEpoch | None,
-        high_watermark: int,
-        log_start_offset: int,
-        cleaned_by: int = 0,
-        cleaned_by_epoch: int = 0,
-        confirmed_round: int = 0,
-        throttled: bool = False,
-        clean_below: int = 0,
-        is_recopying: bool = False,
-        has_lost_start: bool = False,
-        log_start_only: bool = False,
-    ) -> None:
-        self.leader_epoch: Final = leader_epoch
-        self.fetch_offset: Final = fetch_offset
-        self.last_fetched_epoch: Final = last_fetched_epoch
-        self.high_watermark: Final = high_watermark
-        self.log_start_offset: Final = log_start_offset
-        self.cleaned_by: Final = cleaned_by
-        self.cleaned_by_epoch: Final = cleaned_by_epoch
-        self.confirmed_round: Final = confirmed_round
-        self.throttled: Final = throttled
-        self.clean_below: Final = clean_below
-        self.is_recopying: Final = is_recopying
-        self.has_lost_start: Final = has_lost_start
-        self.log_start_only: Final = log_start_only
-
-
-class _State(Enum):
-    """What the leader has to send for a position."""
-
-    READY = auto()
-    HIGH_WATERMARK = auto()
-    NOTHING = auto()
-    AHEAD_OF_US = auto()
 
 
 class LeaderSession:
@@ -234,27 +189,14 @@ class LeaderSession:
         self._wake_if_ready()
 
     def _arm(self, key: PartitionKey, asked: ReplicaPosition, now_ms: int) -> None:
-        position = Position(
-            asked.current_leader_epoch,
-            Offset(asked.fetch_offset),
-            None if asked.last_fetched_epoch == NONE_ID else LeaderEpoch(asked.last_fetched_epoch),
-            asked.high_watermark,
-            asked.log_start_offset,
-            asked.cleaned_by,
-            asked.cleaned_by_epoch,
-            asked.confirmed_round,
-            asked.throttled,
-            asked.clean_below,
-            asked.is_recopying,
-            asked.has_lost_start,
-        )
+        position = position_of(asked)
         self._positions[key] = position
         self._look_at(key, position, now_ms)
 
     def _look_at(self, key: PartitionKey, position: Position, now_ms: int) -> None:
         """Reports the follower's progress to the partition, and checks whether there is something to send."""
         partition = self._partitions.get(key)
-        leader = None if partition is None else self._leader_for(partition, position)
+        leader = None if partition is None else leader_for(partition, position)
         if partition is None or leader is None:
             ahead = (
                 partition is None or partition.leader_epoch is None or partition.leader_epoch < position.leader_epoch
@@ -269,14 +211,14 @@ class LeaderSession:
             return
         if position.is_recopying or position.fetch_offset <= partition.log.log_start_offset:
             partition.compaction.copied_by.add(self.broker_id)
-        if position.is_recopying or _error_or_divergence(partition, position, self.broker_id) is not None:
+        if position.is_recopying or error_or_divergence(partition, position, self.broker_id) is not None:
             partition.compaction.follower_reported(self.broker_id, 0, is_recopying=position.is_recopying)
             self._ready.add(key)
             if position.is_recopying:  # treat its log as empty, so that its last position no longer counts
                 leader.follower_fetched(self.broker_id, self.broker_epoch, Offset(0), now_ms)
             return
         partition.compaction.follower_reported(self.broker_id, min(position.clean_below, position.fetch_offset))
-        leader.follower_log_start(self.broker_id, Offset(position.log_start_offset))
+        leader.log_starts.follower_reported(self.broker_id, Offset(position.log_start_offset))
         leader.confirmed(self.broker_id, position.confirmed_round)
         leader.follower_fetched(self.broker_id, self.broker_epoch, position.fetch_offset, now_ms)
         if self._positions.get(key) is not position or self._ready.has(key):
@@ -298,13 +240,6 @@ class LeaderSession:
         """
         wanted = leader.wanted_from(self.broker_id)
         return wanted > 0 and (leader.leader_epoch, wanted) > self._offered.get(key, (-1, 0))
-
-    @staticmethod
-    def _leader_for(partition: Partition, position: Position) -> LeaderReplica | None:
-        """Returns the leader replica if this broker leads in the position's epoch, otherwise None (rule 11)."""
-        if partition.failure is not None or partition.leader_epoch != position.leader_epoch:
-            return None
-        return partition.leader
 
     def _forget(self, key: PartitionKey) -> None:
         if self._positions.pop(key, None) is None:
@@ -519,9 +454,9 @@ class LeaderSession:
         )
         if position.log_start_only:
             data.is_log_start_only = True
-            if partition is not None and (leader := self._leader_for(partition, position)) is not None:
-                _fill_log_start(data, partition)
-                leader.follower_log_start(self.broker_id, Offset(position.log_start_offset))
+            if partition is not None and (leader := leader_for(partition, position)) is not None:
+                fill_log_start(data, partition)
+                leader.log_starts.follower_reported(self.broker_id, Offset(position.log_start_offset))
         elif partition is None:
             data.error_code = ErrorCode.UNKNOWN_TOPIC_ID
         else:
@@ -573,13 +508,13 @@ class LeaderSession:
     def _rests(self, partition: Partition, position: Position) -> bool:
         """Lets a throttled position rest and returns True, unless something other than records must be sent."""
         key = partition.key
-        leader = self._leader_for(partition, position)
+        leader = leader_for(partition, position)
         if (
             leader is None
             or position.is_recopying
             or self._owes_a_response(key, leader)
             or partition.log.log_start_offset > position.log_start_offset
-            or _error_or_divergence(partition, position, self.broker_id) is not None
+            or error_or_divergence(partition, position, self.broker_id) is not None
         ):
             return False
         leader.armed[self] = None
@@ -633,42 +568,21 @@ class LeaderSession:
         reads: DeferredReads | None,
     ) -> Buffer:
         """Answers one position, and returns the records that go with `data`. There are none if `max_bytes` is 0."""
+        if answer_obstacle(data, partition, position, self.broker_id):
+            return b""
         leader = partition.leader
-        if partition.log.log_start_offset:
-            _fill_log_start(data, partition)
-        data.high_watermark = partition.high_watermark if leader is None else leader.state.high_watermark
-        obstacle: ErrorCode | EpochEndOffset | None = self._refusal(partition, position)
-        if obstacle is None and partition.bucket.history is not None and partition.bucket.history.may_be_tiered:
-            obstacle = _skip_history(data, partition, position)
-        obstacle = obstacle or _error_or_divergence(partition, position, self.broker_id)
-        if isinstance(obstacle, ErrorCode):
-            data.error_code = obstacle
-            return b""
-        if obstacle is not None and _is_damaged_at(partition, obstacle.end_offset):
-            # In a damaged range, the end of an epoch may be a guess, and the follower may have the only intact copy
-            # (rule 39). So it must not truncate. It could not copy anything before the repair anyway.
-            data.error_code = ErrorCode.KAFKA_STORAGE_ERROR
-            return b""
-        if obstacle is not None:
-            data.diverging_epoch.CopyFrom(obstacle)
-            data.gap_end_offset = first_batch_offset(partition.log, Offset(obstacle.end_offset))
-            return b""
-        if position.is_recopying:
-            partition.compaction.answer_recopy(data, self.broker_id, position.fetch_offset)
-            return b""
         if leader is not None:
             data.confirm_round = leader.wanted_from(self.broker_id)
             if data.confirm_round:
                 self._offered[partition.key] = (position.leader_epoch, data.confirm_round)
         log = partition.log
-        if log.state.has_gaps:
+        if log.has_gaps:
             partition.compaction.fill(data)
         if position.fetch_offset >= log.log_end_offset or not max_bytes:
             return b""
-        data.offset_gaps = log.state.has_gaps
-        if data.offset_gaps:  # `cleaned_by` is capped, because an unclean election may have truncated the log
-            data.cleaned_by = min(max(log.compaction.cleaned_to, log.state.cleaned_by), log.log_end_offset)
-            data.cleaned_by_epoch = log.epoch_cache.epoch_for_offset(data.cleaned_by - 1) or 0
+        data.offset_gaps = log.has_gaps
+        if data.offset_gaps:
+            data.cleaned_by, data.cleaned_by_epoch = compacted_end(log)
         try:
             return log.view(
                 position.fetch_offset,
@@ -683,93 +597,3 @@ class LeaderSession:
             partition.suspend(error)
             data.error_code = ErrorCode.KAFKA_STORAGE_ERROR
         return b""
-
-    def _refusal(self, partition: Partition, position: Position) -> ErrorCode | None:
-        if partition.failure is not None:
-            return ErrorCode.KAFKA_STORAGE_ERROR
-        epoch = partition.leader_epoch
-        if epoch is None or epoch < position.leader_epoch:
-            return ErrorCode.UNKNOWN_LEADER_EPOCH
-        if epoch > position.leader_epoch:
-            return ErrorCode.FENCED_LEADER_EPOCH
-        return None if partition.leader is not None else ErrorCode.NOT_LEADER_OR_FOLLOWER
-
-
-def _fill_log_start(data: ReplicaPartitionData, partition: Partition) -> None:
-    log = partition.log
-    data.log_start_offset = log.log_start_offset
-    data.explained_to = min(log.state.explained_to, log.log_start_offset)
-    data.due_ms = log.state.due_ms
-
-
-def _skip_history(data: ReplicaPartitionData, partition: Partition, position: Position) -> ErrorCode | None:
-    """Tells a follower with an empty or outdated log to start where the records in the bucket end (KIP-1023).
-
-    The follower gets the producers' state from this leader, so that this also works while the bucket is down.
-    """
-    leader = partition.leader
-    log = partition.log
-    end_offset = partition.bucket.follower_start
-    is_empty = position.log_start_offset == position.fetch_offset
-    if leader is None or not (is_empty or position.fetch_offset < log.log_start_offset):
-        return None
-    if not end_offset or end_offset < position.fetch_offset:
-        return None
-    known = leader.uploaded_producers
-    if known is None or known[0] != end_offset:
-        leader.request_producers()
-        return ErrorCode.OFFSET_NOT_AVAILABLE if position.fetch_offset < end_offset else None
-    data.producers = known[1]
-    if position.fetch_offset == end_offset:
-        return None
-    if end_offset == log.uploaded_below:
-        data.log_start_offset = data.explained_to = end_offset
-        data.due_ms = 0
-    return ErrorCode.OFFSET_OUT_OF_RANGE
-
-
-def _is_damaged_at(partition: Partition, offset: int) -> bool:
-    return any(damaged.first_offset <= offset < damaged.end_offset for damaged in partition.log.damage.ranges)
-
-
-def _error_or_divergence(
-    partition: Partition, position: Position, broker_id: BrokerId
-) -> ErrorCode | EpochEndOffset | None:
-    """Returns OFFSET_OUT_OF_RANGE, or the point where the logs diverge (KIP-320), or None if the position is valid."""
-    log = partition.log
-    if position.fetch_offset < log.log_start_offset:
-        return ErrorCode.OFFSET_OUT_OF_RANGE
-    if position.last_fetched_epoch is not None:
-        epoch, end_offset = log.end_offset_for_epoch(position.last_fetched_epoch)
-        if epoch is None:
-            return ErrorCode.OFFSET_OUT_OF_RANGE
-        if epoch < position.last_fetched_epoch or end_offset < position.fetch_offset:
-            return EpochEndOffset(epoch=epoch, end_offset=end_offset)
-        has_more_below = position.log_start_offset < log.log_start_offset == position.fetch_offset
-        if has_more_below and _may_have_diverged(partition, position, broker_id):
-            return EpochEndOffset(epoch=epoch, end_offset=end_offset)
-        if position.cleaned_by > position.fetch_offset:
-            # The follower has copied a compacted range, but not yet the newer records that replaced the removed ones.
-            # An unclean election may have dropped those from this log. Then the follower lacks records and must not
-            # count as in sync, so it is told where the logs diverge.
-            epoch, end_offset = log.end_offset_for_epoch(LeaderEpoch(position.cleaned_by_epoch))
-            if epoch is not None and (epoch < position.cleaned_by_epoch or end_offset < position.cleaned_by):
-                return EpochEndOffset(epoch=epoch, end_offset=end_offset)
-    return ErrorCode.OFFSET_OUT_OF_RANGE if position.fetch_offset > log.log_end_offset else None
-
-
-def _may_have_diverged(partition: Partition, position: Position, broker_id: BrokerId) -> bool:
-    """Returns True if the logs may have diverged in records that this leader has already deleted.
-
-    That is possible if the follower's last epoch is older than all that the leader knows, and its position has not been
-    accepted in this leader epoch yet. Its records may then never have been committed.
-    """
-    earliest = partition.log.epoch_cache.earliest_epoch
-    leader = partition.leader
-    follower = None if leader is None else leader.state.followers.get(broker_id)
-    return (
-        position.last_fetched_epoch is not None
-        and earliest is not None
-        and position.last_fetched_epoch < earliest
-        and (follower is None or follower.log_end_offset < position.fetch_offset)
-    )

@@ -12,6 +12,7 @@ import pytest
 from harness.raw_client import node_log
 from integration.acked_records import AckedRecords, wait_for_isr
 from integration.refused_node import run_node
+from klamm.broker.log.checkpoints.checked_checkpoint import CHECKED_CHECKPOINT
 from klamm.broker.log.folder.meta_properties import META_PROPERTIES_COPY
 from klamm.broker.log.formats.state_file import STATE_FILE
 from klamm.broker.log.formats.text_files import (
@@ -22,7 +23,6 @@ from klamm.broker.log.formats.text_files import (
     PARTITION_METADATA,
     RECOVERY_POINT_CHECKPOINT,
 )
-from klamm.broker.log.formats.text_files.checked_checkpoint import CHECKED_CHECKPOINT
 from klamm.client import Admin, Consumer, NewTopic
 from klamm.cluster.process.folder_owner import META_PROPERTIES
 from klamm.deploy.local import LocalCluster

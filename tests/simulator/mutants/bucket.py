@@ -8,6 +8,7 @@ from klamm.broker.bucket.downloads import Downloads
 from klamm.broker.bucket.history import History
 from klamm.broker.bucket.objects import ObjectWriter
 from klamm.broker.log.upkeep import log_retention
+from klamm.broker.replication.follower_replica import FollowerReplica
 from klamm.broker.replication.partition import Partition
 from klamm.broker.tiering import sweep, uploader
 from klamm.broker.tiering.stored_objects import StoredObjects
@@ -216,6 +217,6 @@ MUTANTS: Final = (
         "A follower skips the history without the state of its producers.",
         "As the leader, it writes a retried batch twice.",
         17,
-        rewrite(Partition, "_take_producers", ("log.take_producers(data.producers)", "pass")),
+        rewrite(FollowerReplica, "_take_producers", ("log.take_producers(data.producers)", "pass")),
     ),
 )

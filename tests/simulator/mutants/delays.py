@@ -8,7 +8,7 @@ from klamm.broker.delays.ladder import Step
 from klamm.broker.delays.mover import Mover
 from klamm.broker.delays.movers import Movers
 from klamm.broker.log.recovery.loader import LogLoader
-from klamm.broker.replication.leader_replica import LeaderReplica
+from klamm.broker.replication.log_starts import LogStarts
 from klamm.broker.shares.led_partition import LedPartition
 from klamm.broker.shares.postponer import Postponer
 from klamm.broker.shares.share_partition import SharePartition
@@ -72,7 +72,7 @@ MUTANTS: Final = (
         "A follower of a ladder joins the ISR as soon as it has all records.",
         "If it is elected at once, it repeats the steps that it has missed.",
         "D3",
-        rewrite(LeaderReplica, "_has_log_start", ("log.config.is_tiered or", "True or")),
+        rewrite(LogStarts, "may_join", ("log.config.is_tiered or", "True or")),
     ),
     _mutant(
         "new_leader_moves_at_once",

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from klamm.broker.log.formats.text_files.checkpointer import Checkpointer
-from klamm.broker.log.formats.text_files.offset_checkpoints import OffsetCheckpoints
+from klamm.broker.log.checkpoints.checkpointer import Checkpointer
+from klamm.broker.log.checkpoints.offset_checkpoints import OffsetCheckpoints
 from klamm.broker.log.integrity.start_table import DamageFacts, Facts, Verdict, decide
 from klamm.broker.log.producers.aborted_transactions import AbortedTransactions
 from klamm.broker.log.producers.producer_replay import ProducerReplay
@@ -165,6 +165,6 @@ MUTANTS: Final = (
         "The checkpointer does not return to a log whose high watermark was below its end.",
         "Rule 40: a start cannot tell that committed records are missing.",
         (18, 40),
-        (rewrite(Checkpointer, "_note", ("if high_watermark < log.log_end_offset:", "if False:")),),
+        (rewrite(Checkpointer, "_note", ("if high_watermark < log.offsets.end:", "if False:")),),
     ),
 )

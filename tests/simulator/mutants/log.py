@@ -5,19 +5,21 @@ from __future__ import annotations
 from typing import Final
 
 from klamm.broker.log import partition_log
-from klamm.broker.log.flusher import Flusher
+from klamm.broker.log.checkpoints.high_watermarks import HighWatermarks
 from klamm.broker.log.folder.manager import LogManager
-from klamm.broker.log.log_table import LogTable
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.producers.producer_state import ProducerStates
 from klamm.broker.log.recovery.loader import LogLoader
+from klamm.broker.log.unsynced import Unsynced
 from klamm.broker.log.upkeep import log_retention
 from klamm.broker.log.upkeep.compaction import batch_filter
 from klamm.broker.log.upkeep.compaction.log_cleaner import LogCleaner
+from klamm.broker.log.writing.batch_writer import BatchWriter
 from klamm.broker.log.writing.leader_epochs import LeaderEpochs
-from klamm.broker.replication import partition as partition_module
-from klamm.broker.replication.partition import Partition
-from klamm.broker.replication.partitions import Partitions
+from klamm.broker.log.writing.truncation import Truncation
+from klamm.broker.replication import follower_replica
+from klamm.broker.replication.follower_replica import FollowerReplica
+from klamm.broker.replication.replica_logs import ReplicaLogs
 from klamm.broker.replication.streams import follower_session
 from simulator.mutants.mutant import Mutant, rewrite
 
@@ -36,11 +38,11 @@ MUTANTS: Final = (
         (17,),
         (
             rewrite(
-                PartitionLog,
-                "_truncate_to",
+                Truncation,
+                "_cut",
                 (
-                    "self.replay_producers(end_offset, self.aborted.add)",
-                    "self.producer_states = type(self.producer_states)(end_offset)",
+                    "self._producers.rebuild(end_offset, self._aborted.add)",
+                    "self._producers.states = type(self._producers.states)(end_offset)",
                 ),
             ),
         ),
@@ -52,11 +54,11 @@ MUTANTS: Final = (
         (3, 17),
         (
             rewrite(
-                PartitionLog,
-                "_truncate_to",
+                Truncation,
+                "_cut",
                 (
-                    "self.replay_producers(end_offset, self.aborted.add)",
-                    "self.producer_states.advance_to(end_offset)",
+                    "self._producers.rebuild(end_offset, self._aborted.add)",
+                    "self._producers.states.advance_to(end_offset)",
                 ),
             ),
         ),
@@ -87,7 +89,7 @@ MUTANTS: Final = (
         "A follower does not track the producers of the batches that it copies.",
         "Rule 17: the next leader treats a retry as a new batch.",
         (17,),
-        (rewrite(PartitionLog, "_append_run", ("if header.producer_id >= 0:", "if False:")),),
+        (rewrite(BatchWriter, "_append_run", ("if header.producer_id >= 0:", "if False:")),),
     ),
     Mutant(
         "follower_appends_at_a_wrong_offset",
@@ -103,7 +105,7 @@ MUTANTS: Final = (
                     "position.fetch_offset = max(log.log_start_offset, partition.high_watermark)",
                 ),
             ),
-            rewrite(partition_module, "decide", ("if response.fetch_offset != log.log_end_offset:", "if False:")),
+            rewrite(follower_replica, "decide", ("if response.fetch_offset != log.log_end_offset:", "if False:")),
             rewrite(partition_log, "checked_headers", ("elif not reaches_over:", "elif False:")),
         ),
     ),
@@ -114,9 +116,9 @@ MUTANTS: Final = (
         (4, 5, 13),
         (
             rewrite(
-                LogTable,
-                "high_watermark",
-                ("self.noted_high_watermarks.get(log.topic_partition, log.log_start_offset)", "log.log_end_offset"),
+                HighWatermarks,
+                "of",
+                ("self.noted.get(log.name, log.offsets.start)", "log.offsets.end"),
             ),
         ),
     ),
@@ -147,8 +149,8 @@ MUTANTS: Final = (
         (27, 3, 18),
         (
             rewrite(
-                PartitionLog,
-                "append_as_leader",
+                BatchWriter,
+                "write_batch",
                 ("    self._append_failed(error)", "    pass"),
             ),
         ),
@@ -173,7 +175,7 @@ MUTANTS: Final = (
         "The recovery point advances without a sync of the data before it.",
         "Rule 18: recovery does not check the data before this point.",
         (18, 19, 3),
-        (rewrite(Flusher, "_plan_segment", ("partial(self._file_system.sync, descriptor)", "lambda: None")),),
+        (rewrite(Unsynced, "_plan_segment", ("partial(self._file_system.sync, descriptor)", "lambda: None")),),
         prefer=("power",),
     ),
     Mutant(
@@ -181,7 +183,7 @@ MUTANTS: Final = (
         "A clean stop writes its marker without flushing the logs.",
         "Rule 19: after a power failure, the marker confirms data that does not exist.",
         (19, 3, 18),
-        (rewrite(PartitionLog, "close", ("self.flusher.flush_now(self.log_end_offset)", "pass")),),
+        (rewrite(PartitionLog, "close", ("self.unsynced.flush_now(self.offsets.end)", "pass")),),
         prefer=("power", "operator"),
         syncs=False,
     ),
@@ -196,11 +198,13 @@ MUTANTS: Final = (
                 "make_way",
                 (
                     "self.set_aside(same_name)",
-                    "log = self.logs.remove(same_name); log.topic_id = key.topic_id; self.logs.add(log)",
+                    "log = self.logs.remove(same_name); "
+                    "log.state._take(log.state.stored._replace(topic_id=key.topic_id)); "
+                    "self.logs.add(log)",
                 ),
             ),
-            rewrite(Partitions, "_remove", ("self._log_dirs.delete(topic_id_partition)", "pass")),
-            rewrite(Partitions, "_is_of_deleted_topic", ("image.was_deleted(key.topic_id)", "False")),
+            rewrite(ReplicaLogs, "remove", ("self._log_dirs.delete(topic_id_partition)", "pass")),
+            rewrite(ReplicaLogs, "_is_of_deleted_topic", ("image.was_deleted(key.topic_id)", "False")),
         ),
         prefer=("topics",),
     ),
@@ -209,7 +213,7 @@ MUTANTS: Final = (
         "At startup, logs that the metadata do not assign to the broker are deleted, and not set aside.",
         "Rule 24",
         (24,),
-        (rewrite(Partitions, "set_aside_strays", ("self._log_dirs.set_aside(key)", "self._log_dirs.delete(key)")),),
+        (rewrite(ReplicaLogs, "set_aside_strays", ("self._log_dirs.set_aside(key)", "self._log_dirs.delete(key)")),),
         prefer=("operator",),
     ),
     Mutant(
@@ -266,9 +270,9 @@ MUTANTS: Final = (
         (3, 2),
         (
             rewrite(
-                Partition,
+                FollowerReplica,
                 "_must_copy_again",
-                ("not self.electable and not self.log.compaction.is_complete_below(offset)", "False"),
+                ("not checks.is_electable and offset < compaction_marks(self._log).compacted_below", "False"),
             ),
         ),
         prefer=("unclean",),

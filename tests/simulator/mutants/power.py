@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from klamm.broker.log.folder.manager import LogManager
+from klamm.broker.log.storage.log_storage import LogStorage
 from klamm.broker.log.storage.run_marker import RunMarker
 from klamm.broker.replication.guard import ReplicaGuard
 from klamm.broker.replication.leader_replica import LeaderReplica
@@ -22,7 +22,7 @@ MUTANTS: Final = (
         "A follower reports its log end to the leader before its records are on its disk.",
         "Rule 3: if all machines lose power, it may lead without acknowledged records.",
         (3,),
-        (rewrite(Partition, "holds_position_back", ("return owes_flush", "return False")),),
+        (rewrite(Partition, "holds_position_back", ("return True", "return False")),),
         damage=("blackout",),
         syncs=True,
     ),
@@ -39,7 +39,7 @@ MUTANTS: Final = (
         "The run marker goes on saying that the run has synced all it acknowledged, although a topic does not sync.",
         "Rule 19: after a power cut, the broker stays eligible without the records that it has lost.",
         (19, 3),
-        (rewrite(LogManager, "allow_unsynced_acks", ("self.run_marker.clear_synced()", "True")),),
+        (rewrite(LogStorage, "allow_unsynced_acks", ("self._run_marker.clear_synced()", "True")),),
         damage=("blackout",),
         syncs=False,
     ),

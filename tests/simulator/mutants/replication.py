@@ -4,19 +4,19 @@ from __future__ import annotations
 
 from typing import Final
 
-from klamm.broker.log.partition_log import PartitionLog
-from klamm.broker.replication import partition as partition_module
+from klamm.broker.log.writing.batch_writer import BatchWriter
+from klamm.broker.replication import follower_replica
 from klamm.broker.replication.fetch import Reader
 from klamm.broker.replication.partition import Partition
 from klamm.broker.replication.produce import Appender
 from klamm.broker.replication.rules.isr import IsrState
 from klamm.broker.replication.rules.leader import LeaderState
-from klamm.broker.replication.streams import leader_session
+from klamm.broker.replication.streams import leader_session, position
 from klamm.broker.replication.streams.command_sender import CommandSender
 from klamm.broker.replication.streams.fetcher import ReplicaFetcher
 from klamm.broker.replication.streams.leader_session import LeaderSession
 from klamm.broker.replication.streams.send_queue import SendQueue
-from simulator.mutants.mutant import LIVENESS, Mutant, rewrite
+from simulator.mutants.mutant import LIVENESS, Mutant, Replace, rewrite
 
 _REVERT: Final = """try:
         response = await asyncio.wait_for(self._submit(command), 0.05)
@@ -56,7 +56,7 @@ MUTANTS: Final = (
                 "_begin_following",
                 (
                     "self._resign(ErrorCode.NOT_LEADER_OR_FOLLOWER)",
-                    "self._resign(ErrorCode.NOT_LEADER_OR_FOLLOWER); self._truncate_to(self.high_watermark)",
+                    "self._resign(ErrorCode.NOT_LEADER_OR_FOLLOWER); self._state.truncate_to(self.high_watermark)",
                 ),
             ),
         ),
@@ -168,7 +168,7 @@ MUTANTS: Final = (
                 "_begin_leadership",
                 (
                     "self._begin_epoch(image, leads=True)",
-                    "self._begin_epoch(image, leads=True); self._high_watermark = self.log.log_end_offset",
+                    "self._begin_epoch(image, leads=True); self._state.high_watermark = self.log.log_end_offset",
                 ),
             ),
         ),
@@ -185,8 +185,8 @@ MUTANTS: Final = (
                 ("self.log.assign_epoch(image.leader_epoch, self.log.log_end_offset)", "pass"),
             ),
             rewrite(
-                PartitionLog,
-                "append_as_leader",
+                BatchWriter,
+                "write_batch",
                 ("self._epochs.assign(leader_epoch, base_offset)", "pass"),
             ),
         ),
@@ -198,10 +198,9 @@ MUTANTS: Final = (
         (2, 5, 3),
         (
             rewrite(
-                leader_session,
-                "_error_or_divergence",
-                ("if position.last_fetched_epoch is not None:", "if False:"),
+                leader_session, "error_or_divergence", ("if position.last_fetched_epoch is not None:", "if False:")
             ),
+            Replace(position, "error_or_divergence", lambda *arguments: leader_session.error_or_divergence(*arguments)),
         ),
     ),
     Mutant(
@@ -210,14 +209,14 @@ MUTANTS: Final = (
         "Rule 11, KIP-320",
         (11, 5, 3),
         (
-            rewrite(LeaderSession, "_leader_for", (" or partition.leader_epoch != position.leader_epoch", "")),
+            rewrite(leader_session, "leader_for", (" or partition.leader_epoch != position.leader_epoch", "")),
             rewrite(
-                LeaderSession,
+                position,
                 "_refusal",
                 ("epoch is None or epoch < position.leader_epoch", "False"),
                 ("epoch > position.leader_epoch", "False"),
             ),
-            rewrite(partition_module, "decide", ("response.leader_epoch != leader_epoch", "False")),
+            rewrite(follower_replica, "decide", ("response.leader_epoch != leader_epoch", "False")),
         ),
     ),
     Mutant(

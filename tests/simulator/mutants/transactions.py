@@ -12,10 +12,10 @@ from klamm.broker.coordination.waiting_commits import WaitingCommits
 from klamm.broker.groups.committed_offsets import CommittedOffsets
 from klamm.broker.groups.group_replay import GroupReplay
 from klamm.broker.groups.transaction_offsets import TransactionOffsets
-from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.producers.open_transactions import OpenTransactions
 from klamm.broker.log.producers.producer_entry import ProducerEntry
 from klamm.broker.log.producers.producer_state import ProducerStates
+from klamm.broker.log.writing.batch_writer import BatchWriter
 from klamm.broker.replication import fetch
 from klamm.broker.replication.transactions.guards import TransactionGuards
 from klamm.broker.transactions import decisions, transaction
@@ -193,7 +193,7 @@ MUTANTS: Final = (
         rewrite(
             TransactionGuards,
             "is_joined",
-            ("if self._log.open_transaction(producer_id) == producer_epoch:", "if True:"),
+            ("if open_transaction(self._log, producer_id) == producer_epoch:", "if True:"),
         ),
         rewrite(
             TransactionGuards,
@@ -277,11 +277,11 @@ MUTANTS: Final = (
         "redpanda#7819: after a leader change, consumers get aborted records.",
         ("T18", "T3"),
         rewrite(
-            PartitionLog,
+            BatchWriter,
             "_append_run",
             (
                 "self._record_marker(header, header.base_offset, data[position : position + header.size_bytes])",
-                "self.producer_states.record_marker(header, header.base_offset, None)",
+                "self._producers.states.record_marker(header, header.base_offset, None)",
             ),
         ),
     ),
@@ -345,7 +345,7 @@ MUTANTS: Final = (
         rewrite(
             TransactionGuards,
             "is_joined",
-            ("if self._log.open_transaction(producer_id) == producer_epoch:", "if True:"),
+            ("if open_transaction(self._log, producer_id) == producer_epoch:", "if True:"),
         ),
     ),
 )

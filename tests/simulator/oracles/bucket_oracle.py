@@ -75,6 +75,8 @@ class BucketOracle(Findings):
         self._checked: set[str] = set()
         self._forgetful: set[TopicIdPartition] = set()  # a leader has lacked records that the bucket has
         world.bucket.on_call = self._called
+        self._replica_of: dict[PartitionLog, Partition] = {}
+        hooks.after(Partition, "__init__", lambda _, replica, *__, log, **___: self._replica_of.update({log: replica}))
         hooks.around(Partition, "_begin_leadership", self._lead)
         hooks.after(PartitionLog, "append_as_leader", self._appended)
         hooks.after(PartitionLog, "advance_log_start_to", self._start_advanced)
@@ -141,7 +143,7 @@ class BucketOracle(Findings):
         self._lineages.setdefault(key, {})[partition.leader_epoch or 0] = own
         if record.is_tiered and key not in self._forgetful and not log.damage.any:
             for header in (each.header for each in _from(own, record.start_offset)):
-                if header.producer_id >= 0 and log.producer_states.get(header.producer_id) is None:
+                if header.producer_id >= 0 and log.producers.states.get(header.producer_id) is None:
                     self.report(17, f"the leader of {partition} does not know the producer of {header.base_offset}")
 
     def _appended(self, appended: Any, log: PartitionLog, data: bytes, *, leader_epoch: int, **named: Any) -> None:
@@ -168,7 +170,9 @@ class BucketOracle(Findings):
     def _start_advanced(self, moves: bool, log: PartitionLog, offset: int, **_: Any) -> None:
         key = TopicIdPartition(log.topic_id, log.topic_partition.partition)
         is_tiered = log.config.is_tiered and self.image.remote_log(key).is_tiered
-        if moves and is_tiered and log.applies_retention and offset > self._ends[key]:
+        replica = self._replica_of.get(log)
+        is_follower = replica is not None and replica.leader is None
+        if moves and is_tiered and not is_follower and offset > self._ends[key]:
             self.report("B1", f"{log.topic_partition} starts at {offset}, and the bucket ends at {self._ends[key]}")
 
     # --- the bucket and the metadata -------------------------------------------------------------------------
@@ -298,7 +302,8 @@ class BucketOracle(Findings):
         if outcome.error is ErrorCode.OFFSET_OUT_OF_RANGE and is_uploaded and partition.leader is not None:
             self.report("B8", f"{what} is out of range")
         log = partition.log
-        is_before_damage = any(offset < lost.end_offset <= log.uploaded_below for lost in log.damage.unrepairable)
+        uploaded_below = partition.bucket.uploaded_below
+        is_before_damage = any(offset < lost.end_offset <= uploaded_below for lost in log.damage.unrepairable)
         is_on_disk = not is_old and not is_before_damage
         if is_on_disk and (outcome.is_downloading or "bucket" in outcome.message):
             self.report("B9", f"{what} needs the bucket, though the disk has the records")

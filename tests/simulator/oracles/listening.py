@@ -17,6 +17,7 @@ from klamm.broker.groups.group_request import HeartbeatRequest, OffsetCommitRequ
 from klamm.broker.groups.shard import GroupShard
 from klamm.broker.log.disks import opening
 from klamm.broker.log.disks.log_dirs import LogDirs
+from klamm.broker.log.folder import manager as manager_module
 from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.log.formats.state_file import SECTOR_BYTES, STATE_FILE, _decode
 from klamm.broker.log.partition_log import PartitionLog
@@ -138,7 +139,7 @@ class _Logs:
         hooks.after(LeaderReplica, "advance_log_start_to", self._delete_records)
         hooks.after(PartitionLog, "update_config", self._configured)
         hooks.after(LogDirs, "__init__", self._loaded)
-        hooks.around(PartitionLog, "restore_topic_id", self._restore_topic_id)
+        hooks.around(manager_module, "adopt_topic_id", self._restore_topic_id)
         hooks.after(LogDirs, "note_registered", lambda *_: self._oracles.commits.registered(current_node_id()))
         hooks.around(opening, "_give_way", self._give_way)
         hooks.around(LogManager, "delete", self._delete)

@@ -16,7 +16,8 @@ from typing import Any, Protocol
 from klamm.broker.log.producers.producer_state import ProducerStates
 from klamm.broker.replication.leader_replica import LeaderReplica
 from klamm.broker.replication.rules.leader import LeaderState
-from klamm.broker.replication.streams.leader_session import LeaderSession, Position
+from klamm.broker.replication.streams.leader_session import LeaderSession
+from klamm.broker.replication.streams.position import Position
 from klamm.cluster.image import PartitionImage
 from klamm.proto.identifiers import TopicIdPartition
 from simulator.oracles.breach import Report
@@ -117,8 +118,8 @@ class ReplicaOracle:
         if partition in self._logs.compacted:
             return
         where = f"broker {broker_id} for {self._logs.name(partition)}"
-        for producer_id in log.producer_states:
-            entry = log.producer_states.get(producer_id)
+        for producer_id in log.producers.states:
+            entry = log.producers.states.get(producer_id)
             if entry is not None and entry.batches and entry.batches[-1].last_offset >= log.log_end_offset:
                 self._report(
                     17,
@@ -134,7 +135,7 @@ class ReplicaOracle:
         for producer_id, batch in newest.items():
             if batch.base_sequence < 0 or self._logs.name(partition).startswith("__"):
                 continue  # the end of a transaction, or written by a coordinator, which does not number its batches
-            entry = log.producer_states.get(producer_id)
+            entry = log.producers.states.get(producer_id)
             remembered = None
             if entry is not None and entry.batches:
                 remembered = (entry.epoch, entry.batches[-1].last_sequence)

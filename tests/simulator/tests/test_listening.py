@@ -7,6 +7,7 @@ from unittest.mock import ANY, MagicMock
 
 from harness.fake_file_system import FakeFileSystem
 from harness.log_builder import append, new_log
+from klamm.broker.log.log_table import UNREPLICATED
 from klamm.broker.log.upkeep import log_retention
 from klamm.proto.identifiers import TopicIdPartition
 from simulator.machine.process import Process
@@ -27,7 +28,7 @@ def test_they_hear_that_retention_has_passed_records_before_it_deletes_them() ->
     _Logs(oracles, hooks)
     try:
         assert Process("broker-1", "host").run(
-            lambda: log_retention.pass_expired_segments(log, 30 * DAY_MS, log.log_end_offset)
+            lambda: log_retention.pass_expired_segments(log, 30 * DAY_MS, log.log_end_offset, UNREPLICATED)
         )
     finally:
         hooks.close()

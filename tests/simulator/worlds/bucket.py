@@ -370,7 +370,7 @@ class BucketWorld:
         if self.flips_bits and (partition := self.replica(node, "tiered")) is not None:
             segments = partition.log.segments
             closed = [each for each in segments if each is not segments.active and each.size]
-            if uploaded := [each for each in closed if segments.end_of(each) <= partition.log.uploaded_below]:
+            if uploaded := [each for each in closed if segments.end_of(each) <= partition.bucket.uploaded_below]:
                 segment = self.random.choice(uploaded)
                 self.world.transcript.note(f"damage {node.name} {segment.path}")
                 node.disk.flip_bit(segment.path, self.random.randrange(8 * segment.size))

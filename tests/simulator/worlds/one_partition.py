@@ -114,7 +114,9 @@ class Broker:
             log_config_of=lambda _: CONFIG,
             file_system=self.disk,
         )
-        self.manager.logs.attach_replicas(lambda _: Offset(0) if self.running is None else self.running.high_watermark)
+        self.manager.logs.high_watermarks.attach_replicas(
+            lambda _: Offset(0) if self.running is None else self.running.high_watermark
+        )
         self.conflicts = InlineConflicts()
         self.active_brokers: dict[BrokerId, BrokerEpoch] = {}
         self.proposals: list[tuple[LeaderReplica, IsrProposal]] = []
@@ -155,10 +157,10 @@ class Broker:
 
     def checkpoint_first(self, partition: Partition) -> None:
         """Writes the checkpoints. The follower's next fetch gets the same answer."""
-        run_in_line(partition.log.checkpoint())
+        run_in_line(self.manager.checkpoint())
 
-    def damage_found(self, *_: object) -> None:
-        """Does nothing: this world has no repairs."""
+    def fetch_again(self, *_: object) -> None:
+        """Does nothing: `fetch` steps come anyway."""
 
     def records(self) -> list[Record]:
         """All records that its log shows. :raises Violation: the log has gaps."""
@@ -314,7 +316,9 @@ class History:
             log.config = replace(CONFIG, retention_bytes=(0, 300, 800)[other % 3]) if one % 2 else CONFIG
             self._deleting(
                 broker,
-                lambda: log_retention.delete_expired_segments(log, self.clock.wall_ms(), partition.high_watermark),
+                lambda: log_retention.delete_expired_segments(
+                    log, self.clock.wall_ms(), partition.high_watermark, partition.limits()
+                ),
             )
             log.config = CONFIG
 
@@ -324,7 +328,7 @@ class History:
 
     def _flush(self, broker: Broker, *_: int) -> None:
         if broker.running is not None:
-            broker.running.log.flusher.flush_now(broker.running.log.log_end_offset)
+            broker.running.log.unsynced.flush_now(broker.running.log.log_end_offset)
 
     def _kill(self, broker: Broker, *_: int) -> None:
         if broker.running is not None:

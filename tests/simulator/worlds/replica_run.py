@@ -13,6 +13,7 @@ from harness.record_batches import record_batch
 from harness.virtual_loop import VirtualLoop, run_virtual
 from klamm.broker.replication.partition import Partition
 from klamm.broker.replication.partition_request import PartitionFetch, PartitionProduce
+from klamm.broker.replication.replica_state import ReplicaState
 from klamm.broker.replication.streams.leader_session import HIGH_WATERMARK_DELAY_MS
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import LeaderEpoch, Offset
@@ -251,13 +252,15 @@ def _raise_failures(tasks: list[asyncio.Task[None]]) -> None:
 def play(seed: int) -> None:
     """Runs a seed, and shows every truncation to the oracles."""
     runs: list[Run] = []
-    truncate = Partition._truncate_to
+    truncate = ReplicaState.truncate_to
 
-    def truncating(partition: Partition, offset: Offset) -> None:
-        before = read_log(partition.log)
-        truncate(partition, offset)
-        cut = {base: data for base, data in before.items() if base >= partition.log.log_end_offset}
-        runs[0].oracles.truncated(partition, cut)
+    def truncating(state: ReplicaState, offset: Offset) -> None:
+        before = read_log(state.log)
+        truncate(state, offset)
+        cut = {base: data for base, data in before.items() if base >= state.log.log_end_offset}
+        managers = (broker.manager for broker in runs[0].cluster.brokers.values() if broker.manager is not None)
+        replicas = (replica for manager in managers for replica in manager.partitions.by_key.values())
+        runs[0].oracles.truncated(next(replica for replica in replicas if replica.log is state.log), cut)
 
     async def main(loop: VirtualLoop) -> None:
         runs.append(Run(loop, seed))
@@ -271,7 +274,7 @@ def play(seed: int) -> None:
     # Failovers are difficult when followers learn of the high watermark late.
     delay_ms = Random(seed).choice((50, HIGH_WATERMARK_DELAY_MS))
     with (
-        patch.object(Partition, "_truncate_to", truncating),
+        patch.object(ReplicaState, "truncate_to", truncating),
         patch.object(replicas, "HIGH_WATERMARK_DELAY_MS", delay_ms),
     ):
         run_virtual(main)

@@ -150,6 +150,6 @@ class SimulatedTransport:
         manager = cluster.brokers[peer].manager
         if manager is None or not cluster.brokers[peer].running or not cluster.linked(self._broker_id, peer):
             raise NetworkError("broken")
-        response = manager.partitions.streams.serve_range(request)
+        response = manager.streams.serve_range(request)
         await asyncio.sleep(cluster.random.choice(cluster.delays_ms) / 1000)
         return response

@@ -18,7 +18,8 @@ from klamm.broker.log.disks.log_dirs import LogDirs
 from klamm.broker.log.folder.config import LogManagerConfig
 from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.log.upkeep.compaction.cleaner_config import LogCleanerConfig
-from klamm.broker.replication.replica_manager import ReplicaConfig, ReplicaManager
+from klamm.broker.replication.config import ReplicaConfig
+from klamm.broker.replication.replica_manager import ReplicaManager
 from klamm.broker.replication.streams.leader_session import HIGH_WATERMARK_DELAY_MS
 from klamm.cluster.features import METADATA_VERSION
 from klamm.cluster.image import MetadataImage, PartitionImage
@@ -115,7 +116,7 @@ class SimulatedBroker:
             old, self.image = self.image, self.cluster.image
             await self.apply(self.manager, old, self.image)
             if not strays_done and self.image.end_offset > self.epoch:
-                self.manager.partitions.set_aside_strays(self.image)
+                self.manager.logs.set_aside_strays(self.image)
                 strays_done = True
 
     def new_manager(self, log_manager: LogManager, **more: Any) -> ReplicaManager:
@@ -142,7 +143,7 @@ class SimulatedBroker:
 
     async def apply(self, manager: ReplicaManager, old: MetadataImage, new: MetadataImage) -> None:
         """Acts on new metadata."""
-        await manager.partitions.on_metadata(old, new)
+        await manager.assignment.on_metadata(old, new)
 
     async def _submit(self, command: Command) -> CommandResponse:
         """Like the controller client, retries for a while, and then reports an unknown outcome."""
@@ -166,9 +167,9 @@ class SimulatedBroker:
         tasks, self.tasks = self.tasks, []
         if self.manager is not None:
             # Its tasks end with the process. Their clean-up on cancellation does not touch the disk.
-            partitions = self.manager.partitions
-            tasks += [*partitions._tasks]
-            tasks += [f._task for f in partitions._fetchers._fetchers.values() if f._task is not None]
+            fetchers = self.manager._host.following.fetchers._fetchers.values()
+            tasks += self.manager._tasks
+            tasks += [fetcher._task for fetcher in fetchers if fetcher._task is not None]
             tasks += self.manager.appender._slow_appends._tasks  # they would write to the disk of the next process
         self.manager = None
         assert self.log_manager is not None
@@ -400,7 +401,7 @@ class ReplicaWorld:
 
     async def _serve(self, manager: ReplicaManager, stream: SimulatedStream) -> None:
         try:
-            await manager.partitions.streams.serve(stream.server)
+            await manager.streams.serve(stream.server)
         finally:
             stream.break_off()
 

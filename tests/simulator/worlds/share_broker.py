@@ -103,7 +103,7 @@ class ShareBroker(TransactionBroker):
         )
         self.share_manager = SharePartitionManager(share_context, sessions_max=100)
         answers = LeaderAnswers(manager, self.share_manager, lambda: self.image)
-        self.forwarder.service.handlers["share_state"] = StateService(groups, answers).handle
+        self.forwarder.service.add(share_state=StateService(groups, answers).handle)
         return groups
 
     def _settings_of(self, group_id: str) -> GroupSettings:

@@ -38,6 +38,7 @@ from ...formats.epoch_cache import EpochCache
 from ...log_table import LogTable
 from ...partition_log import PartitionLog
 from ...segments.segment import Segment
+from ...storage.log_events import LogCompacted
 from ..scrub import check_identities, confirm_damage
 from .cleanable import Cleanable, SegmentFacts, find_cleanable, group_segments
 from .cleaner_config import DEDUPE_BUFFER_BYTES, LogCleanerConfig
@@ -178,7 +179,7 @@ class LogCleaner:
     def _has_overdue_segment(self, log: PartitionLog) -> bool:
         lag_ms = log.config.max_compaction_lag_ms
         active = log.segments.active
-        if not self.may_clean(log) or log.closed or log.is_being_repaired or not active.size:
+        if not self.may_clean(log) or log.closed or not active.size or self._logs.limits(log).is_being_repaired:
             return False
         if log.disk.is_full:
             return not _lacks_room(log)
@@ -186,7 +187,7 @@ class LogCleaner:
 
     async def _end_overdue_segment(self, log: PartitionLog) -> None:
         """Rolls the log. The old segment is compacted in a later round, once it is flushed."""
-        await log.prepare_roll()
+        await log.roller.prepare()
         if self._has_overdue_segment(log):
             try:
                 log.roll(self._clock.wall_ms())
@@ -219,14 +220,14 @@ class LogCleaner:
         A damaged log may not, because a missing record would pass for one that was replaced (rule 39).
         """
         is_fit = log.failure is None and log.compaction.uncleanable is None and not log.damage
-        return log.config.compacted and is_fit and not log.is_moving
+        return log.config.compacted and is_fit and not log.storage.is_moving
 
     def _due(self, key: TopicIdPartition) -> _Candidate | None:
         log = self._logs.get(key)
         if log is None or not self.may_clean(log) or _lacks_room(log):
             return None
-        if log.flush_due:  # after a restart, no append may have done that
-            log.want_flush()
+        if log.unsynced.is_due:  # after a restart, no append may have done that
+            log.sync()
         self._chosen = log
         try:
             cleanable = self.cleanable(key, log)
@@ -330,7 +331,7 @@ class LogCleaner:
             lambda: log.config.compacted,
             aborted,
             is_time_confirmed=confirmed_wall_ms(self._clock) is not None,
-            removable_below=log.removable_below(),
+            removable_below=self._logs.limits(log).removable_below,
             expired_below=expired_below,
         )
         self._running = (log, cleaning)
@@ -349,7 +350,7 @@ class LogCleaner:
             wanted = [part for part in parts if part[0].base_offset < offsets.end_offset]
             totals: list[CleanedBytes] = []
             # Once per compaction, because it takes time. Later batches are not part of this compaction anyway.
-            needs = ProducerNeeds(log.producer_states.last_offsets(), log.producer_states.marker_epochs())
+            needs = ProducerNeeds(log.producers.states.last_offsets(), log.producers.states.marker_epochs())
             # Aborted records are removed because of their marker, which may lie after the last key in the map.
             end_offset = min(wanted[-1][0].end_offset, high_watermark) if aborted and wanted else offsets.end_offset
             transactions = TransactionFilter(end_offset)
@@ -388,7 +389,7 @@ class LogCleaner:
         finally:
             self._running = None
             if not log.closed and log.failure is None:
-                log.internals.summaries.write_missing()  # each swap has made all summaries old ones
+                log.summaries.write_missing()  # each swap has made all summaries old ones
         if lacked_room is not None:
             logger.warning("log_cleaning_lacks_space partition=%s free_bytes=%d", log.topic_partition, lacked_room)
             log.compaction.ran_out_of_room(lacked_room, log.log_end_offset)
@@ -396,7 +397,7 @@ class LogCleaner:
             return False
         log.compaction.advance_to(Offset(offsets.end_offset))
         _log_cleaned(log, cleanable, offsets, totals, self._clock.monotonic_ms() - began_ms)
-        log.compaction_ended(max((total.withheld_below for total in totals), default=0))
+        self._logs.report(log, LogCompacted(max((total.withheld_below for total in totals), default=0)))
         return offsets.end_offset > cleanable.first_dirty_offset
 
     async def _replace(
@@ -406,12 +407,14 @@ class LogCleaner:
         new = cleaned.segment
         if new is not None:
             check_identities(log, group)  # a damaged log refuses the new segment
-            if cleaned.removed_below and not await _note_removal(log, new, cleaned.removed_below, truncations):
+            removable_below = self._logs.limits(log).removable_below
+            is_allowed = log.truncations == truncations and cleaned.removed_below <= removable_below
+            if cleaned.removed_below and not await _note_removal(log, new, cleaned.removed_below, is_allowed):
                 return None
             if not await to_the_end(_swap_in(log, group, new, truncations)):
                 await asyncio.to_thread(_remove_unwanted, new)
                 return None
-            for path in log.take_deleted_files():
+            for path in log.inactive_segments.take_deleted_files():
                 self._remove_later(path, log.config.file_delete_delay_ms)
         return cleaned
 
@@ -431,13 +434,13 @@ async def _swap_in(log: PartitionLog, old: list[Segment], new: Segment, truncati
     ):
         return False
     new.adopt(log.storage.pool)
-    is_replaced = await log.internals.inactive_segments.replace(old, new)
+    is_replaced = await log.inactive_segments.replace(old, new)
     if is_replaced and not log.closed and not new.removed and new is not log.segments.active:
-        log.internals.summaries.write(new)
+        log.summaries.write(new)
     return is_replaced
 
 
-async def _note_removal(log: PartitionLog, new: Segment, removed_below: int, truncations: int) -> bool:
+async def _note_removal(log: PartitionLog, new: Segment, removed_below: int, is_allowed: bool) -> bool:
     """Stores that tombstones or markers will be removed. Returns False, and removes `new`, if they must stay now:
     a replica was added or has lost its log since the compaction began.
 
@@ -445,7 +448,7 @@ async def _note_removal(log: PartitionLog, new: Segment, removed_below: int, tru
     """
     is_noted = False
     try:
-        if not log.closed and log.truncations == truncations and removed_below <= log.removable_below():
+        if is_allowed and not log.closed:
             log.state.note_removed(removed_below)
             is_noted = True
     finally:

@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Any
 
-from klamm.broker.log.formats.text_files.checkpointer import Checkpointer
+from klamm.broker.log.checkpoints.checkpointer import Checkpointer
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.recovery.epoch_recovery import EpochRun
 from klamm.broker.log.recovery.loader import LogLoader
@@ -158,13 +158,12 @@ class DurabilityOracle:
 
     def _checkpoint_begins(self, write: Callable[..., Any], checkpointer: Checkpointer) -> Any:
         """The checkpointer visits only logs that have reported a change, so no change may go unreported."""
-        noted = checkpointer._noted.offsets(checkpointer._logs.noted_high_watermarks)
+        noted = checkpointer._noted.offsets(checkpointer.high_watermarks.noted)
         actual = checkpointer.offsets()
-        for key, log in checkpointer._logs.items():
-            name = log.topic_partition
+        for name, log in checkpointer._logs.items():
             columns = ("recovery_points", "log_starts", "cleaned", "facts")
             stale = [each for each in columns if getattr(noted, each).get(name) != getattr(actual, each).get(name)]
-            high_watermark = checkpointer._logs.high_watermark(key)
+            high_watermark = checkpointer.high_watermarks.of(log)
             if noted.high_watermarks.get(name) != high_watermark and log not in checkpointer._uncommitted:
                 stale.append("high_watermarks")
             if stale and log not in checkpointer._cuts:

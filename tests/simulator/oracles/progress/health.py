@@ -12,7 +12,7 @@ from collections.abc import Collection
 from itertools import combinations
 from typing import Final, NamedTuple
 
-from klamm.broker.replication import partitions
+from klamm.broker.replication import assignment
 from simulator.machine.network import End, Network
 from simulator.machine.process import Process
 from simulator.oracles.hooks import Hooks
@@ -22,7 +22,7 @@ from simulator.worlds.cluster import BrokerNode, ClusterWorld, Node
 
 _LAST_MESSAGE_S: Final = 0.1
 """The end of a stranded connection arrives a moment after its messages."""
-_DISK_RETRY_S: Final = partitions._RETRY_MS / 1000
+_DISK_RETRY_S: Final = assignment._RETRY_MS / 1000
 """A broker tries again after this time to create a log that its disk has refused."""
 
 

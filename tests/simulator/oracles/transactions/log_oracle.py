@@ -127,7 +127,7 @@ class TransactionLogOracle:
                 f"watermark is {high_watermark}, and open are {view.open}",
             )
         for producer_id, opened in view.open.items():
-            entry = log.producer_states.get(producer_id)
+            entry = log.producers.states.get(producer_id)
             if entry is None or entry.transaction_start is None:
                 self._report(
                     "T20", f"{where}: producer {producer_id} with a transaction from {opened.first_offset} is forgotten"

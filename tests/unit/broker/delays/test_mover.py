@@ -101,7 +101,7 @@ async def test_a_record_is_deleted_only_when_its_copy_is_on_disk(leader: ShareLe
         # A look after the deletion would race with the thread that syncs the copies.
         async def note_and_ask(topic: str, partition: int, request: Any, timeout_ms: int) -> Any:
             if request.HasField("moved"):
-                synced_at_deletion.append([log.flusher.recovery_point for log in copies])
+                synced_at_deletion.append([log.unsynced.recovery_point for log in copies])
             return await ask_leader(topic, partition, request, timeout_ms)
 
         with patch.object(leader.forwarder, "ask_leader", note_and_ask):
@@ -225,7 +225,7 @@ async def test_moved_records_leave_the_disk_even_if_no_more_arrive(leader: Share
         await ladder.until(lambda: not ladder.records("t.delayed", 0))
 
         for partition in ladder.replicas.partitions.by_name.values():
-            delete_expired_segments(partition.log, 0, partition.high_watermark)
+            delete_expired_segments(partition.log, 0, partition.high_watermark, partition.limits())
 
         assert ladder.stored_bytes("t.delayed") == 0
         assert len(ladder.records("t.ladder", 8)) == 1

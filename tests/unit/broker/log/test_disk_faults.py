@@ -10,11 +10,12 @@ from random import Random
 import pytest
 from harness.fake_file_system import FakeFileSystem
 from harness.log_builder import DIRECTORY, SMALL, append, content, flush_if_due, new_log, offsets, reopened
-from harness.log_listeners import listen
+from harness.log_directory import listen
 from harness.record_batches import record_batch
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.segments import segment_scan
+from klamm.broker.log.views.timestamps import offset_for_timestamp
 from klamm.proto.errors import KafkaStorageError
 from klamm.proto.identifiers import LeaderEpoch, Offset
 
@@ -77,7 +78,7 @@ def test_an_index_that_went_bad_is_rebuilt_by_the_next_append(disk: FakeFileSyst
     for _ in range(10):
         append(log, b"new" * 20, timestamp=5_000)
     assert log.failure is None
-    assert log.offset_for_timestamp(5_000) == (5_000, 10)
+    assert offset_for_timestamp(log, 5_000) == (5_000, 10)
     again = reopened(disk)
     assert content(again) == content(log)
     assert content(again).startswith(before)
@@ -236,31 +237,29 @@ def test_a_failed_sync_fails_the_log(disk: FakeFileSystem, log: PartitionLog) ->
     asyncio.run(main())
 
 
-def test_flush_messages_asks_for_a_flush(disk: FakeFileSystem) -> None:
+def test_flush_messages_makes_a_sync_due(disk: FakeFileSystem) -> None:
     log = new_log(disk, LogConfig(flush_messages=3))
-    wanted: list[int] = []
-    listen(log, flush_wanted=lambda each: wanted.append(each.log_end_offset))
     append(log, b"1", b"2")
-    assert not wanted and not log.flush_due
+    assert not log.owes_sync and not log.unsynced.is_due
     append(log, b"3")
-    assert wanted == [3] and log.flush_due
+    assert log.owes_sync and log.unsynced.is_due
     asyncio.run(flush_if_due(log))
-    assert log.recovery_point == 3 and not log.flush_due
+    assert log.recovery_point == 3 and not log.unsynced.is_due
     append(log, b"4")
-    assert wanted == [3]
+    assert not log.owes_sync
 
 
 def test_a_roll_asks_for_the_old_segment_to_be_flushed(disk: FakeFileSystem) -> None:
     log = new_log(disk)
     wanted: list[int] = []
-    listen(log, flush_wanted=lambda each: wanted.append(each.log_end_offset))
+    listen(log, sync_wanted=lambda each: wanted.append(each.log_end_offset))
     while log.segment_count == 1:
         append(log, b"x" * 20)
-    assert wanted and log.flush_due
+    assert wanted and log.unsynced.is_due
     asyncio.run(flush_if_due(log))
     assert log.recovery_point == log.segments.active.base_offset < log.log_end_offset
     assert disk.files[f"{DIRECTORY}/{0:020d}.index"].durable == bytes(disk.files[f"{DIRECTORY}/{0:020d}.index"].data)
-    assert not log.flush_due
+    assert not log.unsynced.is_due
 
 
 @pytest.mark.parametrize("closed", [False, True], ids=["running", "closed"])
@@ -305,7 +304,7 @@ def test_indexes_that_end_before_their_segment_does_are_rebuilt(disk: FakeFileSy
         disk.files[path].data[:] = data
     again = reopened(disk, config, recovery_point=log.recovery_point)
     newest_of_old = timestamp - 1
-    assert again.offset_for_timestamp(newest_of_old) == (newest_of_old, again.recovery_point - 1)
+    assert offset_for_timestamp(again, newest_of_old) == (newest_of_old, again.recovery_point - 1)
 
 
 @pytest.mark.parametrize("closed", [False, True], ids=["running", "closed"])

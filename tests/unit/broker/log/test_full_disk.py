@@ -10,12 +10,14 @@ import pytest
 from harness.fake_file_system import FakeFileSystem
 from harness.keyed_logs import KEY, TOPIC_ID, CleanedDisk, append_keyed, records, table
 from harness.log_builder import DIRECTORY, NOW_MS, SMALL, append, content, new_log, reopened
-from harness.log_listeners import listen
+from harness.log_directory import listen
 from klamm.broker.log.formats.text_files import read_epochs
 from klamm.broker.log.log_config import LogConfig
+from klamm.broker.log.log_table import UNREPLICATED
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.segments import segment as segment_module
 from klamm.broker.log.upkeep.log_retention import delete_expired_segments
+from klamm.broker.log.views.timestamps import max_timestamp, offset_for_timestamp
 from klamm.proto.errors import KafkaStorageError
 from klamm.proto.identifiers import LeaderEpoch, Offset
 
@@ -82,7 +84,7 @@ def test_a_truncation_that_finds_no_space_for_the_recovery_point_changes_nothing
     with pytest.raises(KafkaStorageError):
         log.truncate_to(Offset(3))
     assert (log.failure, log.log_start_offset, log.log_end_offset, content(log, 5)) == (None, 5, 10, before)
-    assert (log.recovery_point, log.flusher.truncation_pending) == (10, False)
+    assert (log.recovery_point, log.unsynced.truncation_pending) == (10, False)
     checkpoints: list[int] = []
     listen(log, lower_checkpoints=lambda log: checkpoints.append(log.recovery_point))
     log.truncate_to(Offset(3))
@@ -177,9 +179,9 @@ def test_retention_frees_a_full_disk(disk: FakeFileSystem, config: LogConfig) ->
         append(log, b"%d" % number, epoch=number // 4, producer_id=1, base_sequence=number)
     count = log.segment_count
     disk.capacity = disk.used
-    assert delete_expired_segments(log, NOW_MS + 8 * DAY_MS, Offset(20)) == count
+    assert delete_expired_segments(log, NOW_MS + 8 * DAY_MS, Offset(20), UNREPLICATED) == count
     assert (log.log_start_offset, log.log_end_offset, log.size_bytes) == (20, 20, 0)
-    for path in log.take_deleted_files():
+    for path in log.inactive_segments.take_deleted_files():
         disk.remove(path)
     append(log, b"new", epoch=4, producer_id=1, base_sequence=20)
     assert log.epoch_cache.entries == ((4, 20),)
@@ -192,7 +194,7 @@ def test_the_front_of_a_log_goes_on_a_full_disk_too(disk: FakeFileSystem, log: P
     while log.segment_count < 4:
         append(log, b"x" * 20, epoch=3)
     disk.capacity = disk.used
-    assert delete_expired_segments(log, NOW_MS + 8 * DAY_MS, Offset(log.log_end_offset - 1)) == 3
+    assert delete_expired_segments(log, NOW_MS + 8 * DAY_MS, Offset(log.log_end_offset - 1), UNREPLICATED) == 3
     before = content(log), log.epoch_cache.entries
     disk.crash()
     disk.capacity = None
@@ -209,11 +211,11 @@ def test_segments_whose_new_names_find_no_space_are_deleted_when_it_is_tried_aga
     end = Offset(log.log_end_offset - 1)
     disk.fail_next("replace", errno.ENOSPC, path_end=".log", skip=1)
     with pytest.raises(KafkaStorageError):
-        delete_expired_segments(log, NOW_MS + 8 * DAY_MS, end)
+        delete_expired_segments(log, NOW_MS + 8 * DAY_MS, end, UNREPLICATED)
     assert (log.segment_count, log.failure) == (3, None)
     asyncio.run(log.flush())
-    assert delete_expired_segments(log, NOW_MS + 8 * DAY_MS, end) == 2
-    assert {f"{path}.log.deleted" for path in old} <= set(log.take_deleted_files())
+    assert delete_expired_segments(log, NOW_MS + 8 * DAY_MS, end, UNREPLICATED) == 2
+    assert {f"{path}.log.deleted" for path in old} <= set(log.inactive_segments.take_deleted_files())
     assert not [path for path in disk.files if path.startswith(tuple(old)) and not path.endswith(".deleted")]
     log.close()
     assert content(reopened(disk, clean=True, recovery_point=log.log_end_offset)) == content(log)
@@ -300,7 +302,7 @@ def test_what_a_log_had_before_it_started_over_is_removed_soon_in_a_thread(monke
     asyncio.run(main())
     assert {path for path, in_line in removed if not in_line} == names
     assert not [path for path in disk.files if path.endswith(".deleted")]
-    assert not log.take_deleted_files()
+    assert not log.inactive_segments.take_deleted_files()
     assert [record.value for record in records(log)] == [b"new"]
 
 
@@ -318,8 +320,10 @@ def test_a_log_comes_back_on_a_full_disk(disk: FakeFileSystem, log: PartitionLog
         disk.crash()
         log = reopened(disk, clean=clean, recovery_point=log.log_end_offset if clean else 0)
         assert (log.failure, content(log)) == (None, before)
-        assert log.max_timestamp() == (2_000 + newest, newest)
-        assert log.offset_for_timestamp(2_000 + newest - 1) == (2_000 + newest - 1, newest - 1)
+        assert max_timestamp(
+            log,
+        ) == (2_000 + newest, newest)
+        assert offset_for_timestamp(log, 2_000 + newest - 1) == (2_000 + newest - 1, newest - 1)
         assert log.epoch_cache.entries[-1].epoch == 3
     disk.capacity = None
     append(log, b"new", epoch=3)

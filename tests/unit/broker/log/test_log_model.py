@@ -7,14 +7,16 @@ from random import Random
 import pytest
 from harness.journaling_file_system import JournalingFileSystem
 from harness.log_builder import DIRECTORY, NOW_MS, content, new_log, offsets, reopened
-from harness.log_listeners import listen
+from harness.log_directory import listen
 from harness.record_batches import record_batch
 from hypothesis import Phase, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 from klamm.broker.log.log_config import LogConfig
+from klamm.broker.log.log_table import UNREPLICATED
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.upkeep.log_retention import delete_expired_segments
+from klamm.broker.log.views.timestamps import offset_for_timestamp
 from klamm.proto.errors import KafkaStorageError, OffsetOutOfRangeError
 from klamm.proto.identifiers import LeaderEpoch, Offset
 from klamm.proto.records.batch import parse_header
@@ -128,10 +130,10 @@ class LogMachine(RuleBasedStateMachine):
     @rule(ahead=st.integers(0, 5_000), behind=st.integers(0, 5))
     def retain(self, ahead: int, behind: int) -> None:
         high_watermark = max(self.end - behind, self.start)
-        delete_expired_segments(self.log, self.clock + ahead, Offset(high_watermark))
+        delete_expired_segments(self.log, self.clock + ahead, Offset(high_watermark), UNREPLICATED)
         assert self.start <= self.log.log_start_offset <= max(high_watermark, self.start)
         self.start = self.log.log_start_offset
-        for path in self.log.take_deleted_files():
+        for path in self.log.inactive_segments.take_deleted_files():
             self.disk.remove(path)
         first = self.log.segments.base_offset
         self.deleted += [batch for batch in self.batches if batch[0] < first]
@@ -139,7 +141,7 @@ class LogMachine(RuleBasedStateMachine):
 
     @rule()
     def flush(self) -> None:
-        self.log.flusher.flush_now(self.log.log_end_offset)
+        self.log.unsynced.flush_now(self.log.log_end_offset)
         self.synced = self.log.recovery_point
         assert self.synced == self.end
         self._settled()
@@ -223,7 +225,7 @@ class LogMachine(RuleBasedStateMachine):
             for batch in self.batches
             if batch[1] > self.start and (header := parse_header(batch[3])).max_timestamp >= timestamp
         ]
-        assert self.log.offset_for_timestamp(timestamp) == (expected[0] if expected else None)
+        assert offset_for_timestamp(self.log, timestamp) == (expected[0] if expected else None)
 
     def teardown(self) -> None:
         self.log.close()

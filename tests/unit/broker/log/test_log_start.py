@@ -11,8 +11,8 @@ from random import Random
 import pytest
 from harness.fake_file_system import FakeFileSystem, Killed
 from harness.log_builder import DIRECTORY, NOW_MS, SMALL, append, new_log, reopened
-from harness.log_listeners import play_role
 from klamm.broker.log.formats.state_file import STATE_FILE, read_state
+from klamm.broker.log.log_table import UNREPLICATED, ReplicaLimits
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.upkeep.log_retention import delete_expired_segments
 from klamm.proto.errors import KafkaStorageError
@@ -27,12 +27,12 @@ def filled(disk: FakeFileSystem) -> PartitionLog:
     for _ in range(20):
         append(log, b"v" * 20)
     assert [segment.base_offset for segment in log.segments] == [0, 4, 8, 12, 16]
-    log.flusher.flush_now(log.log_end_offset)
+    log.unsynced.flush_now(log.log_end_offset)
     return log
 
 
 def retain(log: PartitionLog) -> object:
-    return delete_expired_segments(log, NOW_MS, Offset(12))
+    return delete_expired_segments(log, NOW_MS, Offset(12), UNREPLICATED)
 
 
 def start_over(log: PartitionLog) -> None:
@@ -75,7 +75,7 @@ def test_what_is_deleted_for_its_size_is_due_by_any_clock() -> None:
     log = filled(FakeFileSystem())
     retain(log)
     log.update_config(replace(SMALL, retention_ms=None, retention_bytes=1))
-    assert delete_expired_segments(log, NOW_MS, log.log_end_offset) == 1
+    assert delete_expired_segments(log, NOW_MS, log.log_end_offset, UNREPLICATED) == 1
     assert (log.state.explained_to, log.state.due_ms) == (16, 0)
 
 
@@ -121,10 +121,10 @@ def test_nothing_is_deleted_if_the_state_file_fails_unless_only_the_deletion_can
 @pytest.mark.rules("36")
 def test_a_follower_deletes_the_segments_below_its_log_start_and_no_others() -> None:
     log = filled(FakeFileSystem())
-    play_role(log, is_leader=False)
-    assert delete_expired_segments(log, NOW_MS, log.log_end_offset) == 0
+    follower = ReplicaLimits(is_leader=False)
+    assert delete_expired_segments(log, NOW_MS, log.log_end_offset, follower) == 0
     log.advance_log_start_to(Offset(9))
-    assert (delete_expired_segments(log, NOW_MS, log.log_end_offset), log.log_start_offset) == (2, 9)
+    assert (delete_expired_segments(log, NOW_MS, log.log_end_offset, follower), log.log_start_offset) == (2, 9)
     log.advance_log_start_to(Offset(20))
-    assert (delete_expired_segments(log, NOW_MS, log.log_end_offset), log.size_bytes) == (3, 0)
-    assert delete_expired_segments(log, NOW_MS, log.log_end_offset) == 0
+    assert (delete_expired_segments(log, NOW_MS, log.log_end_offset, follower), log.size_bytes) == (3, 0)
+    assert delete_expired_segments(log, NOW_MS, log.log_end_offset, follower) == 0

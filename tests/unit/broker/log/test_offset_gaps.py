@@ -8,7 +8,7 @@ from random import Random
 import pytest
 from harness.fake_file_system import FakeFileSystem
 from harness.keyed_logs import CleanedDisk, append_keyed, records, run_in_line
-from harness.log_builder import DIRECTORY, SMALL, append, content, new_log, offsets, reopened
+from harness.log_builder import DIRECTORY, SMALL, append, content, is_complete_below, new_log, offsets, reopened
 from harness.record_batches import record_batch
 from klamm.broker.log.errors import LogCorruptError
 from klamm.broker.log.formats.state_file import NO_GAPS, STATE_FILE, read_state
@@ -16,6 +16,7 @@ from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.producers.producer_state import ANY_PRODUCER, NO_PRODUCER
 from klamm.broker.log.upkeep.compaction.batch_filter import empty_batch
+from klamm.broker.log.views.timestamps import max_timestamp, offset_for_timestamp
 from klamm.proto.errors import CorruptRecordError, KafkaStorageError
 from klamm.proto.identifiers import LeaderEpoch, Offset
 from klamm.proto.records.batch import parse_header
@@ -112,7 +113,7 @@ def test_the_marker_is_on_the_disk_before_the_gap(disk: FakeFileSystem) -> None:
         disk = FakeFileSystem()
         log = new_log(disk)
         append(log, b"first")
-        log.flusher.flush_now(log.log_end_offset)
+        log.unsynced.flush_now(log.log_end_offset)
         disk.sync_folder("/data")
         disk.sync_folder("/")
         take(log, 5, 2)
@@ -164,10 +165,12 @@ def test_look_ups_by_time_in_a_log_with_gaps() -> None:
     assert disk.clean()
     left = records(disk.log)
     for timestamp in range(0, 420, 3):
-        found = disk.log.offset_for_timestamp(timestamp)
+        found = offset_for_timestamp(disk.log, timestamp)
         expected = next(((r.timestamp, r.offset) for r in left if r.timestamp >= timestamp), None)
         assert found == expected
-    assert disk.log.max_timestamp() == (391, left[-1].offset)
+    assert max_timestamp(
+        disk.log,
+    ) == (391, left[-1].offset)
 
 
 def test_the_newest_record_may_be_gone() -> None:
@@ -176,13 +179,19 @@ def test_the_newest_record_may_be_gone() -> None:
     append_keyed(disk.log, (b"key", b"from the future"), timestamp=900_000, producer_id=1, sequence=0)
     for index in range(40):
         append_keyed(disk.log, (b"key", b"%d" % index), timestamp=index)
-    assert disk.log.max_timestamp() == (900_000, 0)
+    assert max_timestamp(
+        disk.log,
+    ) == (900_000, 0)
     assert disk.clean()
-    assert disk.log.max_timestamp() == (39, 40)
-    assert disk.log.offset_for_timestamp(40) is None
+    assert max_timestamp(
+        disk.log,
+    ) == (39, 40)
+    assert offset_for_timestamp(disk.log, 40) is None
     for clean in (True, False):
         disk = disk.restarted(clean=clean)
-        assert disk.log.max_timestamp() == (39, 40)
+        assert max_timestamp(
+            disk.log,
+        ) == (39, 40)
 
 
 def test_a_gap_wider_than_a_segment_counts_begins_a_segment_of_its_own(disk: FakeFileSystem) -> None:
@@ -281,13 +290,13 @@ def test_what_missing_records_went_for_is_remembered_by_the_next_process(clean: 
     first = CleanedDisk()
     for index in range(60):
         append_keyed(first.log, (b"key-%d" % (index % 5), b"%d" % index))
-    assert first.log.compaction.is_complete_below(Offset(1))
+    assert is_complete_below(first.log, Offset(1))
     assert first.clean()
     cleaned_by = first.log.state.cleaned_by
     assert 0 < cleaned_by <= first.log.log_end_offset
     second = first.restarted(clean=clean)
-    assert not second.log.compaction.is_complete_below(Offset(cleaned_by - 1))
-    assert second.log.compaction.is_complete_below(cleaned_by)
+    assert not is_complete_below(second.log, Offset(cleaned_by - 1))
+    assert is_complete_below(second.log, cleaned_by)
 
 
 def test_without_its_state_file_any_record_may_have_replaced_a_missing_one() -> None:
@@ -299,8 +308,8 @@ def test_without_its_state_file_any_record_may_have_replaced_a_missing_one() -> 
     first.disk.crash()
     del first.disk.files[STATE].data[:]
     second = CleanedDisk(first.disk)
-    assert not second.log.compaction.is_complete_below(Offset(second.log.log_end_offset - 1))
-    assert second.log.compaction.is_complete_below(second.log.log_end_offset)
+    assert not is_complete_below(second.log, Offset(second.log.log_end_offset - 1))
+    assert is_complete_below(second.log, second.log.log_end_offset)
 
 
 def test_a_follower_knows_what_its_leaders_missing_records_went_for() -> None:
@@ -312,17 +321,17 @@ def test_a_follower_knows_what_its_leaders_missing_records_went_for() -> None:
     assert leader.clean()
     follower = CleanedDisk()
     read = leader.log.read(Offset(0), max_bytes=1, end_offset=leader.log.log_end_offset)
-    assert follower.log.compaction.is_complete_below(Offset(1))
+    assert is_complete_below(follower.log, Offset(1))
     follower.log.append_as_follower(read, gaps=True, cleaned_by=leader.log.log_end_offset)
     assert follower.log.log_end_offset == 2
-    assert not follower.log.compaction.is_complete_below(Offset(leader.log.log_end_offset - 1))
-    assert not follower.restarted().log.compaction.is_complete_below(Offset(1))
+    assert not is_complete_below(follower.log, Offset(leader.log.log_end_offset - 1))
+    assert not is_complete_below(follower.restarted().log, Offset(1))
     cleaned = CleanedDisk()
     append_keyed(cleaned.log, (b"a", b"1"))
     data = cleaned.log.read(Offset(0), max_bytes=1, end_offset=Offset(1))
     other = CleanedDisk()
     other.log.append_as_follower(data, gaps=True, cleaned_by=Offset(50))
-    assert other.log.compaction.is_complete_below(Offset(0)) and not other.log.state.has_gaps
+    assert is_complete_below(other.log, Offset(0)) and not other.log.state.has_gaps
 
 
 def emptied_after_cleaning() -> CleanedDisk:
@@ -345,10 +354,10 @@ def test_a_log_that_was_emptied_lacks_nothing_in_the_next_process_either() -> No
         append_keyed(first.log, (b"key", b"%d" % index))
     second = first.restarted()
     assert second.log.log_end_offset == 3
-    assert second.log.compaction.is_complete_below(Offset(1))
+    assert is_complete_below(second.log, Offset(1))
     assert second.log.state.has_gaps
     second.log.compaction.will_be_cleaned_by(Offset(2))
-    assert not second.restarted().log.compaction.is_complete_below(Offset(1))
+    assert not is_complete_below(second.restarted().log, Offset(1))
 
 
 @pytest.mark.job("long", keep=10)
@@ -358,29 +367,29 @@ def test_what_a_power_cut_brings_back_of_an_emptied_log_is_known_to_lack_records
     first.disk.power_cut(Random(seed))
     second = CleanedDisk(first.disk)
     lacks_records = len(records(second.log)) < second.log.log_end_offset
-    assert not (lacks_records and second.log.compaction.is_complete_below(Offset(1)))
+    assert not (lacks_records and is_complete_below(second.log, Offset(1)))
 
 
 @pytest.mark.rules("17")
 def test_what_a_gap_held_may_have_been_of_any_producer(disk: FakeFileSystem) -> None:
     log = gappy(disk, (0, 2, 0), (2, 1, 0))
-    assert log.producer_states.forgotten_up_to == NO_PRODUCER
+    assert log.producers.states.forgotten_up_to == NO_PRODUCER
     take(log, 9, 1)
-    assert log.producer_states.forgotten_up_to == ANY_PRODUCER
+    assert log.producers.states.forgotten_up_to == ANY_PRODUCER
     disk.crash()
     again = reopened(disk)
-    assert again.producer_states.forgotten_up_to == ANY_PRODUCER
+    assert again.producers.states.forgotten_up_to == ANY_PRODUCER
     again.truncate_to(Offset(3))  # and again nothing is missing
-    assert again.producer_states.forgotten_up_to == NO_PRODUCER
+    assert again.producers.states.forgotten_up_to == NO_PRODUCER
 
 
 @pytest.mark.rules("17")
 def test_a_gap_in_front_and_an_emptied_batch_count_too(disk: FakeFileSystem) -> None:
-    assert gappy(disk, (1, 1, 0)).producer_states.forgotten_up_to == ANY_PRODUCER
+    assert gappy(disk, (1, 1, 0)).producers.states.forgotten_up_to == ANY_PRODUCER
     log = new_log(FakeFileSystem())
     batch = bytes(record_batch([b"x"] * 3, leader_epoch=0))
     log.append_as_follower(empty_batch(parse_header(batch)), gaps=True)
-    assert log.producer_states.forgotten_up_to == ANY_PRODUCER
+    assert log.producers.states.forgotten_up_to == ANY_PRODUCER
 
 
 @pytest.mark.parametrize("bit", [20, 30, 37, 50])

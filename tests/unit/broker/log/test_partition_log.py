@@ -16,9 +16,11 @@ from harness.log_builder import DIRECTORY, NOW_MS, SMALL, append, content, new_l
 from harness.record_batches import record_batch
 from klamm.broker.log.folder.housekeeping import are_epochs_due
 from klamm.broker.log.log_config import LogConfig
+from klamm.broker.log.log_table import UNREPLICATED
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.segments.descriptor_pool import DescriptorPool
 from klamm.broker.log.upkeep.log_retention import delete_expired_segments, pass_expired_segments
+from klamm.broker.log.views.timestamps import max_timestamp, offset_for_timestamp
 from klamm.proto.errors import CorruptRecordError, OffsetOutOfRangeError, RecordListTooLargeError
 from klamm.proto.identifiers import LeaderEpoch, Offset
 from klamm.proto.records.batch import batches, check_batch, parse_header
@@ -127,7 +129,7 @@ def test_a_follower_takes_what_the_leader_has_byte_by_byte(disk: FakeFileSystem,
         )
     assert content(follower) == content(log)
     assert follower.epoch_cache.entries == log.epoch_cache.entries
-    assert follower.producer_states.encode() == log.producer_states.encode()
+    assert follower.producers.states.encode() == log.producers.states.encode()
 
 
 def test_a_follower_takes_nothing_that_is_damaged_or_does_not_follow(log: PartitionLog) -> None:
@@ -215,22 +217,26 @@ def test_offset_for_timestamp_finds_the_first_record_at_least_as_new(log: Partit
             now_ms=NOW_MS,
         )
     assert log.segment_count > 2
-    assert log.offset_for_timestamp(0) == (0, 0)
-    assert log.offset_for_timestamp(405) == (410, 13)
-    assert log.offset_for_timestamp(421) == (500, 15)
-    assert log.offset_for_timestamp(920) == (920, 29)
-    assert log.offset_for_timestamp(921) is None
-    assert log.max_timestamp() == (920, 29)
+    assert offset_for_timestamp(log, 0) == (0, 0)
+    assert offset_for_timestamp(log, 405) == (410, 13)
+    assert offset_for_timestamp(log, 421) == (500, 15)
+    assert offset_for_timestamp(log, 920) == (920, 29)
+    assert offset_for_timestamp(log, 921) is None
+    assert max_timestamp(
+        log,
+    ) == (920, 29)
     log.advance_log_start_to(Offset(14))
-    assert log.offset_for_timestamp(0) == (420, 14)
+    assert offset_for_timestamp(log, 0) == (420, 14)
 
 
 def test_offset_for_timestamp_needs_no_order_of_timestamps(log: PartitionLog) -> None:
     for timestamp in (500, 100, 900, 200, 300, 900, 50):
         append(log, b"v" * 50, timestamp=timestamp)
-    assert log.offset_for_timestamp(501) == (900, 2)
-    assert log.offset_for_timestamp(60) == (500, 0)
-    assert log.max_timestamp() == (900, 2)
+    assert offset_for_timestamp(log, 501) == (900, 2)
+    assert offset_for_timestamp(log, 60) == (500, 0)
+    assert max_timestamp(
+        log,
+    ) == (900, 2)
 
 
 @pytest.mark.parametrize("start", range(22))
@@ -244,7 +250,12 @@ def test_the_newest_record_is_one_that_was_not_deleted(log: PartitionLog, start:
     log.advance_log_start_to(Offset(start))
     left = [(timestamp, -offset) for offset, timestamp in enumerate(timestamps) if offset >= start]
     expected = (max(left)[0], -max(left)[1]) if left else None
-    assert log.max_timestamp() == expected
+    assert (
+        max_timestamp(
+            log,
+        )
+        == expected
+    )
 
 
 @pytest.mark.parametrize("compression", [1, 2, 3, 4])
@@ -254,12 +265,17 @@ def test_offset_for_timestamp_reads_compressed_batches(log: PartitionLog, compre
         leader_epoch=LeaderEpoch(0),
         now_ms=NOW_MS,
     )
-    assert log.offset_for_timestamp(15) == (20, 1)
+    assert offset_for_timestamp(log, 15) == (20, 1)
 
 
 def test_an_empty_log_has_no_timestamps(log: PartitionLog) -> None:
-    assert log.offset_for_timestamp(0) is None
-    assert log.max_timestamp() is None
+    assert offset_for_timestamp(log, 0) is None
+    assert (
+        max_timestamp(
+            log,
+        )
+        is None
+    )
 
 
 def test_segments_roll_by_size_time_and_index(disk: FakeFileSystem) -> None:
@@ -286,7 +302,7 @@ def test_a_segment_rolls_before_its_offsets_overflow(log: PartitionLog) -> None:
     log.truncate_fully_and_start_at(Offset(0))
     far = record_batch(base_offset=1)
     append(log, b"v")
-    log.log_end_offset = Offset(2**31)
+    log.offsets.move_end(Offset(2**31))
     far = record_batch(base_offset=2**31)
     log.append_as_follower(bytes(far))
     assert log.segment_count == 2
@@ -309,15 +325,17 @@ def test_descriptors_are_bounded(disk: FakeFileSystem) -> None:
 def test_close_and_reopen_keep_everything(disk: FakeFileSystem, log: PartitionLog) -> None:
     for number in range(25):
         append(log, b"%d" % number, epoch=number // 10, producer_id=9, base_sequence=number, timestamp=number)
-    before, states = content(log), log.producer_states.encode()
+    before, states = content(log), log.producers.states.encode()
     log.close()
     again = reopened(disk, clean=True, recovery_point=25)
     assert content(again) == before
     assert again.epoch_cache.entries == log.epoch_cache.entries
-    assert again.producer_states.encode() == states
+    assert again.producers.states.encode() == states
     assert again.recovery_point == 25
-    assert again.offset_for_timestamp(17) == (17, 17)
-    assert again.max_timestamp() == (24, 24)
+    assert offset_for_timestamp(again, 17) == (17, 17)
+    assert max_timestamp(
+        again,
+    ) == (24, 24)
     append(again, b"more", producer_id=9, base_sequence=25, epoch=2)
     assert content(again).startswith(before)
 
@@ -352,7 +370,7 @@ def test_an_epoch_is_synced_soon_after_and_at_once_over_a_truncated_tail() -> No
         append(log, b"c", epoch=2)
         assert disk.files[path].durable != disk.files[path].data
         assert are_epochs_due(log)
-        log.flusher.sync_epochs()
+        log.unsynced.sync_epochs()
         assert disk.files[path].durable == disk.files[path].data
         assert not are_epochs_due(log)
         log.truncate_to(Offset(2))
@@ -367,10 +385,10 @@ def test_a_new_log_start_waits_for_no_disk(disk: FakeFileSystem) -> None:
     log = new_log(disk)
     for number in range(40):
         append(log, b"%d" % number, epoch=number // 4)
-    assert pass_expired_segments(log, NOW_MS + 8 * DAY_MS, Offset(30)) and disk.syncs == 0
+    assert pass_expired_segments(log, NOW_MS + 8 * DAY_MS, Offset(30), UNREPLICATED) and disk.syncs == 0
     log.state.sync()  # housekeeping does this in a thread
     syncs = disk.syncs
-    assert delete_expired_segments(log, NOW_MS + 8 * DAY_MS, Offset(30)) > 0
+    assert delete_expired_segments(log, NOW_MS + 8 * DAY_MS, Offset(30), UNREPLICATED) > 0
     assert log.advance_log_start_to(Offset(35))
     assert log.epoch_cache.entries[0] == (8, 35)
     assert disk.syncs == syncs
@@ -390,7 +408,7 @@ def test_who_reads_a_long_log_leaves_no_indexes_in_memory(disk: FakeFileSystem, 
     assert len(offsets(content(log))) == log.log_end_offset
     assert 1 < loaded(log) <= 5
     for offset in range(log.log_end_offset - 1):
-        assert log.offset_for_timestamp(1_000 + offset) == (1_000 + offset, offset)
+        assert offset_for_timestamp(log, 1_000 + offset) == (1_000 + offset, offset)
     assert loaded(log) <= 5
     log.truncate_to(Offset(log.segments.active.base_offset - 1))  # the segment that was read last is the active one now
     for offset in range(20):
@@ -470,8 +488,8 @@ def test_the_epochs_are_right_after_a_power_cut_whatever_the_disk_has_of_them(se
     log = new_log(disk)
     for number in range(40):
         append(log, b"%d" % number, epoch=number // 4)
-    log.flusher.flush_now(log.log_end_offset)
-    delete_expired_segments(log, NOW_MS + 8 * DAY_MS, Offset(30))
+    log.unsynced.flush_now(log.log_end_offset)
+    delete_expired_segments(log, NOW_MS + 8 * DAY_MS, Offset(30), UNREPLICATED)
     start = random.randint(log.log_start_offset, 39)
     log.advance_log_start_to(Offset(start))
     before, entries = content(log), log.epoch_cache.entries

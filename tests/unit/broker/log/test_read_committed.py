@@ -13,6 +13,7 @@ from harness.committed_reader import CommittedRecord, fetch_committed
 from harness.fake_file_system import FakeFileSystem
 from harness.log_builder import append, end, new_log, reopened, write
 from klamm.broker.log.log_config import LogConfig
+from klamm.broker.log.log_table import UNREPLICATED
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.upkeep.log_retention import delete_expired_segments
 from klamm.proto.identifiers import Offset
@@ -94,10 +95,10 @@ class History:
         self.log.advance_log_start_to(Offset(self.random.randint(start, (start + log_end) // 2)))
 
     def retain(self) -> None:
-        delete_expired_segments(self.log, 1_950 + self.count, self.log.log_end_offset)
+        delete_expired_segments(self.log, 1_950 + self.count, self.log.log_end_offset, UNREPLICATED)
 
     def flush(self) -> None:
-        self.log.flusher.flush_now(self.log.log_end_offset)
+        self.log.unsynced.flush_now(self.log.log_end_offset)
         self.cut = False
 
     def restart(self) -> None:

@@ -21,7 +21,7 @@ def _flushed(disk: FakeFileSystem, *values: bytes) -> PartitionLog:
     disk.sync_folder("/")
     for value in values:
         append(log, value, epoch=1)
-    log.flusher.flush_now(log.log_end_offset)
+    log.unsynced.flush_now(log.log_end_offset)
     return log
 
 
@@ -59,7 +59,7 @@ def test_what_recovery_cut_off_does_not_come_back_below_the_recovery_point() -> 
         log = _after_power_cut(disk, log, random)
         append(log, b"y" * 150, epoch=3)
         append(log, b"z" * 150, epoch=3)
-        log.flusher.flush_now(log.log_end_offset)
+        log.unsynced.flush_now(log.log_end_offset)
         known = content(log)
         log = _after_power_cut(disk, log, random)
         assert content(log) == known, f"seed {seed}"
@@ -78,7 +78,7 @@ def test_what_a_killed_process_cut_off_does_not_come_back() -> None:
         log = _killed(disk, log)
         append(log, b"y" * 150, epoch=3)
         append(log, b"z" * 150, epoch=3)
-        log.flusher.flush_now(log.log_end_offset)
+        log.unsynced.flush_now(log.log_end_offset)
         known = content(log)
         log = _after_power_cut(disk, log, random)
         assert content(log) == known, f"seed {seed}"
@@ -94,12 +94,12 @@ def test_an_aborted_transaction_that_a_killed_process_cut_off_does_not_come_back
         end(log, 1, commits=False, leader_epoch=1)
         write(log, 1, b"cut off", leader_epoch=1, sequence=1)
         end(log, 1, commits=False, leader_epoch=1)
-        log.flusher.flush_now(log.log_end_offset)
+        log.unsynced.flush_now(log.log_end_offset)
         log.truncate_to(Offset(3))
         log = _killed(disk, log)
         for _ in range(3):
             append(log, b"committed", epoch=2)
-        log.flusher.flush_now(log.log_end_offset)
+        log.unsynced.flush_now(log.log_end_offset)
         log = _after_power_cut(disk, log, random)
         assert offsets(content(log))[-1] == (5, 6)
         assert log.aborted_transactions(Offset(0), Offset(6)) == [(1, 1)], f"seed {seed}"
@@ -155,7 +155,7 @@ def test_a_recovery_that_is_killed_leaves_the_same_certainty() -> None:
             log = _killed(disk, log)
             append(log, b"y" * 150, epoch=3)
             append(log, b"z" * 150, epoch=3)
-            log.flusher.flush_now(log.log_end_offset)
+            log.unsynced.flush_now(log.log_end_offset)
             known = content(log)
             log = _after_power_cut(disk, log, random)
             assert content(log) == known, f"seed {seed}, killed after {changes} changes"
@@ -166,5 +166,5 @@ def test_a_truncation_is_pending_until_its_flush() -> None:
     log = _flushed(disk, b"first", b"second")
     log.truncate_to(Offset(1))
     assert read_state(disk, DIRECTORY).stored.truncation_pending
-    log.flusher.flush_now(log.log_end_offset)
+    log.unsynced.flush_now(log.log_end_offset)
     assert not read_state(disk, DIRECTORY).stored.truncation_pending

@@ -52,7 +52,7 @@ class Readers:
         self.settings = SimpleNamespace(of=self.settings_of)
         partitions = leader.broker.replica_manager.partitions
         records = WaitingRecords(partitions, leader.forwarder.links)
-        leader.forwarder.service.handlers["record_searches"] = records.handle
+        leader.forwarder.service.add(record_searches=records.handle)
         fake: Any = self
         self.watch = ReaderWatch(fake, fake, records.search, lambda: partitions.image, self.clock)
 

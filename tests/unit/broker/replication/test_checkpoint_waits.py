@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 from harness.three_replicas import ALL, cut_off, delete, led, manager, partition, produce, replica, simulated, topic
-from klamm.broker.log.formats.text_files.checkpointer import Checkpointer
+from klamm.broker.log.checkpoints.checkpointer import Checkpointer
 from klamm.proto.identifiers import BrokerId
 from simulator.worlds.replicas import ReplicaWorld
 

@@ -8,11 +8,10 @@ from unittest.mock import patch
 import pytest
 from harness.compaction_story import Story, told
 from harness.keyed_logs import CleanedDisk, append_keyed
-from harness.log_listeners import Overriding, play_role
 from harness.three_replicas import cut_off, led, partition, replica
 from klamm.broker.log.errors import LogCorruptError
 from klamm.broker.log.formats.state_file import STATE_FILE
-from klamm.broker.log.storage.compaction_progress import NO_LIMIT
+from klamm.broker.log.log_table import UNREPLICATED
 from klamm.broker.replication.rules.removals import Front, may_join
 from klamm.broker.replication.streams import leader_session
 from klamm.proto.identifiers import Offset
@@ -107,7 +106,7 @@ def test_an_old_copy_that_counts_as_in_sync_leaves_the_isr_before_it_is_emptied(
 
         start_over(Offset(0))
         append_keyed(follower.log, (b"key", b"old"))
-        follower._high_watermark = Offset(1)
+        follower._state.set_high_watermark(Offset(1))
         follower.compaction.begin_epoch(leads=False)
         follower.fetch_again()
         with patch.object(follower.log, "truncate_fully_and_start_at", watched):
@@ -150,7 +149,7 @@ async def with_one_behind(story: Story, number: int) -> None:
     await story.begin()
     for each in {1, 2, 3} - {number}:
         replica = partition(story.cluster, each)
-        replica.log.attach_role(Overriding(replica, removable_below=lambda: NO_LIMIT))
+        replica.limits = lambda **_: UNREPLICATED
     partition(story.cluster, number).log.compaction.uncleanable = "not yet"
     for index in range(12):
         story.write(b"kept-%d" % index, b"value")
@@ -199,7 +198,7 @@ def test_a_compaction_is_dropped_if_a_replica_has_fallen_behind_since_it_began()
     disk = CleanedDisk()
     append_keyed(disk.log, (b"key", None))
     answers = iter([0, 1, 0, 1, 1])  # asked when a compaction begins, and before it removes anything
-    play_role(disk.log, removable_below=lambda: next(answers))
+    disk.manager.logs.attach_replicas(lambda _: UNREPLICATED._replace(removable_below=next(answers)), None)
     for expected in (True, False, True):
         for index in range(20):
             append_keyed(disk.log, (b"other", b"%d" % index * 20))

@@ -26,8 +26,8 @@ def follower(own_end: int = OWN_END) -> tuple[CleanedDisk, Partition]:
     disk.high_watermark = COMMITTED
     disk.checkpoint()
     partition = follower_of(disk, 1)
-    partition._high_watermark = Offset(COMMITTED)
-    disk.manager.logs.high_watermark_of = lambda _: partition.high_watermark
+    partition._state.set_high_watermark(Offset(COMMITTED))
+    disk.manager.logs.high_watermarks.attach_replicas(lambda _: partition.high_watermark)
     return disk, partition
 
 

@@ -11,6 +11,7 @@ import pytest
 from harness.three_replicas import RESERVE, leave, led, manager, partition, produce, replica, simulated, topic
 from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.log.folder.set_aside import SetAside, SetAsideReason
+from klamm.broker.log.upkeep.topic_id import adopt_topic_id
 from klamm.broker.replication.problems import ProblemKind
 from klamm.broker.replication.record_deletion import RecordDeletion
 from klamm.proto.errors import ErrorCode
@@ -100,7 +101,7 @@ def forget_start(cluster: ReplicaWorld, number: int, offset: int) -> None:
     log = partition(cluster, number).log
     log.advance_log_start_to(Offset(offset))
     log.state.explained_to = 0
-    log.internals.inactive_segments.drop(sum(end <= offset for end in log.segments.ends(log.log_end_offset)))
+    log.inactive_segments.drop(sum(end <= offset for end in log.segments.ends(log.log_end_offset)))
     log.state.store_log_start(log.log_start_offset)
 
 
@@ -357,7 +358,7 @@ def test_an_ordinary_failover_tells_nobody_and_sets_nothing_aside() -> None:
 async def restart_with_another_topic_id(cluster: ReplicaWorld, number: int) -> None:
     """The log of this broker says that it is of another topic, and so does all that the broker could check it by."""
     log = partition(cluster, number).log
-    log.restore_topic_id(UUID(int=1))
+    adopt_topic_id(log, UUID(int=1))
     await stop(cluster, number)
     await broker(cluster, number).start()
 

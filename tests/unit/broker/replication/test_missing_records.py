@@ -48,7 +48,7 @@ def test_the_only_replica_says_that_it_has_lost_records() -> None:
         assert faults(cluster, 1) == [(ProblemKind.RECORDS_LOST, 3, 5)]
         counts = manager(cluster, 1).partitions.problems.event_counts
         assert (counts[ProblemKind.LOG_SHORTENED], counts[ProblemKind.FILE_REBUILT]) == (1, 1)
-        (watched,) = manager(cluster, 1).partitions._missing_records._watched.values()
+        (watched,) = manager(cluster, 1).assignment._missing_records._watched.values()
         watched.until_ms -= LOSS_SHOWN_MS
         await cluster.until(lambda: not faults(cluster, 1))
 
@@ -62,7 +62,10 @@ def test_a_follower_misses_records_until_it_has_copied_them() -> None:
         await restart_without_the_last_two_of_five(cluster, 2)
         assert faults(cluster, 2) == [(ProblemKind.RECORDS_MISSING, 3, 5)]
         await cluster.until(lambda: not faults(cluster, 2))
-        assert (partition(cluster, 2).log.log_end_offset, partition(cluster, 2).log.missing_up_to) == (5, 0)
+        assert (partition(cluster, 2).log.log_end_offset, partition(cluster, 2).log.checkpointed.missing_up_to) == (
+            5,
+            0,
+        )
 
     simulated(test)
 

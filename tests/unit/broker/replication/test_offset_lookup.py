@@ -15,8 +15,10 @@ from harness.kafka_listener import OneBroker, one_broker, run_as_a_broker_does, 
 from harness.raw_client import lying_batch
 from harness.record_batches import record_batch
 from klamm.broker.bucket.downloading import BROKER
+from klamm.broker.log.log_table import UNREPLICATED
 from klamm.broker.log.segments.batch_time import STEP_RECORDS
 from klamm.broker.log.upkeep.log_retention import delete_expired_segments
+from klamm.broker.log.views.timestamps import max_timestamp, offset_for_timestamp
 from klamm.broker.replication.batches import batch_search
 from klamm.broker.replication.batches.prepared_batch import IN_LINE_BYTES_MAX, IN_LINE_RECORDS_MAX
 from klamm.broker.replication.offset_lookup import OffsetLookup
@@ -92,9 +94,11 @@ def test_large_batches_are_searched_aside_and_give_the_same(tmp_path: Path, asid
         ):
             aside.clear()
             outcome = await broker.replica_manager.list_offset(T, timestamp, None)
-            at_once = replica(broker).log.max_timestamp()
+            at_once = max_timestamp(
+                replica(broker).log,
+            )
             if timestamp != MAX_TIMESTAMP:
-                at_once = replica(broker).log.offset_for_timestamp(timestamp)
+                at_once = offset_for_timestamp(replica(broker).log, timestamp)
             assert (outcome.error, outcome.offset, aside) == (ErrorCode.NONE, offset, searched)
             assert at_once == (None if offset is None else (outcome.timestamp, offset))
 
@@ -184,7 +188,7 @@ def test_records_are_as_old_as_they_are_whose_producer_set_no_max_timestamp(tmp_
 
     async def test(broker: OneBroker) -> None:
         log = replica(broker).log
-        assert delete_expired_segments(log, due_ms, log.log_end_offset) == 0
-        assert delete_expired_segments(log, due_ms + RETENTION_MS, log.log_end_offset) == 1
+        assert delete_expired_segments(log, due_ms, log.log_end_offset, UNREPLICATED) == 0
+        assert delete_expired_segments(log, due_ms + RETENTION_MS, log.log_end_offset, UNREPLICATED) == 1
 
     run(tmp_path, test, batch(1, FIRST_MS), lying_batch(timestamps=due_ms - 1, max_timestamp=-1))

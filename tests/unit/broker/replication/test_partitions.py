@@ -8,7 +8,7 @@ import logging
 
 import pytest
 from harness.three_replicas import fetch, led, manager, partition, produce, replica, simulated, topic
-from klamm.broker.replication import partitions
+from klamm.broker.replication import assignment
 from klamm.cluster.process import scheduler
 from klamm.cluster.records import CONFIG_RESOURCE_BROKER
 from klamm.proto.command_pb2 import (
@@ -30,7 +30,7 @@ def test_a_replica_that_is_newer_than_the_image_is_no_stray() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         before = cluster.image
         await topic(cluster)
-        assert manager(cluster, 1).partitions.set_aside_strays(before) == 0
+        assert manager(cluster, 1).logs.set_aside_strays(before) == 0
         assert (await produce(cluster, 1, b"a")).error is ErrorCode.NONE
         cluster.delete_topic("t")
         await cluster.until(lambda: replica(cluster, 1) is None)
@@ -49,7 +49,7 @@ def test_a_change_of_many_partitions_is_logged_in_one_line(
         cluster.create_topic("many", [[1, 2]] * 3)
         await cluster.until(lambda: all(len(manager(cluster, each).partitions.by_key) == 5 for each in (1, 2)))
 
-    monkeypatch.setattr(partitions, "_ROLES_LOGGED_MAX", 2)
+    monkeypatch.setattr(assignment, "_ROLES_LOGGED_MAX", 2)
     with caplog.at_level(logging.INFO):
         simulated(test)
     assert caplog.text.count("partition=few-") == 4 and "partition=many-" not in caplog.text
@@ -67,6 +67,7 @@ def test_a_repair_survives_a_lack_of_descriptors() -> None:
         first.disk.flip_bit(path, 8 * 30)
         assert (await fetch(cluster, 1, 0)).error is ErrorCode.KAFKA_STORAGE_ERROR
         first.disk.fail_next("open", errno.EMFILE, path_end=path)
+        await asyncio.sleep(0)  # the replica learns of the damage
         await cluster.until(lambda: not partition(cluster, 1).host.problems.current())
         assert led(cluster, 1) and len(cluster.partition("t", 0).isr) == 3
         assert partition(cluster, 1).log.log_end_offset == 5
@@ -124,7 +125,7 @@ def test_others_have_their_turn_while_a_setting_of_all_topics_changes(monkeypatc
             return sum(replica.config.retention_ms == 7 for replica in found.by_key.values())
 
         monkeypatch.setattr(scheduler, "TIME_SLICE_SECONDS", 0)  # every step ends its time slice
-        applying = asyncio.ensure_future(found.on_metadata(before, cluster.image))
+        applying = asyncio.ensure_future(manager(cluster, 1).assignment.on_metadata(before, cluster.image))
         for _ in range(3):
             await asyncio.sleep(0)
         assert 0 < changed() < 10
@@ -158,7 +159,7 @@ def test_of_a_deleted_topic_no_settings_are_kept_though_it_was_held_elsewhere() 
         await topic(cluster, replicas=(1,))
         for change in (lambda: cluster.configure("t", {"max.message.bytes": "20"}), lambda: cluster.delete_topic("t")):
             change()
-            await cluster.until(lambda: partitions._applied_offset == cluster.image.end_offset)
-        assert not partitions._configs
+            await cluster.until(lambda: partitions.applied_offset == cluster.image.end_offset)
+        assert not manager(cluster, 3).assignment._configs
 
     simulated(test)

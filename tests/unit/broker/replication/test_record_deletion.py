@@ -70,13 +70,13 @@ def test_deleted_records_stay_deleted_if_all_brokers_die_right_after_the_answer(
 def test_the_answer_waits_for_the_sync_of_the_leader_and_of_a_follower(number: int) -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic_with_records(cluster, flush_messages="1")
-        flusher = partition(cluster, number).log.flusher
-        await flusher.pause()
+        log = partition(cluster, number).log
+        await log._syncer.pause(log.unsynced)
         deletion = asyncio.ensure_future(delete(cluster, 4))
         await cluster.until(lambda: log_starts(cluster) == [4, 4, 4])
         await asyncio.sleep(1)
         assert not deletion.done()
-        flusher.resume()
+        log._syncer.resume(log.unsynced)
         assert await deletion == RecordDeletionOutcome(ErrorCode.NONE, Offset(4))
 
     simulated(test)
@@ -196,16 +196,16 @@ def test_a_deletion_that_is_given_up_leaves_no_listener_behind(monkeypatch: pyte
         monkeypatch.setattr(scheduler, "TIME_SLICE_SECONDS", 0)
         wanted = [RecordDeletion(TopicPartition("t", number), 0) for number in numbers]
         for leader in leaders:
-            leader.follower_log_starts.clear()
+            leader.log_starts.reported.clear()
         most = 0
         for steps in range(4 * len(numbers)):
             deleting = asyncio.ensure_future(first.delete_records(wanted, 60_000))
             for _ in range(steps):
                 await asyncio.sleep(0)
-            most = max(most, sum(len(leader.low_watermark_listeners) for leader in leaders))
+            most = max(most, sum(len(leader.log_starts.listeners) for leader in leaders))
             deleting.cancel()
             await asyncio.wait([deleting])
-            assert not any(leader.low_watermark_listeners for leader in leaders)
+            assert not any(leader.log_starts.listeners for leader in leaders)
         assert most == len(numbers)
 
     simulated(test)

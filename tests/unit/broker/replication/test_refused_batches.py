@@ -34,11 +34,11 @@ class Waiting:
 
     def refuse(self, sequence: int, *, epoch: int = 0, producer_id: int = 7, now_ms: int = 0) -> None:
         batch = header(sequence, epoch=epoch, producer_id=producer_id)
-        self.batches.refused("t", 0, batch, self.states, REFUSED, now_ms, TOPIC_ID)
+        self.batches.refused("t", 0, batch, self.states.get, REFUSED, now_ms, TOPIC_ID)
 
     def overtakes(self, sequence: int, *, epoch: int = 0, producer_id: int = 7, now_ms: int = 0) -> bool:
         batch = header(sequence, epoch=epoch, producer_id=producer_id)
-        error = self.batches.overtaken_by("t", 0, batch, self.states, now_ms, TOPIC_ID)
+        error = self.batches.overtaken_by("t", 0, batch, self.states.get, now_ms, TOPIC_ID)
         assert error in (None, REFUSED)
         return error is not None
 
@@ -132,7 +132,7 @@ def test_a_batch_that_comes_too_early_must_come_again_once_under_each_leader() -
 
     def early(sequence: int, leader_epoch: int, now_ms: int) -> bool:
         found = waiting.batches.came_early(
-            "t", 0, header(sequence), waiting.states, LeaderEpoch(leader_epoch), now_ms, TOPIC_ID
+            "t", 0, header(sequence), waiting.states.get, LeaderEpoch(leader_epoch), now_ms, TOPIC_ID
         )
         assert found in (None, REFUSED)
         return found is REFUSED
@@ -148,7 +148,7 @@ def test_a_producer_that_goes_on_in_an_epoch_that_is_out_of_order_has_given_up_w
     waiting = Waiting()
     batches, epoch = waiting.batches, LeaderEpoch(1)
     for now_ms in (0, 1, 2, 30_000, 30_001):
-        batches.came_early("t", 0, header(1), waiting.states, epoch, now_ms, TOPIC_ID)
+        batches.came_early("t", 0, header(1), waiting.states.get, epoch, now_ms, TOPIC_ID)
         assert not batches.gave_up(TOPIC_ID, 0, header(2), now_ms)
     assert not batches.gave_up(TOPIC_ID, 0, header(2), GIVEN_UP_AFTER_MS)
     assert batches.gave_up(TOPIC_ID, 0, header(2), GIVEN_UP_AFTER_MS + 1)

@@ -1197,7 +1197,7 @@ def test_an_idle_cluster_has_nothing_to_tick() -> None:
         await produce(cluster, 1, b"a")
         await asyncio.sleep(2)
         for number in (1, 2, 3):
-            assert not manager(cluster, number).partitions._unsettled
+            assert not manager(cluster, number)._host.ticks._unsettled
         assert partition(cluster, 1).topic_id_partition == TopicIdPartition(*partition(cluster, 2).topic_id_partition)
 
     simulated(test)
@@ -1214,11 +1214,11 @@ def test_a_replica_that_is_added_is_ticked_for_until_it_is_in_sync() -> None:
         cluster.submit(Command(alter_partition_reassignments=reassign))
         await cluster.until(lambda: len(partition(cluster, 1).leader.state.followers) == 2)  # type: ignore[union-attr]
         await asyncio.sleep(2)
-        assert partition(cluster, 1).leader in manager(cluster, 1).partitions._unsettled
+        assert partition(cluster, 1).leader in manager(cluster, 1)._host.ticks._unsettled
         cluster.reconnect_all()
         await cluster.until(lambda: cluster.partition("t", 0).isr == (1, 2, 3))
         await asyncio.sleep(2)
-        assert not manager(cluster, 1).partitions._unsettled
+        assert not manager(cluster, 1)._host.ticks._unsettled
 
     simulated(test)
 

@@ -73,14 +73,14 @@ def test_a_log_whose_flush_waits_does_not_hold_up_the_others_of_its_stream(size_
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster)
         await topic(cluster, "other")
-        flusher = partition(cluster, 2).log.flusher
-        await flusher.pause()
+        log = partition(cluster, 2).log
+        await log._syncer.pause(log.unsynced)
         waiting = asyncio.ensure_future(produce(cluster, 1, bytes(size_bytes)))
         await cluster.until(lambda: partition(cluster, 2).log.log_end_offset == 1)
         for _ in range(3):
             assert (await produce(cluster, 1, bytes(size_bytes), name="other")).error == 0
         assert not waiting.done()
-        flusher.resume()
+        log._syncer.resume(log.unsynced)
         assert (await waiting).error == 0
 
     simulated(test)

@@ -365,7 +365,7 @@ def test_a_consumer_is_sent_to_a_replica_in_its_rack(tmp_path: Path, aware: bool
             leader.follower_fetched(number, epochs[number], end, 0)  # type: ignore[arg-type]
         assert await preferred("b") == 2
         assert await preferred("c") == 4  # further ahead than broker 3
-        leader.follower_log_start(BrokerId(2), Offset(1))
+        leader.log_starts.follower_reported(BrokerId(2), Offset(1))
         assert await preferred("b", wait_ms=0) == -1  # its log starts later
         assert await preferred("b", 1) == 2
         assert await preferred("c", version=11) == 4
@@ -391,7 +391,7 @@ def test_an_offset_in_a_segment_that_compaction_left_empty_brings_the_next_recor
             )
             assert not outcome.error
         await log.flush()
-        broker.log_manager.logs.high_watermark_of = broker.replica_manager.partitions.high_watermark_of
+        broker.log_manager.logs.high_watermarks.attach_replicas(broker.replica_manager.partitions.high_watermark_of)
         assert await broker.log_manager.cleaner.clean_filthiest()
         assert [header.record_count for segment in log.segments for _, header in segment.headers()] == [1, 0, 0, 1, 1]
         [found] = partitions_of(await fetch(broker, client, {"t": {0: {"fetch_offset": 1}}}))

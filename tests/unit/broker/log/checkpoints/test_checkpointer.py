@@ -54,11 +54,11 @@ class Folder:
         self.logs = [self.manager.create("t", TOPIC_ID, number, CONFIG) for number in range(count)]
         self.high_watermarks = [4] * count
         self.visits: list[int] = []
-        self.manager.logs.attach_replicas(self._high_watermark_of)
+        self.manager.logs.high_watermarks.attach_replicas(self._high_watermark_of)
         for log in self.logs:
             for _ in range(10):
                 append(log)
-            log.flusher.flush_now(log.log_end_offset)
+            log.unsynced.flush_now(log.log_end_offset)
         self.checkpoint()
         self.disk.checkpoints = self.disk.checkpoints_on_loop = 0
 
@@ -115,7 +115,7 @@ def test_a_running_checkpoint_holds_up_neither_a_new_log_nor_the_truncation_of_u
     async def main() -> None:
         async with folder.slow_checkpoint():
             folder.manager.create("other", uuid4(), 0, CONFIG).truncate_fully_and_start_at(Offset(7))
-            assert not log.prepare_cut(Offset(10))
+            assert not log.checkpoint.prepare_cut(Offset(10))
             log.truncate_to(Offset(10))
 
     asyncio.run(main())
@@ -128,12 +128,12 @@ def test_a_checkpoint_that_is_being_written_counts_as_written() -> None:
     folder = Folder()
     (log,) = folder.logs
     append(log)
-    log.flusher.flush_now(log.log_end_offset)
+    log.unsynced.flush_now(log.log_end_offset)
     new = folder.manager.create("new", uuid4(), 0, CONFIG)
 
     async def main() -> None:
         async with folder.slow_checkpoint():
-            assert log.prepare_cut(Offset(10))
+            assert log.checkpoint.prepare_cut(Offset(10))
             folder.manager.delete(TopicIdPartition(new.topic_id, 0))
             assert folder.manager.checkpointer.is_name_in_use(new.topic_partition)
 
@@ -148,12 +148,12 @@ def test_prepared_truncations_share_one_checkpoint_in_a_thread(offset: int, stor
     folder = Folder(5)
 
     async def cut(log: PartitionLog) -> None:
-        assert log.prepare_cut(Offset(offset))
-        await log.checkpoint()
+        assert log.checkpoint.prepare_cut(Offset(offset))
+        await folder.manager.checkpoint()
         assert folder.stored(log) == stored
-        assert not log.prepare_cut(Offset(offset))
+        assert not log.checkpoint.prepare_cut(Offset(offset))
         log.truncate_to(Offset(offset))
-        log.write_checkpoints()
+        log.checkpoint.write()
 
     async def main() -> None:
         await asyncio.gather(*map(cut, folder.logs))
@@ -167,7 +167,7 @@ def test_prepared_truncations_share_one_checkpoint_in_a_thread(offset: int, stor
 def test_the_checkpoints_rise_again_if_a_prepared_truncation_never_comes() -> None:
     folder = Folder()
     (log,) = folder.logs
-    assert log.prepare_cut(Offset(2))
+    assert log.checkpoint.prepare_cut(Offset(2))
     for _ in range(2):
         folder.checkpoint()
         assert folder.stored(log) == (2, 2)
@@ -180,9 +180,9 @@ def test_the_checkpoints_rise_again_if_a_prepared_truncation_never_comes() -> No
 def test_a_truncation_whose_checkpoint_has_failed_writes_it_itself() -> None:
     folder = Folder()
     (log,) = folder.logs
-    assert log.prepare_cut(Offset(7))
+    assert log.checkpoint.prepare_cut(Offset(7))
     folder.disk.fail_next("pwrite", errno.EIO)
     folder.checkpoint()
-    assert not log.prepare_cut(Offset(7))
+    assert not log.checkpoint.prepare_cut(Offset(7))
     log.truncate_to(Offset(7))
     assert folder.stored(log) == (4, 4)

@@ -15,6 +15,7 @@ from harness.several_disks import KEY, NAME, filled, opened, places, registered,
 from harness.virtual_loop import run_virtual
 from klamm.broker.log.disks.replaced_logs import note_replaced
 from klamm.broker.log.errors import DirectoryFailedError, LogDirectoryError
+from klamm.broker.log.views.integrity import missing_up_to
 from klamm.proto.controller_pb2 import DISK_FULL
 from klamm.proto.errors import ErrorCode, KafkaStorageError
 from klamm.proto.identifiers import Offset, TopicPartition
@@ -99,7 +100,7 @@ def test_a_missing_disk_is_remembered_until_nothing_waits_for_it(how: str) -> No
         disk.crash()
         dirs = registered(disk, *folders)
         assert (dirs.log_dir_id, dirs.missing, places(dirs)) == (before, ["/a"], ["/b/t-1"])
-        assert dirs.may_have_failed(KEY) == has_failed == ("/a" in dirs.failures)
+        assert dirs.has_failed_at_start == has_failed == ("/a" in dirs.failures)
     dirs.forget_missing()
     disk.crash()
     assert opened(disk, *folders).missing == ["/a"] * has_failed
@@ -153,7 +154,7 @@ def test_the_checkpoint_follows_a_folder_that_was_moved_by_hand() -> None:
     last = max(path for path in cut.files if path.startswith("/b/t-0/") and path.endswith(".log"))
     cut.overwrite(last, None)
     dirs = opened(cut)
-    assert (dirs.previous_broker_epoch, dirs.logs[KEY].missing_up_to) == (None, 12)
+    assert (dirs.previous_broker_epoch, missing_up_to(dirs.logs[KEY])) == (None, 12)
 
 
 @pytest.mark.rules("19")
@@ -171,7 +172,7 @@ def test_a_deleted_folder_is_missed_wherever_its_log_begins_again() -> None:
     dirs = opened(disk)
     dirs.move(NAME, "/b")
     log = filled(dirs, 0)
-    assert (log.directory, log.missing_up_to, dirs.previous_broker_epoch) == ("/b/t-0", 12, None)
+    assert (log.directory, log.checkpointed.missing_up_to, dirs.previous_broker_epoch) == ("/b/t-0", 12, None)
     assert dirs.take_short_log(log) is not None
 
 
@@ -219,7 +220,7 @@ def test_a_disk_that_dies_takes_only_its_own_logs() -> None:
 
     async def check() -> None:
         dirs, failed = registered(disk, epoch=2), []
-        dirs.start(on_log_failure=lambda key, _: failed.append(key))
+        dirs.start(on_event=lambda key, _: failed.append(key))
         disk.fail_next("sync", path_end=".klamm_probe")
         disk.fail_next("pwrite", errno.ENOSPC, path_end="/b/.klamm_probe")
         await asyncio.sleep(12)

@@ -23,10 +23,12 @@ from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.log.folder.meta_properties import write_meta_properties
 from klamm.broker.log.formats.text_files import write_topic_id
 from klamm.broker.log.log_config import LogConfig
+from klamm.broker.log.log_table import UNREPLICATED
 from klamm.broker.log.segments.segment_summary import read_summary
 from klamm.broker.log.segments.segment_swap import SegmentSwap
 from klamm.broker.log.upkeep.log_retention import delete_expired_segments
 from klamm.broker.log.upkeep.scrub import check_small_files, scrub_log
+from klamm.broker.log.views.timestamps import offset_for_timestamp
 from klamm.cluster.process.file_system import RealFileSystem
 from klamm.proto.identifiers import BrokerEpoch, BrokerId, Offset, TopicIdPartition, TopicPartition
 from klamm.proto.records.batch import HEADER_SIZE, batches
@@ -63,7 +65,7 @@ def fill(manager: LogManager, rounds: range) -> None:
         for key in (b"same", b"%d" % number, b"same", b"%d!" % number):
             append_keyed(compacted, (key, b"x" * 60), epoch=epoch)
     log.advance_log_start_to(Offset(2))
-    manager.logs.high_watermark_of = lambda key: manager.logs[key].log_end_offset
+    manager.logs.high_watermarks.attach_replicas(lambda key: manager.logs[key].log_end_offset)
     for each in (log, compacted):
         run_in_line(flush_if_due(each))
     compacted.compaction.will_be_cleaned_by(compacted.log_end_offset)
@@ -105,12 +107,12 @@ def served(manager: LogManager) -> list[object]:
         start, end_offset = log.log_start_offset, log.log_end_offset
         seen += [start, end_offset, content(log), log.epoch_cache.entries, log.state.cleaned_by, bool(log.damage)]
         seen += [log.aborted_transactions(start, end_offset), log.last_stable_offset(end_offset)]
-        seen += [[log.offset_for_timestamp(2_000 + number) for number in range(10)]]
+        seen += [[offset_for_timestamp(log, 2_000 + number) for number in range(10)]]
         seen += [[segment.largest for segment in log.segments]]
         seen += [
             [
-                (each, [batch.replace(timestamp_ms=0) for batch in log.producer_states.get(each).batches])
-                for each in sorted(log.producer_states)
+                (each, [batch.replace(timestamp_ms=0) for batch in log.producers.states.get(each).batches])
+                for each in sorted(log.producers.states)
             ]
         ]  # type: ignore[union-attr]
     return seen
@@ -397,7 +399,7 @@ def test_segments_that_retention_has_deleted_are_not_missed(stop: str) -> None:
     disk = stopped(stop)
     log = opened(disk).logs[KEY]
     log.advance_log_start_to(Offset(base_of(segments_of(disk, "t")[2])))
-    assert delete_expired_segments(log, 0, log.log_end_offset) == 2
+    assert delete_expired_segments(log, 0, log.log_end_offset, UNREPLICATED) == 2
     disk.crash()
     again = opened(disk).logs[KEY]
     assert (again.log_start_offset, bool(again.damage)) == (log.log_start_offset, False)
@@ -422,7 +424,7 @@ def test_a_log_without_records_keeps_its_epoch() -> None:
     manager = opened(disk)
     log = manager.logs[KEY]
     log.advance_log_start_to(log.log_end_offset)
-    delete_expired_segments(log, 0, log.log_end_offset)
+    delete_expired_segments(log, 0, log.log_end_offset, UNREPLICATED)
     assert run_in_line(manager.shutdown(broker_epoch=BrokerEpoch(7)))
     disk.flip_bit("/data/t-0/leader-epoch-checkpoint", 8 * 4 + 2)
     assert opened(disk).logs[KEY].epoch_cache.entries == ((2, log.log_end_offset),)
@@ -475,7 +477,7 @@ def test_an_older_version_of_a_compacted_segment_brings_back_no_deleted_key(is_r
     disk = stopped("clean")
     manager, older = opened(disk), disk.contents()
     log = manager.logs[COMPACTED_KEY]
-    manager.logs.high_watermark_of = lambda key: manager.logs[key].log_end_offset
+    manager.logs.high_watermarks.attach_replicas(lambda key: manager.logs[key].log_end_offset)
     for number in range(9):
         append_keyed(log, (b"%d" % number, b"y" * 200), epoch=9)
     run_in_line(log.flush())
@@ -497,7 +499,7 @@ def test_compaction_goes_on_without_an_index_that_somebody_has_deleted(
 ) -> None:
     def compacted(disk: FakeFileSystem) -> list[object]:
         manager = opened(disk)
-        manager.logs.high_watermark_of = lambda key: manager.logs[key].log_end_offset
+        manager.logs.high_watermarks.attach_replicas(lambda key: manager.logs[key].log_end_offset)
         assert run_in_line(manager.cleaner.clean_filthiest())
         return served(manager)
 
@@ -549,7 +551,7 @@ def with_large_batches_and_gaps(stop: str) -> tuple[FakeFileSystem, list[str]]:
     manager = opened(disk)
     run_in_line(manager.note_registered(BrokerEpoch(7)))
     log = manager.create("c", COMPACTED_KEY.topic_id, 0, replace(CONFIGS["c"], segment_bytes=13 * 4_200))
-    manager.logs.high_watermark_of = lambda key: manager.logs[key].log_end_offset
+    manager.logs.high_watermarks.attach_replicas(lambda key: manager.logs[key].log_end_offset)
     for number in range(15):
         keys = [b"%d" % (4 * number + each) if number % 4 == 0 else b"same" for each in range(4)]
         append_keyed(log, *[(key, b"x" * 1_000) for key in keys], epoch=1)
@@ -610,7 +612,7 @@ def with_unsynced_batches(
     for number in range(10):
         append(log, b"value %d" % number, epoch=2 if number < 5 else later_epoch, producer_id=5, base_sequence=number)
     if committed is not None:
-        manager.logs.high_watermark_of = lambda _: Offset(committed)
+        manager.logs.high_watermarks.attach_replicas(lambda _: Offset(committed))
         manager.checkpointer.write()
     disk.crash()
     if stop == "rebooted":
@@ -694,7 +696,7 @@ def test_an_old_epoch_checkpoint_costs_no_committed_record_after_a_power_cut(com
     log = manager.create("t", KEY.topic_id, 0, LogConfig())
     for number in range(9):
         append(log, b"value", epoch=number // 3)
-    manager.logs.high_watermark_of = lambda _: Offset(committed)
+    manager.logs.high_watermarks.attach_replicas(lambda _: Offset(committed))
     manager.checkpointer.write()
     disk.crash()
     disk.overwrite("/data/t-0/leader-epoch-checkpoint", b"0\n1\n0 0\n")
@@ -777,7 +779,7 @@ def test_a_short_log_is_not_reported_as_clean_and_knows_what_was_committed(
         manager = opened(disk)
         assert not reports_clean(manager)
         log = manager.create("t", KEY.topic_id, 0, CONFIG)
-        assert log.log_end_offset < log.missing_up_to == committed
+        assert log.log_end_offset < log.checkpointed.missing_up_to == committed
         append(log, b"not committed", epoch=20)
         manager.checkpointer.write()
         assert manager.logs.high_watermark(KEY) < log.log_end_offset
@@ -799,7 +801,7 @@ def test_the_truncated_end_of_an_old_copy_does_not_pass_for_committed(stop: str,
     log.truncate_to(Offset(1))
     for _ in range(new_count):
         append(log, b"committed instead", epoch=1)
-    manager.logs.high_watermark_of = lambda _: log.log_end_offset
+    manager.logs.high_watermarks.attach_replicas(lambda _: log.log_end_offset)
     manager.checkpointer.write()
     if stop == "clean":
         assert run_in_line(manager.shutdown(broker_epoch=BrokerEpoch(7)))

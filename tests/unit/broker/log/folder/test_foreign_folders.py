@@ -36,7 +36,7 @@ def log_of(manager: LogManager, name: str) -> PartitionLog:
 def running(disk: FakeFileSystem) -> LogManager:
     manager = opened(disk)
     run_in_line(manager.note_registered(BrokerEpoch(7)))
-    manager.logs.high_watermark_of = lambda key: manager.logs[key].log_end_offset
+    manager.logs.high_watermarks.attach_replicas(lambda key: manager.logs[key].log_end_offset)
     for name, end in ENDS.items():
         for _ in range(end):
             append(log_of(manager, name), name.encode())
@@ -89,7 +89,7 @@ def is_intact(manager: LogManager, name: str) -> bool:
 
 def is_lost(manager: LogManager, name: str) -> bool:
     log = log_of(manager, name)
-    return (log.log_end_offset, log.missing_up_to, reports_clean(manager)) == (0, ENDS[name], False)
+    return (log.log_end_offset, log.checkpointed.missing_up_to, reports_clean(manager)) == (0, ENDS[name], False)
 
 
 # -- two folders with one topic id
@@ -188,7 +188,7 @@ def killed_with_one_segment_each(values: tuple[bytes, bytes], *, committed: int 
     """No summary tells the two partitions apart. Partition 0 has this high watermark."""
     manager = opened(FakeFileSystem())
     run_in_line(manager.note_registered(BrokerEpoch(7)))
-    manager.logs.high_watermark_of = lambda key: Offset(1 if key.partition else committed)
+    manager.logs.high_watermarks.attach_replicas(lambda key: Offset(1 if key.partition else committed))
     for number, value in enumerate(values):
         append(log_of(manager, f"pay-{number}"), value)
     manager.checkpointer.write()

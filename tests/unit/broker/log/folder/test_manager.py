@@ -112,7 +112,7 @@ def test_a_start_reports_progress_while_it_recovers_one_long_log(place: Place, m
     disk, _ = place
     opened(place).create("t", TOPIC_ID, 0, CONFIG)
     disk.crash()
-    monkeypatch.setattr(manager_module, "PROGRESS_MS", 0)
+    monkeypatch.setattr("klamm.broker.log.folder.startup.PROGRESS_MS", 0)
     progress: list[tuple[int, int]] = []
     has_reported = threading.Event()
 
@@ -374,8 +374,8 @@ def test_many_truncations_below_what_was_flushed_write_one_checkpoint(place: Pla
     for log in logs:
         for number in range(10):
             append(log, b"%d" % number)
-        log.flusher.flush_now(log.log_end_offset)
-    manager.logs.high_watermark_of = lambda _: Offset(4)
+        log.unsynced.flush_now(log.log_end_offset)
+    manager.logs.high_watermarks.attach_replicas(lambda _: Offset(4))
     asyncio.run(manager.checkpointer.checkpoint())
     checkpoint = disk.files["/data/recovery-point-offset-checkpoint"]
     assert b"t 19 10\n" in bytes(checkpoint.data)
@@ -397,7 +397,7 @@ def test_a_recovery_point_collected_before_a_truncation_is_not_written_after_it(
     manager = filled(place)
     log = manager.logs[KEY]
     asyncio.run(manager.checkpointer.checkpoint())  # nothing was flushed, so the recovery point stays
-    log.flusher.flush_now(log.log_end_offset)
+    log.unsynced.flush_now(log.log_end_offset)
     collected, generation = manager.checkpointer.offsets(), manager.checkpointer.files.generation
     log.truncate_to(Offset(3))
     manager.checkpointer.files.write(collected, generation)  # the thread was late
@@ -410,7 +410,7 @@ def test_a_recovery_point_that_the_disk_may_not_have_is_written_again(place: Pla
     disk, _ = place
     manager = filled(place)
     log = manager.logs[KEY]
-    log.flusher.flush_now(log.log_end_offset)
+    log.unsynced.flush_now(log.log_end_offset)
     asyncio.run(manager.checkpointer.checkpoint())
     disk.fail_next("sync_folder", path_end="/data")
     with pytest.raises(KafkaStorageError):
@@ -424,7 +424,7 @@ def test_no_checkpoint_covers_a_log_that_starts_over(place: Place) -> None:
     disk, _ = place
     manager = filled(place)
     log = manager.logs[KEY]
-    log.flusher.flush_now(log.log_end_offset)
+    log.unsynced.flush_now(log.log_end_offset)
     asyncio.run(manager.checkpointer.checkpoint())
     checkpoint = disk.files["/data/recovery-point-offset-checkpoint"]
     assert b"t 0 20\n" in bytes(checkpoint.data)
@@ -442,7 +442,7 @@ def test_a_power_cut_while_a_log_starts_over_leaves_no_hole(seed: int) -> None:
         manager = filled(place)
         log = manager.logs[KEY]
         assert log.segment_count > 3
-        log.flusher.flush_now(log.log_end_offset)
+        log.unsynced.flush_now(log.log_end_offset)
         asyncio.run(manager.checkpointer.checkpoint())
         disk.changes_until_kill = changes
         try:
@@ -700,11 +700,11 @@ def test_producers_expire_at_their_own_interval_between_checkpoints(place: Place
         manager.start()
         manager.allow_producer_expiry()
         await asyncio.sleep(0)
-        assert list(log.producer_states) == [7]
+        assert list(log.producers.states) == [7]
 
         def has_expired() -> bool:
             clock.advance(1000)  # one check notices that the producer is idle, and a later one forgets it
-            return not list(log.producer_states)
+            return not list(log.producers.states)
 
         await _until(has_expired)
         await manager.shutdown(clean=False)
@@ -859,7 +859,7 @@ def test_nothing_of_a_log_is_deleted_before_its_topics_settings_are_known(place:
     manager = opened(place, log_config_of=None)
     log = manager.logs[KEY]
     log.advance_log_start_to(Offset(18))  # the segments below could go, whatever the settings are
-    manager.logs.high_watermark_of = lambda _: Offset(20)
+    manager.logs.high_watermarks.attach_replicas(lambda _: Offset(20))
     clock.advance(365 * 24 * 3_600_000)
     assert asyncio.run(manager.apply_retention()) == 0
     assert log.segments.base_offset == 0
@@ -896,7 +896,7 @@ def test_a_deleted_segment_that_a_power_cut_brings_back_costs_no_later_record(pl
     log = manager.logs[KEY]
     asyncio.run(log.flush())
     log.update_config(replace(CONFIG, retention_ms=None, retention_bytes=500))
-    manager.logs.high_watermark_of = lambda _: Offset(20)
+    manager.logs.high_watermarks.attach_replicas(lambda _: Offset(20))
     assert asyncio.run(manager.apply_retention()) > 1
     before = content(log)
     assert before

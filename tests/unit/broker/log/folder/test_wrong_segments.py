@@ -352,7 +352,7 @@ def test_a_generation_that_a_full_disk_did_not_take_is_no_sign_of_old_files(stop
     folder.disk.capacity, folder.disk.overwrites_in_place = 0, False
     folder.log().truncate_to(Offset(5))
     folder.disk.heal()
-    folder.log().begin_segment(Offset(5), 0)  # which writes a summary
+    folder.log().roller.begin_segment(Offset(5), folder.log().config, 0)  # which writes a summary
     folder.restart(lambda _: {}, stop)
     assert not folder.log().state.is_in_doubt
     assert not [message for _, message in folder.manager.rebuilt.take() if STATE in message]

@@ -12,6 +12,7 @@ from harness.committed_reader import read_committed
 from harness.fake_file_system import FakeFileSystem
 from harness.log_builder import DIRECTORY, append, end, new_log, reopened, write
 from klamm.broker.log.log_config import LogConfig
+from klamm.broker.log.log_table import UNREPLICATED
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.producers import transaction_index
 from klamm.broker.log.producers.aborted_transactions import AbortedTransactions
@@ -89,7 +90,7 @@ def test_each_segment_has_its_own_and_loses_it_with_retention() -> None:
     assert set(indexes(disk)) <= set(bases)
     assert sum(map(len, indexes(disk).values())) == 40 * 34
     log.advance_log_start_to(Offset(bases[9]))
-    delete_expired_segments(log, 0, log.log_end_offset)
+    delete_expired_segments(log, 0, log.log_end_offset, UNREPLICATED)
     assert min(indexes(disk)) >= bases[9]
     log.truncate_fully_and_start_at(Offset(7))
     assert not indexes(disk)
@@ -129,7 +130,7 @@ def test_entries_past_the_recovery_point_are_made_again_from_the_batches() -> No
     log = new_log(disk, LARGE)
     write(log, 7, b"a")
     end(log, 7, commits=False)
-    log.flusher.flush_now(log.log_end_offset)
+    log.unsynced.flush_now(log.log_end_offset)
     write(log, 8, b"removed")
     for _ in range(5):
         append(log, b"removed")
@@ -151,7 +152,7 @@ def test_truncation_and_every_kind_of_restart_leave_what_the_batches_say(seed: i
     random, disk = Random(seed), FakeFileSystem()
     log = filled(disk)
     disk.sync_folder("/")
-    log.flusher.flush_now(Offset(random.randrange(log.log_end_offset)))
+    log.unsynced.flush_now(Offset(random.randrange(log.log_end_offset)))
     if random.random() < 0.5:
         log.truncate_to(Offset(random.randrange(log.log_end_offset)))
     expected = read_committed(log, 0)
@@ -163,7 +164,7 @@ def test_truncation_and_every_kind_of_restart_leave_what_the_batches_say(seed: i
     again = reopened(disk, clean=how == "clean", recovery_point=log.recovery_point)
     if how != "power cut":
         assert read_committed(again, 0) == expected
-        assert again.producer_states.encode() == log.producer_states.encode()
+        assert again.producers.states.encode() == log.producers.states.encode()
     found = aborted(again, 0, again.log_end_offset)
     for path in [path for path in disk.files if path.endswith((".txnindex", ".snapshot"))]:
         disk.remove(path)

@@ -13,6 +13,7 @@ from harness.log_builder import NOW_MS, append, content, end, new_log, reopened,
 from harness.record_batches import record_batch
 from klamm.broker.log.errors import LogCorruptError
 from klamm.broker.log.log_config import LogConfig
+from klamm.broker.log.log_table import UNREPLICATED
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.producers.producer_state import ProducerStates
 from klamm.broker.log.segments import segment_scan
@@ -74,12 +75,12 @@ def repair(log: PartitionLog, peer: PartitionLog) -> None:
 
 
 def after_a_start(disk: FakeFileSystem, _: PartitionLog) -> ProducerStates:
-    return restarted(disk).producer_states
+    return restarted(disk).producers.states
 
 
 def after_a_truncation(_: FakeFileSystem, log: PartitionLog) -> ProducerStates:
     log.truncate_to(Offset(END - 1))
-    return log.producer_states
+    return log.producers.states
 
 
 def for_an_upload(_: FakeFileSystem, log: PartitionLog) -> ProducerStates:
@@ -104,7 +105,7 @@ def test_a_replay_drops_the_state_from_before_damage_below_the_log_start(replay:
 @pytest.mark.rules("17")
 def test_a_producer_whose_last_batch_was_lost_there_can_go_on() -> None:
     disk, log = filled()
-    disk.flip_bit(log.segments.active.path, 8 * (log.internals.reader.locate(5)[1] - 1))
+    disk.flip_bit(log.segments.active.path, 8 * (log.reader.locate(5)[1] - 1))
     log = restarted(disk)
     assert append(log, epoch=1, producer_id=IDEMPOTENT, producer_epoch=0, base_sequence=2).base_offset == END
     assert append(log, epoch=1, producer_id=LATER, producer_epoch=0, base_sequence=0).duplicate
@@ -136,7 +137,7 @@ def test_a_repair_across_the_log_start_leaves_no_transaction_open() -> None:
     assert log.last_stable_offset(log.log_end_offset) == 8
     end(log, OPEN)
     assert log.last_stable_offset(log.log_end_offset) == END + 1
-    assert not restarted(disk).producer_states.transactions
+    assert not restarted(disk).producers.states.transactions
 
 
 @pytest.mark.rules("39", "T20")
@@ -145,9 +146,9 @@ def test_damage_above_the_log_start_keeps_the_state_until_its_repair() -> None:
     (disk, log), (_, peer) = filled(), filled()
     wipe(disk, log, 9, 10)
     log = restarted(disk)
-    assert log.damage.lacks_state and log.producer_states.transactions.first_offset == 1
+    assert log.damage.lacks_state and log.producers.states.transactions.first_offset == 1
     repair(log, peer)
-    assert log.producer_states.encode() == peer.producer_states.encode()
+    assert log.producers.states.encode() == peer.producers.states.encode()
 
 
 @pytest.mark.rules("36", "T20")
@@ -158,7 +159,7 @@ def test_the_state_comes_back_if_the_log_start_is_lowered_past_the_damage() -> N
     for each in (log, peer):
         LogRepair(each).lower_start(Offset(0), NOW_MS)
     repair(log, peer)
-    assert log.producer_states.encode() == peer.producer_states.encode()
+    assert log.producers.states.encode() == peer.producers.states.encode()
 
 
 @pytest.mark.rules("17")
@@ -166,8 +167,8 @@ def test_a_snapshot_after_the_damage_keeps_the_state() -> None:
     disk, log = filled()
     wipe(disk, log, MARKER, MARKER + 2)
     log.roll(NOW_MS)
-    states = restarted(disk).producer_states
-    assert states.encode() == log.producer_states.encode()
+    states = restarted(disk).producers.states
+    assert states.encode() == log.producers.states.encode()
 
 
 def with_gap(between: bytes) -> tuple[FakeFileSystem, PartitionLog]:
@@ -193,7 +194,7 @@ def test_a_gap_below_the_log_start_keeps_the_state(replay: Replay, between: byte
 def test_a_truncation_into_a_gap_below_the_log_start_keeps_the_state() -> None:
     _, log = with_gap(b"")
     log.truncate_to(Offset(START))
-    assert log.log_end_offset == START and log.producer_states.open_transaction(OPEN) == 0
+    assert log.log_end_offset == START and log.producers.states.open_transaction(OPEN) == 0
 
 
 @pytest.mark.rules("17")
@@ -202,12 +203,12 @@ def test_a_wrong_base_offset_in_a_trusted_front_hides_no_later_batch() -> None:
     log = new_log(disk, config)
     for sequence in range(202):
         if sequence == 200:
-            log.summarize_if_due()
+            log.summaries.write_active_if_due(log.producers.states)
         append(log, producer_id=IDEMPOTENT, producer_epoch=0, base_sequence=sequence)
-    disk.flip_bit(log.segments.active.path, 8 * (log.internals.reader.locate(197)[1] + 2))
+    disk.flip_bit(log.segments.active.path, 8 * (log.reader.locate(197)[1] + 2))
     started = reopened(disk, config, log_start_offset=0, kept_power=True)
     assert not started.damage, "the start has not read the front"
-    assert started.producer_states.encode() == log.producer_states.encode()
+    assert started.producers.states.encode() == log.producers.states.encode()
 
 
 def test_a_start_checks_the_batches_after_a_trusted_front_only_once(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -215,11 +216,11 @@ def test_a_start_checks_the_batches_after_a_trusted_front_only_once(monkeypatch:
     log = new_log(disk, CONFIG)
     for sequence in range(300):
         if sequence == 200:
-            log.summarize_if_due()
+            log.summaries.write_active_if_due(log.producers.states)
         append(log, producer_id=IDEMPOTENT, producer_epoch=0, base_sequence=sequence)
     checksums = Mock(wraps=crc32c)
     monkeypatch.setattr(segment_scan, "crc32c", checksums)
-    assert reopened(disk, CONFIG, kept_power=True).producer_states.encode() == log.producer_states.encode()
+    assert reopened(disk, CONFIG, kept_power=True).producers.states.encode() == log.producers.states.encode()
     assert 100 <= checksums.call_count < 110
 
 
@@ -235,19 +236,19 @@ def test_a_rebuild_does_not_trust_a_snapshot_that_lacks_batches_of_a_deleted_seg
     start = log.log_end_offset
     append(log)
     log.advance_log_start_to(start)
-    assert delete_expired_segments(log, NOW_MS, log.log_end_offset) == 1
+    assert delete_expired_segments(log, NOW_MS, log.log_end_offset, UNREPLICATED) == 1
     if restarts:
         log = reopened(disk, CONFIG, log_start_offset=start, kept_power=True)
     run_in_line(LogRepair(log).rebuild_state())
-    assert not log.damage and not log.producer_states.transactions
-    assert not reopened(disk, CONFIG, log_start_offset=start, kept_power=True).producer_states.transactions
+    assert not log.damage and not log.producers.states.transactions
+    assert not reopened(disk, CONFIG, log_start_offset=start, kept_power=True).producers.states.transactions
 
 
 @pytest.mark.rules("17", "39")
 def test_an_upload_notices_damage_that_reaches_the_log_end() -> None:
     disk, log = filled()
     data = disk.files[log.segments.active.path].data
-    begin = log.internals.reader.locate(8)[1]
+    begin = log.reader.locate(8)[1]
     data[begin:] = bytes(len(data) - begin)
     with pytest.raises(LogCorruptError):
         run_in_line(producers_at(log, END - 1))

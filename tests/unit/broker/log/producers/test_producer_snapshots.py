@@ -68,10 +68,10 @@ def test_no_append_waits_for_the_removal_of_a_file(segment_bytes: int, monkeypat
     for number in range(1_000):
         append(log, producer_id=1, base_sequence=number)
     assert [path for path in removed if path in disk.files] == []
-    left = log.take_deleted_files()
+    left = log.inactive_segments.take_deleted_files()
     assert left
     assert sorted(left) == sorted(path for path in disk.files if path.endswith(".deleted"))
-    assert log.take_deleted_files() == []
+    assert log.inactive_segments.take_deleted_files() == []
 
 
 def test_a_truncation_removes_a_snapshot_whose_writing_failed_at_the_last_step() -> None:
@@ -155,7 +155,7 @@ def test_no_append_fails_for_want_of_a_snapshot() -> None:
         append(log, b"v", producer_id=1, base_sequence=number)
     disk.heal()
     assert len(snapshots(disk)) > 2
-    assert reopened(disk, LARGE, recovery_point=200).producer_states.encode() == log.producer_states.encode()
+    assert reopened(disk, LARGE, recovery_point=200).producers.states.encode() == log.producers.states.encode()
 
 
 def test_the_snapshot_of_a_clean_stop_is_on_the_disk_though_another_was_there() -> None:
@@ -181,19 +181,19 @@ def test_producers_are_known_wherever_the_log_is_cut(
     random, disk = Random(seed), FakeFileSystem()
     log = new_log(disk, config)
     append(log, b"first", producer_id=0, base_sequence=0)
-    log.flusher.flush_now(log.log_end_offset)
+    log.unsynced.flush_now(log.log_end_offset)
     disk.sync_folder("/")
     for _ in range(60):
         for _ in range(random.randrange(8)):
             producer = random.randrange(4)
-            entry = log.producer_states.get(producer)
+            entry = log.producers.states.get(producer)
             sequence = 0 if entry is None or not entry.batches else entry.batches[-1].last_sequence + 1
             append(log, b"v" * random.randrange(40), producer_id=producer, base_sequence=sequence)
         what = random.randrange(6)
         if what < 3:
             log.truncate_to(Offset(random.randint(max(log.log_end_offset - 12, 1), log.log_end_offset)))
         elif what == 3:
-            log.flusher.flush_now(log.log_end_offset)
+            log.unsynced.flush_now(log.log_end_offset)
         elif what == 4:
             log.close()
             log = reopened(disk, config, clean=True, recovery_point=log.log_end_offset)
@@ -201,7 +201,7 @@ def test_producers_are_known_wherever_the_log_is_cut(
             recovery_point = log.recovery_point
             disk.power_cut(random)
             log = reopened(disk, config, recovery_point=recovery_point)
-        assert known(log.producer_states) == known(from_batches(log))
+        assert known(log.producers.states) == known(from_batches(log))
 
 
 def known(states: ProducerStates) -> dict[int, object]:

@@ -14,6 +14,7 @@ from harness.record_batches import record_batch
 from hypothesis import given
 from hypothesis import strategies as st
 from klamm.broker.log.errors import CorruptFileError
+from klamm.broker.log.log_table import UNREPLICATED
 from klamm.broker.log.producers import producer_state
 from klamm.broker.log.producers.producer_state import ANY_PRODUCER, NO_PRODUCER, ProducerStates
 from klamm.broker.log.upkeep.log_retention import delete_expired_segments
@@ -180,8 +181,8 @@ def test_a_restart_and_a_follower_forget_the_same_producers(monkeypatch: pytest.
     if not snapshots:
         _remove_snapshots(disk)
     again = reopened(disk, recovery_point=30)
-    assert len(again.producer_states) == 5
-    assert again.producer_states.encode() == follower.producer_states.encode() == log.producer_states.encode()
+    assert len(again.producers.states) == 5
+    assert again.producers.states.encode() == follower.producers.states.encode() == log.producers.states.encode()
 
 
 def test_a_snapshot_of_too_many_in_another_order_keeps_who_wrote_last(
@@ -329,7 +330,7 @@ def test_retention_forgets_no_producer() -> None:
     log = new_log(FakeFileSystem())
     for number in range(30):
         append(log, b"%d" % number, producer_id=number // 10, base_sequence=number % 10, timestamp=number)
-    assert delete_expired_segments(log, 10**15, Offset(30)) > 3
+    assert delete_expired_segments(log, 10**15, Offset(30), UNREPLICATED) > 3
     assert log.log_start_offset == 30
     with pytest.raises(OutOfOrderSequenceNumberError):
         append(log, b"gap", producer_id=0, base_sequence=11)
@@ -373,13 +374,13 @@ def test_without_a_snapshot_what_retention_took_may_have_held_any_producer(snaps
     log = new_log(disk)
     for number in range(30):
         append(log, b"%d" % number, producer_id=4, base_sequence=number)
-    delete_expired_segments(log, 10**15, Offset(20))
+    delete_expired_segments(log, 10**15, Offset(20), UNREPLICATED)
     assert log.segments.base_offset > 0
     log.close()
     if not snapshots:
         _remove_snapshots(disk)
     again = reopened(disk, clean=True)
-    assert again.producer_states.forgotten_up_to == (NO_PRODUCER if snapshots else ANY_PRODUCER)
+    assert again.producers.states.forgotten_up_to == (NO_PRODUCER if snapshots else ANY_PRODUCER)
 
 
 def _remove_snapshots(disk: FakeFileSystem) -> None:

@@ -29,7 +29,7 @@ class Broker:
             ((_, header),) = batches(record_batch([b"x"], producer_id=producer_id, producer_epoch=0, base_sequence=0))
             states.record(header, producer_id, 0)
         name = TopicPartition(topic, partition)
-        self.manager.logs[name] = SimpleNamespace(topic_partition=name, producer_states=states)
+        self.manager.logs[name] = SimpleNamespace(topic_partition=name, producers=SimpleNamespace(states=states))
 
     def reported_topics(self) -> list[str]:
         self.problems.update(self, self.watch.check())

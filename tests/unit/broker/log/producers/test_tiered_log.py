@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 from harness.keyed_logs import CleanedDisk, append_keyed, run_in_line
 from klamm.broker.log.log_config import LogConfig
+from klamm.broker.log.log_table import UNREPLICATED
 from klamm.broker.log.upkeep.log_retention import delete_expired_segments
 from klamm.broker.log.views.copy_source import producers_at
 from klamm.proto.identifiers import Offset
@@ -18,14 +19,14 @@ def test_segments_stay_until_an_intact_snapshot_has_their_producers(is_missing: 
     log = disk.log
     for producer_id in range(3):
         append_keyed(log, (b"k", b"v"), producer_id=producer_id, sequence=0)
-    path = log.internals.snapshots.path(1)
+    path = log.snapshots.path(1)
     if is_missing:
         disk.disk.remove(path)
     else:
         disk.disk.flip_bit(path, 100)
 
     for uploaded_below, deleted in ((1, 0), (2, 2)):
-        log.uploaded_below = Offset(uploaded_below)
-        count = delete_expired_segments(log, 2_000, log.log_end_offset)
+        limits = UNREPLICATED._replace(uploaded_below=Offset(uploaded_below))
+        count = delete_expired_segments(log, 2_000, log.log_end_offset, limits)
         assert sorted(run_in_line(producers_at(log, uploaded_below))) == list(range(uploaded_below))
         assert count == deleted

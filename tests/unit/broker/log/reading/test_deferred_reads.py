@@ -12,12 +12,14 @@ from harness.held_threads import HeldThreads
 from harness.log_builder import DIRECTORY, append, new_log, offsets
 from harness.virtual_loop import run_virtual
 from klamm.broker.log.errors import LogCorruptError
+from klamm.broker.log.folder.log_folders import relocate
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.reading import read_threads
 from klamm.broker.log.reading.deferred_reads import LOOP_BYTES_MAX, DeferredReads, ReadDeferred
 from klamm.broker.log.reading.read_threads import ReadThreads
 from klamm.broker.log.segments.descriptor_pool import DescriptorPool
+from klamm.broker.log.upkeep.log_repair import LogRepair
 from klamm.proto.identifiers import Offset
 
 OLD = b"o" * 50_000
@@ -100,12 +102,12 @@ def test_records_that_were_truncated_after_the_read_are_not_served() -> None:
 
 def _move(disk: FakeFileSystem, log: PartitionLog) -> None:
     disk.move_folder(DIRECTORY, "/other/topic-0")
-    log.relocate("/other/topic-0")
+    relocate(log, "/other/topic-0")
 
 
 def _delete_segment(_: FakeFileSystem, log: PartitionLog) -> None:
     log.roll(0)
-    log.internals.inactive_segments.drop(1)
+    log.inactive_segments.drop(1)
 
 
 @pytest.mark.parametrize(
@@ -114,7 +116,7 @@ def _delete_segment(_: FakeFileSystem, log: PartitionLog) -> None:
         _move,
         _delete_segment,
         lambda _, log: log.truncate_fully_and_start_at(Offset(0)),
-        lambda _, log: log.invalidate_reads(),
+        lambda _, log: LogRepair(log)._invalidate_reads(),
         lambda _, log: log.close_files(),
     ],
     ids=["move", "retention", "restart", "repair", "deletion"],

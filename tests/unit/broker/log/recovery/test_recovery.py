@@ -9,10 +9,11 @@ from random import Random
 import pytest
 from harness.fake_file_system import FakeFileSystem, Killed
 from harness.log_builder import DIRECTORY, SMALL, append, content, new_log, offsets, reopened
-from harness.log_listeners import listen
+from harness.log_directory import listen
 from klamm.broker.log.errors import LogCorruptError
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.partition_log import PartitionLog
+from klamm.broker.log.views.timestamps import max_timestamp, offset_for_timestamp
 from klamm.proto.errors import KafkaStorageError
 from klamm.proto.identifiers import LeaderEpoch, Offset
 
@@ -50,7 +51,7 @@ def _check_prefix(log: PartitionLog, intact: bytes) -> None:
     if data:
         rebuilt.append_as_follower(data)
     assert log.epoch_cache.entries == rebuilt.epoch_cache.entries
-    assert log.producer_states.encode() == rebuilt.producer_states.encode()
+    assert log.producers.states.encode() == rebuilt.producers.states.encode()
     before = log.log_end_offset
     append(log, b"after", epoch=9)
     assert offsets(content(log))[-1] == (before, before + 1)
@@ -95,7 +96,7 @@ def test_a_power_cut_leaves_a_prefix_and_all_that_was_flushed(seed: int) -> None
     disk.sync_folder("/data")
     disk.sync_folder(DIRECTORY)
     _fill(log, 10)
-    log.flusher.flush_now(log.log_end_offset)
+    log.unsynced.flush_now(log.log_end_offset)
     flushed = log.recovery_point
     assert flushed == log.log_end_offset
     _, rest = content(log), range(10, 20)
@@ -117,7 +118,7 @@ def test_a_power_cut_leaves_a_prefix_and_all_that_was_flushed(seed: int) -> None
 def test_a_recovery_point_is_lowered_on_the_disk_before_flushed_records_are_cut_off() -> None:
     log = new_log(FakeFileSystem())
     _fill(log, 10)
-    log.flusher.flush_now(log.log_end_offset)
+    log.unsynced.flush_now(log.log_end_offset)
     flushed, intact = log.log_end_offset, content(log)
     append(log, b"not flushed", epoch=9)
     checkpoints: list[tuple[int, bytes]] = []
@@ -135,7 +136,7 @@ def test_a_power_cut_brings_nothing_back_of_a_log_that_started_over(seed: int) -
     disk = FakeFileSystem()
     log = new_log(disk)
     _fill(log, 10)
-    log.flusher.flush_now(log.log_end_offset)
+    log.unsynced.flush_now(log.log_end_offset)
     disk.sync_folder("/data")
     log.truncate_fully_and_start_at(Offset(100))
     disk.power_cut(Random(seed))
@@ -153,7 +154,7 @@ def test_a_power_cut_may_take_an_epoch_but_none_that_was_flushed(seed: int, flus
     for number in range(16):
         append(log, b"%03d" % number, epoch=4 + number // 5)
         if number + 1 == flushed:
-            log.flusher.flush_now(log.log_end_offset)
+            log.unsynced.flush_now(log.log_end_offset)
     assert log.segment_count >= 3
     intact = content(log)
     disk.power_cut(Random(seed))
@@ -252,7 +253,9 @@ def test_what_lies_behind_a_damaged_batch_can_still_be_read(byte: int) -> None:
                 assert offsets(log.read(Offset(39), max_bytes=1, end_offset=Offset(40))) == [(39, 40)]
                 with pytest.raises(LogCorruptError):
                     log.read(Offset(damaged), max_bytes=1, end_offset=Offset(40))
-                assert log.max_timestamp() == (1_039, 39)
+                assert max_timestamp(
+                    log,
+                ) == (1_039, 39)
             log.close()
 
 
@@ -313,7 +316,7 @@ def test_indexes_are_rebuilt(clean: bool, suffix: str, damage: str) -> None:
     assert content(again) == before
     for number in range(40):
         assert again.read(Offset(number), max_bytes=1, end_offset=Offset(40))
-        assert again.offset_for_timestamp(number * 10 - 5) == (number * 10, number)
+        assert offset_for_timestamp(again, number * 10 - 5) == (number * 10, number)
     append(again, b"more")
     assert content(again).startswith(before)
 
@@ -370,8 +373,14 @@ def test_indexes_that_go_bad_under_a_running_broker_are_rebuilt(suffix: str) -> 
     intact, log, _ = _indexed_log()
     before = content(log)
     for look in (
-        lambda log: log.offset_for_timestamp(1_020) == (1_020, 20),
-        lambda log: log.advance_log_start_to(Offset(39)) and log.max_timestamp() == (1_039, 39),
+        lambda log: offset_for_timestamp(log, 1_020) == (1_020, 20),
+        lambda log: (
+            log.advance_log_start_to(Offset(39))
+            and max_timestamp(
+                log,
+            )
+            == (1_039, 39)
+        ),
         lambda log: log.truncate_to(Offset(20)) or (log.log_end_offset == 20 and before.startswith(content(log))),
     ):
         disk = intact.copy()
@@ -398,7 +407,7 @@ def test_an_old_index_that_was_rebuilt_has_the_newest_record() -> None:
     assert log.read(Offset(5), max_bytes=1, end_offset=log.log_end_offset)
     log.close()
     log = reopened(disk, config, clean=True, recovery_point=log.log_end_offset)
-    assert log.offset_for_timestamp(newest[0]) == newest
+    assert offset_for_timestamp(log, newest[0]) == newest
 
 
 def test_a_flipped_bit_in_an_offset_index_misleads_nobody(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -417,7 +426,7 @@ def test_a_flipped_bit_in_an_offset_index_misleads_nobody(monkeypatch: pytest.Mo
         disk.flip_bit(f"{DIRECTORY}/{0:020d}.index", 8 * byte + 7)
         log = reopened(disk, INDEXED, clean=True, recovery_point=40)
         for number in range(0, 40, 3):
-            assert log.offset_for_timestamp(1_000 + number) == (1_000 + number, number)
+            assert offset_for_timestamp(log, 1_000 + number) == (1_000 + number, number)
         log.truncate_to(Offset(25))
         assert offsets(content(log))[-1] == (24, 25)
 
@@ -461,11 +470,11 @@ def test_a_torn_snapshot_is_rebuilt_from_the_batches() -> None:
     log = new_log(disk)
     _fill(log)
     log.close()
-    states = log.producer_states.encode()
+    states = log.producers.states.encode()
     for path in [path for path in disk.files if path.endswith(".snapshot")]:
         del disk.files[path].data[-3:]
     again = reopened(disk, clean=True, recovery_point=log.log_end_offset)
-    assert again.producer_states.encode() == states
+    assert again.producers.states.encode() == states
 
 
 def test_an_epoch_without_batches_is_forgotten_with_the_process() -> None:
@@ -520,7 +529,7 @@ def test_a_flush_syncs_an_epoch_that_a_killed_process_has_not_synced(closes: boo
     disk, path = FakeFileSystem(), f"{DIRECTORY}/leader-epoch-checkpoint"
     log = new_log(disk)
     append(log, epoch=1)
-    log.flusher.flush_now(log.log_end_offset)
+    log.unsynced.flush_now(log.log_end_offset)
     append(log, epoch=2)
     disk.crash()
     log = reopened(disk, recovery_point=1)

@@ -15,6 +15,8 @@ from harness.log_builder import DIRECTORY, append, content, end, new_log, reopen
 from klamm.broker.log.errors import LogCorruptError
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.partition_log import PartitionLog
+from klamm.broker.log.views.producers import open_transaction
+from klamm.broker.log.views.timestamps import offset_for_timestamp
 from klamm.proto.identifiers import Offset
 
 pytestmark = [pytest.mark.job("slow"), pytest.mark.rules("18", "40")]
@@ -44,7 +46,7 @@ def fill(log: PartitionLog, count: int, epoch: int = 0, timestamp: int = 1_000) 
     """Appends plain batches, and transactions of which every second one is aborted. The last one stays open."""
     for number in range(count):
         producer_id = log.log_end_offset // 10
-        is_open = log.open_transaction(producer_id) is not None  # type: ignore[arg-type]
+        is_open = open_transaction(log, producer_id) is not None  # type: ignore[arg-type]
         if log.log_end_offset % 10 == 2:
             write(log, producer_id, b"in a transaction", leader_epoch=epoch)
         elif log.log_end_offset % 10 == 1 and producer_id and not is_open:
@@ -56,7 +58,7 @@ def fill(log: PartitionLog, count: int, epoch: int = 0, timestamp: int = 1_000) 
 def summarized(disk: FakeFileSystem, tail_batches: int = 25) -> PartitionLog:
     log = new_log(disk, CONFIG)
     fill(log, FRONT_BATCHES)
-    log.summarize_if_due()
+    log.summaries.write_active_if_due(log.producers.states)
     assert SUMMARY in disk.files
     fill(log, tail_batches, epoch=1, timestamp=900)
     return log
@@ -67,11 +69,11 @@ def described(log: PartitionLog) -> list[Any]:
     return [
         content(log),
         log.epoch_cache.entries,
-        log.producer_states.encode(),
+        log.producers.states.encode(),
         log.aborted.markers(Offset(0), log.log_end_offset),
         [bytes(segment.offset_index.loaded) for segment in log.segments],
         [segment.largest for segment in log.segments],
-        [log.offset_for_timestamp(timestamp) for timestamp in range(890, 1_060, 9)],
+        [offset_for_timestamp(log, timestamp) for timestamp in range(890, 1_060, 9)],
     ]
 
 
@@ -100,7 +102,7 @@ def test_more_aborted_transactions_than_one_group_of_the_index_holds() -> None:
         write(log, 1, b"aborted", sequence=number)
         end(log, 1, commits=False)
         if number in (255, 511):
-            log.summarize_if_due()
+            log.summaries.write_active_if_due(log.producers.states)
     expected = described(log)
     log = killed(disk)
     assert not disk.was_front_read
@@ -133,7 +135,7 @@ def test_a_truncated_segment_gets_a_new_summary_without_further_appends() -> Non
     log = summarized(disk)
     log.truncate_to(Offset(FRONT_BATCHES - 5))
     assert SUMMARY not in disk.files
-    log.summarize_if_due()
+    log.summaries.write_active_if_due(log.producers.states)
     expected = described(log)
     log = killed(disk)
     assert not disk.was_front_read
@@ -146,7 +148,7 @@ def test_summaries_leave_one_snapshot_behind() -> None:
     for _ in range(4):
         for _ in range(FRONT_BATCHES):
             append(log)
-        log.summarize_if_due()
+        log.summaries.write_active_if_due(log.producers.states)
     assert [path for path in disk.files if path.endswith(".snapshot")] == [f"{DIRECTORY}/{600:020}.snapshot"]
 
 
@@ -167,8 +169,8 @@ def test_a_power_cut_leaves_a_prefix_whatever_became_of_the_small_files(seed: in
     disk.sector_bytes = 512
     log = new_log(disk, CONFIG)
     fill(log, FRONT_BATCHES)
-    log.flusher.flush_now(log.log_end_offset)
-    log.summarize_if_due()
+    log.unsynced.flush_now(log.log_end_offset)
+    log.summaries.write_active_if_due(log.producers.states)
     fill(log, 25)
     written = content(log)
     disk.power_cut(Random(seed))
@@ -196,7 +198,7 @@ def test_a_summary_from_before_a_truncation_is_not_trusted() -> None:
     log = new_log(disk, CONFIG)
     for _ in range(FRONT_BATCHES):
         append(log)
-    log.summarize_if_due()
+    log.summaries.write_active_if_due(log.producers.states)
     old = deepcopy({path: file for path, file in disk.files.items() if path.endswith((".summary", "index", "shot"))})
     log.truncate_to(Offset(100))
     for _ in range(60):
@@ -212,7 +214,7 @@ def test_an_earlier_summary_of_the_same_batches_is_good_enough() -> None:
     log = summarized(disk)
     old = deepcopy({path: file for path, file in disk.files.items() if path.endswith((".summary", ".snapshot"))})
     fill(log, 2 * FRONT_BATCHES, epoch=1)
-    log.summarize_if_due()
+    log.summaries.write_active_if_due(log.producers.states)
     expected = described(log)
     disk.files.update(old)
     log = killed(disk)
@@ -265,7 +267,7 @@ def test_a_kill_at_any_step_of_a_summary_changes_nothing() -> None:
         disk.changes_until_kill = steps
         is_done = False
         with suppress(Killed):
-            log.summarize_if_due()
+            log.summaries.write_active_if_due(log.producers.states)
             is_done = True
         assert described(killed(disk)) == expected
         if is_done:
@@ -280,7 +282,7 @@ def test_a_summary_that_cannot_be_written_costs_only_time(suffix: str, error: in
     log = summarized(disk, 0)
     fill(log, FRONT_BATCHES, timestamp=2_000)
     disk.fail_next("pwrite", error, path_end=suffix)
-    log.summarize_if_due()
+    log.summaries.write_active_if_due(log.producers.states)
     fill(log, 5)
     expected = described(log)
     assert log.failure is None
@@ -297,7 +299,7 @@ def test_a_start_that_finds_no_producer_still_keeps_later_truncations_short() ->
     snapshots = sorted(int(path[-29:-9]) for path in disk.files if path.endswith(".snapshot"))
     assert [round(offset, -1) for offset in snapshots] == [200, 300, 400]
     log.truncate_to(Offset(350))
-    assert log.producer_states.encode() == new_log(FakeFileSystem()).producer_states.encode()
+    assert log.producers.states.encode() == new_log(FakeFileSystem()).producers.states.encode()
 
 
 @pytest.mark.parametrize("position", [0, 1, 7, 39])
@@ -331,14 +333,14 @@ def test_records_whose_deletion_was_lost_come_back_with_their_epochs(
     before = log.state.stored
     log.advance_log_start_to(Offset(deleted_below))
     log.state.write(before)  # as after a power cut before the sync, or with an earlier build
-    log.summarize_if_due()
+    log.summaries.write_active_if_due(log.producers.states)
     if is_rolled:
         log.roll(0)
     append(log, epoch=3)
     end_offset = log.log_end_offset
     written = content(log)
     if stop == "power cut":
-        log.flusher.flush_now(end_offset)
+        log.unsynced.flush_now(end_offset)
     disk.crash()
     if not has_checkpoint:
         del disk.files[f"{DIRECTORY}/leader-epoch-checkpoint"]

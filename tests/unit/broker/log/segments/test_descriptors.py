@@ -121,7 +121,7 @@ def test_a_flush_without_a_descriptor_leaves_the_log_as_it_is(disk: CrowdedDisk,
                 await log.flush()
             log.segments.active.close_file()
             assert (log.failure, log.recovery_point) == (None, 0)
-            assert log.flusher.truncation_pending
+            assert log.unsynced.truncation_pending
         disk.descriptors = 100
         await log.flush()
         assert log.recovery_point == 8

@@ -12,6 +12,7 @@ from harness.record_batches import record_batch
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.upkeep.scrub import check_small_files
+from klamm.broker.log.views.timestamps import offset_for_timestamp
 from klamm.proto.identifiers import Offset
 
 CONFIG = LogConfig(index_interval_bytes=1)  # every batch but the first gets an entry
@@ -39,7 +40,7 @@ def disk() -> CountingDisk:
 def log(disk: CountingDisk) -> PartitionLog:
     log = new_log(disk, CONFIG)
     fill(log, BATCHES)
-    log.summarize_if_due()
+    log.summaries.write_active_if_due(log.producers.states)
     return log
 
 
@@ -56,9 +57,9 @@ def held_bytes(log: PartitionLog) -> int:
 
 def look_up(log: PartitionLog, offset: int) -> None:
     """Finds a record by its offset and by its timestamp, as a new reader does."""
-    log.internals.reader.forget_positions()
+    log.reader.forget_positions()
     assert offsets(log.read(Offset(offset), max_bytes=1, end_offset=log.log_end_offset)) == [(offset, offset + 1)]
-    assert log.offset_for_timestamp(offset) == (offset, offset)
+    assert offset_for_timestamp(log, offset) == (offset, offset)
 
 
 def assert_complete_after_restart(log: PartitionLog, disk: FakeFileSystem) -> None:
@@ -75,7 +76,7 @@ def test_memory_does_not_grow_with_the_active_segment(disk: CountingDisk, log: P
     for _ in range(3):
         assert held_bytes(log) < FEW_BYTES
         fill(log, 200)
-        log.summarize_if_due()
+        log.summaries.write_active_if_due(log.producers.states)
     assert not disk.index_reads
     assert_complete_after_restart(log, disk)
 
@@ -111,7 +112,7 @@ def test_a_reader_near_the_end_reads_no_index_file(disk: CountingDisk, log: Part
 @pytest.mark.parametrize(
     "free",
     [
-        pytest.param(lambda log: log.internals.reader.release_indexes(), id="retention"),
+        pytest.param(lambda log: log.reader.release_indexes(), id="retention"),
         pytest.param(lambda log: check_small_files(log, log.segments.active), id="scrub"),
     ],
 )
@@ -131,7 +132,7 @@ def test_older_entries_are_loaded_for_a_reader_and_freed_again(
 @pytest.mark.parametrize("end_offset", [5, BATCHES - 5])
 def test_a_truncation_keeps_the_entries_before_it(disk: CountingDisk, log: PartitionLog, end_offset: int) -> None:
     log.truncate_to(Offset(end_offset))
-    log.internals.reader.release_indexes()
+    log.reader.release_indexes()
     look_up(log, end_offset - 1)
     assert_complete_after_restart(log, disk)
 
@@ -140,7 +141,7 @@ def test_entries_that_are_only_in_the_file_count_towards_a_full_index(disk: Coun
     log = new_log(disk, LogConfig(index_interval_bytes=1, segment_index_bytes=12 * 500))
     for _ in range(3):
         fill(log, 200)
-        log.summarize_if_due()
+        log.summaries.write_active_if_due(log.producers.states)
     assert log.segments.active.base_offset == 500
 
 
@@ -156,7 +157,7 @@ def test_a_damaged_file_is_rebuilt_when_its_entries_are_needed(
     else:
         disk.files[path].data[27] ^= 1
     fill(log, 200)
-    log.summarize_if_due()
+    log.summaries.write_active_if_due(log.producers.states)
     for offset in range(6):
         look_up(log, offset)
     assert_complete_after_restart(log, disk)
@@ -168,7 +169,7 @@ def test_a_damaged_file_is_rebuilt_when_its_entries_are_needed(
 def test_a_failed_write_loses_no_entry(disk: CountingDisk, log: PartitionLog, error: int, suffix: str) -> None:
     fill(log, 200)
     disk.fail_next("pwrite", error, path_end=suffix)
-    log.summarize_if_due()
+    log.summaries.write_active_if_due(log.producers.states)
     segment = log.segments.active
     assert segment.offset_index.lookup(3)[0] == segment.time_index.lookup(4) == 3
     assert_complete_after_restart(log, disk)
@@ -179,7 +180,7 @@ def test_a_log_with_damaged_records_frees_its_entries_too(disk: CountingDisk, lo
     log.damage.examine(0)
     assert log.damage
     fill(log, 200)
-    log.summarize_if_due()
+    log.summaries.write_active_if_due(log.producers.states)
     assert held_bytes(log) < FEW_BYTES
 
 

@@ -7,8 +7,9 @@ from dataclasses import replace
 import pytest
 from harness.fake_file_system import FakeFileSystem
 from harness.keyed_logs import CleanedDisk, append_keyed, run_in_line
-from harness.log_builder import DIRECTORY, NOW_MS, SMALL, append, content, new_log, reopened
+from harness.log_builder import DIRECTORY, NOW_MS, SMALL, append, content, is_complete_below, new_log, reopened
 from klamm.broker.log.formats.state_file import STATE_FILE, Doubt, FoundState, read_state
+from klamm.broker.log.log_table import UNREPLICATED
 from klamm.broker.log.upkeep.log_retention import delete_expired_segments
 from klamm.proto.identifiers import Offset
 
@@ -58,7 +59,7 @@ def test_retention_frees_a_full_disk(overwrites_in_place: bool) -> None:
     for _ in range(20):
         append(log, b"v" * 20)
     disk.capacity, disk.overwrites_in_place = 0, overwrites_in_place
-    assert delete_expired_segments(log, NOW_MS, Offset(12)) == 3
+    assert delete_expired_segments(log, NOW_MS, Offset(12), UNREPLICATED) == 3
     assert read_state(disk, DIRECTORY).stored.log_start_offset == (12 if overwrites_in_place else 0)
 
 
@@ -107,7 +108,7 @@ def test_a_rebuilt_state_file_keeps_what_the_other_files_know_of_compaction() ->
     assert run_in_line(follower.manager.shutdown())
     follower.disk.overwrite(STATE, None)
     log = CleanedDisk(follower.disk).log
-    assert (log.state.cleaned_by, log.compaction.is_complete_below(log.log_end_offset)) == (end, False)
+    assert (log.state.cleaned_by, is_complete_below(log, log.log_end_offset)) == (end, False)
 
 
 @pytest.mark.parametrize("is_closed", [False, True])

@@ -16,11 +16,13 @@ from klamm.broker.log.errors import LogCorruptError
 from klamm.broker.log.formats.epoch_cache import EpochCache, EpochEntry
 from klamm.broker.log.formats.text_files import DAMAGE_FILE, read_topic_id
 from klamm.broker.log.log_config import LogConfig
+from klamm.broker.log.log_table import UNREPLICATED
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.upkeep.log_repair import LogRepair
 from klamm.broker.log.upkeep.log_retention import pass_expired_segments
 from klamm.broker.log.upkeep.repair_piece import PeerLog, checked_piece, empty_piece, epochs_with
 from klamm.broker.log.upkeep.scrub import scrub_log
+from klamm.broker.log.views.timestamps import offset_for_timestamp
 from klamm.cluster.process.file_system import write_file_atomically
 from klamm.proto.errors import CorruptRecordError, KafkaStorageError
 from klamm.proto.identifiers import LeaderEpoch, Offset
@@ -122,7 +124,7 @@ def test_the_rest_is_served_and_the_range_is_repaired(harm: str, number: int, ma
     log.close()
     again = _reopened(disk)
     assert content(again) == content(peer) and not _scrub(again)
-    assert [again.offset_for_timestamp(1_000 + n) for n in range(COUNT)] == [(1_000 + n, 2 * n) for n in range(COUNT)]
+    assert [offset_for_timestamp(again, 1_000 + n) for n in range(COUNT)] == [(1_000 + n, 2 * n) for n in range(COUNT)]
 
 
 @pytest.mark.rules("39")
@@ -341,10 +343,10 @@ def test_retention_waits_at_a_range_that_may_be_repaired() -> None:
     _scrub(log)
     base_offset = list(log.segments)[1].base_offset
     log.update_config(LogConfig(retention_ms=1))
-    pass_expired_segments(log, NOW_MS, log.log_end_offset)
+    pass_expired_segments(log, NOW_MS, log.log_end_offset, UNREPLICATED)
     assert log.log_start_offset == base_offset
     log.damage.unrepairable = frozenset(log.damage.ranges)
-    pass_expired_segments(log, NOW_MS, log.log_end_offset)
+    pass_expired_segments(log, NOW_MS, log.log_end_offset, UNREPLICATED)
     assert log.log_start_offset == log.log_end_offset and not log.damage
 
 

@@ -16,6 +16,7 @@ from harness.log_builder import append, end, write
 from klamm.broker.log.folder.config import LogManagerConfig
 from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.log.log_config import LogConfig
+from klamm.broker.log.log_table import UNREPLICATED
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.producers.producer_entry import CHUNK_PRODUCERS
 from klamm.broker.log.producers.producer_snapshots import _WITHIN_MAX
@@ -58,7 +59,7 @@ class Broker:
 
     @property
     def producers(self) -> list[int]:
-        return list(self.log.producer_states)
+        return list(self.log.producers.states)
 
     def produce(self, producer_id: int, sequence: int = 0) -> None:
         append(self.log, producer_id=producer_id, producer_epoch=0, base_sequence=sequence)
@@ -111,7 +112,7 @@ def test_expired_producers_do_not_come_back(broker: Broker, clean: bool) -> None
     broker.produce(2)
     broker.check(after_ms=EXPIRATION_MS)
     broker.restart(clean=clean)
-    assert (broker.producers, broker.log.producer_states.forgotten_up_to) == ([2], 1)
+    assert (broker.producers, broker.log.producers.states.forgotten_up_to) == ([2], 1)
 
 
 @EVERY_STOP
@@ -133,7 +134,7 @@ def test_an_open_transaction_outlasts_any_stored_idle_time(broker: Broker, clean
         broker.check()
         broker.check(after_ms=EXPIRATION_MS)
         broker.restart(clean=clean)
-    assert (broker.producers, broker.log.producer_states.transactions.first_offset) == ([2], 1)
+    assert (broker.producers, broker.log.producers.states.transactions.first_offset) == ([2], 1)
     end(broker.log, 2)
     broker.check()
     broker.check(after_ms=EXPIRATION_MS - 1)
@@ -204,17 +205,17 @@ def test_checks_leave_few_snapshots_and_spare_that_of_the_summary(broker: Broker
     for count in range(1, 3 * _WITHIN_MAX):
         append(broker.log)
         if count == _WITHIN_MAX:
-            broker.log.internals.summaries.write_active(broker.log.producer_states)
+            broker.log.summaries.write_active(broker.log.producers.states)
         broker.check(after_ms=1)
     summary = broker.log.segments.active.summary
-    assert summary is not None and broker.log.internals.snapshots.verify(summary.end_offset)
+    assert summary is not None and broker.log.snapshots.verify(summary.end_offset)
     assert len([path for path in broker.disk.files if path.endswith(".snapshot")]) == _WITHIN_MAX
 
 
 def test_the_idle_times_follow_the_snapshot_in_entries_that_older_releases_skip(broker: Broker) -> None:
     broker.check(after_ms=1)
-    plain = broker.log.producer_states.encode()
-    stored = bytes(broker.disk.files[broker.log.internals.snapshots.path(1)].data)
+    plain = broker.log.producers.states.encode()
+    stored = bytes(broker.disk.files[broker.log.snapshots.path(1)].data)
     assert (stored[:2], stored[6 : len(plain)]) == (plain[:2], plain[6:])  # all but the CRC
     assert list(struct.iter_unpack(">qb", stored[len(plain) :])) == [(1, -2), (0, -3), (1, -4)]
 
@@ -251,7 +252,7 @@ def test_a_power_cut_after_a_clean_stop_keeps_the_producers_of_deleted_segments(
     log = broker.log
     log.roll(broker.clock.wall_ms())
     log.advance_log_start_to(log.log_end_offset)
-    assert delete_expired_segments(log, broker.clock.wall_ms(), log.log_end_offset) == 1
+    assert delete_expired_segments(log, broker.clock.wall_ms(), log.log_end_offset, UNREPLICATED) == 1
     asyncio.run(log.flush())
     broker.clock.advance(1)
     asyncio.run(broker.manager.shutdown())

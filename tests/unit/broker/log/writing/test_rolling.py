@@ -20,6 +20,7 @@ from klamm.broker.log.producers import producer_entry
 from klamm.broker.log.recovery.open_log import create_log
 from klamm.broker.log.segments.descriptor_pool import DescriptorPool
 from klamm.broker.log.storage.rolling import Rolling, UnpreparedAppend
+from klamm.broker.log.views.producers import open_transaction
 from klamm.cluster.process.file_system import RealFileSystem
 from klamm.proto.errors import KafkaStorageError
 from klamm.proto.identifiers import LeaderEpoch, ProducerEpoch, ProducerId
@@ -47,10 +48,10 @@ def test_no_power_cut_leaves_the_second_segment_without_the_first(rolling: Rolli
         if rolling is Rolling.WHEN_PREPARED:
             with pytest.raises(UnpreparedAppend):
                 add(log, rolling)
-            syncing = asyncio.ensure_future(log.prepare_roll())
+            syncing = asyncio.ensure_future(log.roller.prepare())
         else:
             add(log, rolling)
-            assert log.flush_due
+            assert log.unsynced.is_due
             syncing = asyncio.ensure_future(flush_if_due(log))
         await asyncio.sleep(1)  # of virtual time, in which all gets as far as it can
         assert threads.held
@@ -77,11 +78,11 @@ def test_a_failed_sync_in_the_thread_fails_the_append() -> None:
         log = new_log(disk)
         add(log, Rolling.WHEN_PREPARED)
         disk.fail_next("sync_folder", path_end=DIRECTORY)
-        await log.prepare_roll()
+        await log.roller.prepare()
         with pytest.raises(KafkaStorageError):
             add(log, Rolling.WHEN_PREPARED)
         assert (log.segment_count, log.log_end_offset) == (1, 1)
-        assert log.flusher.needs_first_name
+        assert log.unsynced.needs_first_name
 
     run_virtual(test)
 
@@ -135,12 +136,12 @@ def test_a_snapshot_has_the_changes_made_while_it_was_drafted(monkeypatch: pytes
     monkeypatch.setattr(producer_entry, "CHUNK_PRODUCERS", 3)
     random = Random(seed)
     log = new_log(FakeFileSystem(), LogConfig())
-    states = log.producer_states
+    states = log.producers.states
 
     def change(producer_id: int) -> None:
         entry = states.get(producer_id)
         sequence = entry.batches[-1].last_sequence + 1 if entry is not None and entry.batches else 0
-        if log.open_transaction(producer_id) is not None or random.random() < 0.1:  # type: ignore[arg-type]
+        if open_transaction(log, producer_id) is not None or random.random() < 0.1:  # type: ignore[arg-type]
             end(log, producer_id)
         elif entry is not None and random.random() < 0.3:
             states.forget(producer_id)

@@ -10,7 +10,6 @@ from contextlib import suppress
 import pytest
 from harness.damaged_replicas import COUNT, Replicas, simulated
 from harness.fake_file_system import FakeFileSystem
-from harness.log_listeners import Overriding
 from harness.three_replicas import NO_SYNCS
 from klamm.broker.log.upkeep.log_retention import delete_expired_segments
 from klamm.broker.replication.problems import ProblemKind
@@ -110,8 +109,8 @@ def test_retention_goes_on_in_a_log_that_has_lost_its_folder() -> None:
         log.advance_log_start_to(Offset(COUNT))
         lose(replicas, FOLDER)
         with suppress(KafkaStorageError):
-            delete_expired_segments(log, now_ms, Offset(COUNT))
-        delete_expired_segments(log, now_ms, Offset(COUNT))
+            delete_expired_segments(log, now_ms, Offset(COUNT), replicas[2].limits())
+        delete_expired_segments(log, now_ms, Offset(COUNT), replicas[2].limits())
         assert (log.segments.base_offset, log.failure) == (COUNT, None)
 
     simulated(test)
@@ -121,7 +120,7 @@ def test_retention_goes_on_in_a_log_that_has_lost_its_folder() -> None:
 def test_a_stop_leaves_a_lost_segment_to_the_next_start() -> None:
     async def test(replicas: Replicas) -> None:
         log, broker = replicas[2].log, replicas.world.brokers[BrokerId(2)]
-        log.join_directory(Overriding(broker.log_manager, flush_wanted=lambda _: None), log.disk)
+        log.sync = lambda then=None: None
         log.roll(replicas.world.now_ms)
         assert await replicas.produce() is ErrorCode.NONE
         lose(replicas, FIRST)

@@ -54,7 +54,7 @@ def test_without_an_intact_copy_consumers_get_an_error_until_the_operator_gives_
         assert await replicas.produce() is ErrorCode.NONE
         await asyncio.sleep(30)
         assert replicas.world.partition("t", 0).partition_epoch == 0, "no replica is better than the leader"
-        assert await replicas.manager(1).partitions.repairs.give_up(replicas[1], force=False) == [(4, 5)]
+        assert await replicas.manager(1).repairs.give_up(replicas[1], force=False) == [(4, 5)]
         assert await replicas.offsets() == [0, 1, 2, 3, 5, 6, 7, 8, 9, 10]
         await replicas.world.until(lambda: not replicas.problems(1) and not replicas.problems(2))
         assert replicas.file(2) == replicas.file(1)
@@ -72,7 +72,7 @@ def test_nothing_is_given_up_while_a_replica_that_may_have_it_is_silent() -> Non
         await asyncio.sleep(5)
         assert (await replicas.fetch(3)).error is ErrorCode.KAFKA_STORAGE_ERROR
         assert "waits for broker 2" in replicas[1].host.problems.current()[0].message
-        repairs = replicas.manager(1).partitions.repairs
+        repairs = replicas.manager(1).repairs
         with pytest.raises(PolicyViolationError, match="no answer from broker 2"):
             await repairs.give_up(replicas[1], force=False)
         assert await repairs.give_up(replicas[1], force=True) == [(3, 4)]

@@ -55,8 +55,8 @@ class Stream:
 
 
 def replica(number: int) -> Any:
-    log = SimpleNamespace(epoch_cache=SimpleNamespace(latest_epoch=None), log_end_offset=0, log_start_offset=0)
-    log.state = SimpleNamespace(has_gaps=False)
+    log = SimpleNamespace(latest_epoch=None, log_end_offset=0, log_start_offset=0)
+    log.has_gaps = False
     return SimpleNamespace(
         compaction=SimpleNamespace(recopy_reason=None),
         key=(bytes(16), number),
@@ -65,6 +65,7 @@ def replica(number: int) -> Any:
         log=log,
         high_watermark=0,
         epoch_state=EpochState(),
+        follower=SimpleNamespace(confirmed_round=0),
         guard=SimpleNamespace(waits_for=None, heard_log_start=0),
     )
 

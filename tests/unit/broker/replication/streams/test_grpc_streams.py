@@ -63,7 +63,7 @@ class Node:
 
     async def listen(self) -> None:
         self.server = broker_server()
-        ReplicationServicer(self.manager.partitions.streams).add_to(self.server)
+        ReplicationServicer(self.manager.streams).add_to(self.server)
         self.port = self.server.add_insecure_port(f"127.0.0.1:{self.port}")
         await self.server.start()
 
@@ -73,7 +73,7 @@ class Node:
 
     async def on(self, image: MetadataImage) -> None:
         old, self.image = self.image, image
-        await self.manager.partitions.on_metadata(old, image)
+        await self.manager.assignment.on_metadata(old, image)
 
     async def stop(self) -> None:
         await self.manager.shutdown()

@@ -24,14 +24,15 @@ from harness.keyed_logs import (
     table,
 )
 from harness.log_builder import expire
-from harness.log_listeners import play_role
 from klamm.broker.log.formats.text_files import CLEANER_CHECKPOINT, read_offsets
 from klamm.broker.log.log_config import LogConfig
+from klamm.broker.log.log_table import UNREPLICATED
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.producers.producer_state import ANY_PRODUCER
 from klamm.broker.log.upkeep.compaction.cleanable import Cleanable
 from klamm.broker.log.upkeep.compaction.offset_map import BYTES_PER_KEY
 from klamm.broker.log.upkeep.log_retention import delete_expired_segments
+from klamm.broker.log.views.timestamps import max_timestamp
 from klamm.cluster.confirmed_clock import SETTLE_MS_MIN, ConfirmedClock
 from klamm.cluster.topic_config import TopicConfig
 from klamm.proto.errors import KafkaStorageError, OutOfOrderSequenceNumberError
@@ -49,7 +50,7 @@ def test_one_that_is_dirty_again_at_once_keeps_no_other_waiting(monkeypatch: pyt
     def write(log: PartitionLog) -> None:
         for number in range(12):
             append_keyed(log, (b"hot", b"%d" % number * 40))
-        log.flusher.flush_now(log.log_end_offset)
+        log.unsynced.flush_now(log.log_end_offset)
 
     cleaner, cleaned = disk.manager.cleaner, []
     clean = cleaner._clean
@@ -65,7 +66,7 @@ def test_one_that_is_dirty_again_at_once_keeps_no_other_waiting(monkeypatch: pyt
         return done
 
     monkeypatch.setattr(cleaner, "_clean", clean_and_write)
-    monkeypatch.setattr(disk.manager.logs, "high_watermark_of", lambda key: disk.manager.logs[key].log_end_offset)
+    disk.manager.logs.high_watermarks.attach_replicas(lambda key: disk.manager.logs[key].log_end_offset)
     write(disk.log)
     with pytest.raises(asyncio.CancelledError):
         run_in_line(cleaner._run())
@@ -96,7 +97,7 @@ def test_a_quiet_log_is_compacted_after_the_lag_whatever_its_timestamps(timestam
     config = replace(COMPACTED, min_cleanable_dirty_ratio=1.0, max_compaction_lag_ms=7 * DAY_MS)
     disk = CleanedDisk(config=config)
     disk.disk.now_ms = disk.clock.wall_ms()
-    play_role(disk.log, is_leader=False)
+    disk.manager.logs.attach_replicas(lambda _: UNREPLICATED._replace(is_leader=False), None)
     append_keyed(disk.log, (b"ann", b"street"), (b"bob", b"lane"), (b"ann", None), timestamp=timestamp)
     disk.clock.advance(7 * DAY_MS)
     assert not disk.clean() and disk.log.segment_count == 1
@@ -147,7 +148,8 @@ def check_invariants(log: PartitionLog) -> None:
     segments = list(log.segments)
     for segment, end in zip(segments, log.segments.ends(log.log_end_offset), strict=True):
         expected = segment.base_offset
-        for data, at in segment.scan():
+        data = segment.pread(0, segment.size)
+        for at, _ in batches(data):
             header = check_batch(data, at)
             assert header.base_offset >= expected
             expected = header.next_offset
@@ -157,7 +159,9 @@ def check_invariants(log: PartitionLog) -> None:
         assert check_batch(data).last_offset >= offset
         assert len(list(batches(data))) == 1
     newest = max((record.timestamp for record in records(log)), default=None)
-    found = log.max_timestamp()
+    found = max_timestamp(
+        log,
+    )
     assert (None if found is None else found[0]) == newest
 
 
@@ -319,8 +323,8 @@ def test_producers_that_are_forgotten_leave_no_batch() -> None:
         append_keyed(disk.log, (b"key", b"later" * 10))
     assert disk.clean()
     assert shape(disk.log)[0] == (0, 1, 0)
-    expire(disk.log.producer_states, 1, 0)
-    expire(disk.log.producer_states, 2, 0)
+    expire(disk.log.producers.states, 1, 0)
+    expire(disk.log.producers.states, 2, 0)
     for _ in range(20):
         append_keyed(disk.log, (b"key", b"later" * 10))
     assert disk.clean()
@@ -332,15 +336,15 @@ def test_a_cleaned_log_that_is_read_again_may_lack_any_producer() -> None:
     disk = CleanedDisk()
     append_keyed(disk.log, (b"key", b"value"), producer_id=5, sequence=0)
     for now in (1, 2):
-        expire(disk.log.producer_states, now, 0)
+        expire(disk.log.producers.states, now, 0)
     for _ in range(20):
         append_keyed(disk.log, (b"key", b"later" * 10))
     assert disk.clean()
     assert shape(disk.log)[0][0] > 0
-    assert disk.log.producer_states.forgotten_up_to == 5
-    disk.log._snapshots.remove_all()
+    assert disk.log.producers.states.forgotten_up_to == 5
+    disk.log.snapshots.remove_all()
     disk.log.truncate_to(Offset(disk.log.log_end_offset - 1))
-    assert disk.log.producer_states.forgotten_up_to == ANY_PRODUCER
+    assert disk.log.producers.states.forgotten_up_to == ANY_PRODUCER
 
 
 # -- what is cleaned, and what is not
@@ -377,8 +381,8 @@ def test_a_topic_that_is_not_compacted_is_left_alone() -> None:
 def test_the_dirtiest_log_comes_first() -> None:
     disk = CleanedDisk()
     other = disk.manager.create("other", KEY.topic_id, 1, COMPACTED)
-    disk.manager.logs.high_watermark_of = None
-    disk.manager.logs.noted_high_watermarks = {
+    disk.manager.logs.high_watermarks.attach_replicas(None)
+    disk.manager.logs.high_watermarks.noted = {
         TopicPartition("topic", 0): Offset(10**6),
         TopicPartition("other", 1): Offset(10**6),
     }
@@ -386,7 +390,7 @@ def test_the_dirtiest_log_comes_first() -> None:
     assert disk.clean()
     fill(disk.log, Random(2), 30)
     fill(other, Random(3), 30)
-    other.flusher.flush_now(other.log_end_offset)
+    other.unsynced.flush_now(other.log_end_offset)
     assert disk.clean()
     assert other.compaction.cleaned_to == other.segments.active.base_offset
     assert disk.log.compaction.cleaned_to < disk.log.segments.active.base_offset
@@ -397,11 +401,11 @@ def test_the_dirtiest_log_comes_first() -> None:
 def test_a_round_looks_at_each_log_once_and_again_only_at_what_it_cleans(monkeypatch: pytest.MonkeyPatch) -> None:
     disk = CleanedDisk()
     logs = [disk.log, *(disk.manager.create("other", KEY.topic_id, number, COMPACTED) for number in range(1, 30))]
-    disk.manager.logs.high_watermark_of = lambda key: disk.manager.logs[key].log_end_offset
+    disk.manager.logs.high_watermarks.attach_replicas(lambda key: disk.manager.logs[key].log_end_offset)
     for number, log in enumerate(logs):
         if number % 3 == 0:
             fill(log, Random(number), 30)
-            log.flusher.flush_now(log.log_end_offset)
+            log.unsynced.flush_now(log.log_end_offset)
     cleaner = disk.manager.cleaner
     cleaner._config = replace(cleaner._config, backoff_ms=1)
     looks: list[TopicIdPartition] = []
@@ -428,7 +432,7 @@ def test_deleted_records_do_not_come_back_and_their_segments_go() -> None:
     disk.log.advance_log_start_to(Offset(50))
     assert disk.clean()
     assert all(record.offset >= 50 for record in records(disk.log))
-    delete_expired_segments(disk.log, disk.clock.wall_ms() + 10 * DAY_MS, disk.log.log_end_offset)
+    delete_expired_segments(disk.log, disk.clock.wall_ms() + 10 * DAY_MS, disk.log.log_end_offset, UNREPLICATED)
     first, second = list(disk.log.segments)[:2]
     assert first.base_offset <= 50 < second.base_offset
     assert disk.log.log_start_offset == 50  # and the age of records does not count
@@ -444,7 +448,7 @@ def test_compact_and_delete_does_both() -> None:
     count, end = disk.log.segment_count - 2, disk.log.segments.active.base_offset
     last = list(disk.log.segments)[count]
     now_ms = last.largest[0] + 1_000
-    assert delete_expired_segments(disk.log, now_ms, disk.log.log_end_offset) == count
+    assert delete_expired_segments(disk.log, now_ms, disk.log.log_end_offset, UNREPLICATED) == count
     assert disk.log.log_start_offset == last.base_offset < end
     check_invariants(disk.log)
 
@@ -683,7 +687,7 @@ def apply(change: str, disk: CleanedDisk, bases: list[int]) -> None:
         disk.log.truncate_fully_and_start_at(Offset(1_000))
     elif change == "retain":
         disk.log.advance_log_start_to(Offset(bases[2]))
-        delete_expired_segments(disk.log, 0, disk.log.log_end_offset)
+        delete_expired_segments(disk.log, 0, disk.log.log_end_offset, UNREPLICATED)
     elif change == "delete":
         disk.manager.delete(KEY)
     else:
@@ -763,7 +767,7 @@ def test_a_batch_as_large_as_a_segment_is_cleaned() -> None:
     for _ in range(3):
         disk.log.append_as_leader(bytearray(big), leader_epoch=LeaderEpoch(0), now_ms=1_000)
     append_keyed(disk.log, *[(b"key-%d" % index, b"last" * 100) for index in range(2_000)])
-    disk.log.begin_segment(disk.log.log_end_offset, 0)
+    disk.log.roller.begin_segment(disk.log.log_end_offset, disk.log.config, 0)
     assert disk.clean()
     assert [record.offset for record in records(disk.log)] == [*range(12_000, 17_000)]
     assert shape(disk.log) == [(0, 5_000, 0), (5_000, 10_000, 0), (10_000, 15_000, 3_000), (15_000, 17_000, 2_000)]

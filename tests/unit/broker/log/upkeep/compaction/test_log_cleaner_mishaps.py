@@ -22,6 +22,8 @@ from harness.keyed_logs import (
     run_in_line,
     table,
 )
+from harness.log_builder import is_complete_below
+from klamm.broker.log.log_table import UNREPLICATED
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.upkeep.compaction.cleanable import Cleanable
 from klamm.broker.log.upkeep.compaction.cleaner_config import LogCleanerConfig
@@ -92,13 +94,13 @@ def test_a_log_that_cannot_be_cleaned_does_not_keep_the_others_dirty(
 ) -> None:
     disk = CleanedDisk()
     other = disk.manager.create("other", TOPIC_ID, 1, COMPACTED)
-    disk.manager.logs.high_watermark_of = lambda key: (
-        disk.log.log_end_offset if key.partition == 0 else other.log_end_offset
+    disk.manager.logs.high_watermarks.attach_replicas(
+        lambda key: disk.log.log_end_offset if key.partition == 0 else other.log_end_offset
     )
     fill(disk.log, 80)
     fill(other, 60)
     disk.flush()
-    other.flusher.flush_now(other.log_end_offset)
+    other.unsynced.flush_now(other.log_end_offset)
     path = next(iter(disk.log.segments)).path
     opened = disk.disk.open
 
@@ -131,10 +133,10 @@ def test_a_log_that_cannot_be_looked_at_does_not_keep_the_others_dirty(
 ) -> None:
     disk = CleanedDisk()
     other = disk.manager.create("other", TOPIC_ID, 1, COMPACTED)
-    disk.manager.logs.high_watermark_of = lambda key: disk.manager.logs[key].log_end_offset
+    disk.manager.logs.high_watermarks.attach_replicas(lambda key: disk.manager.logs[key].log_end_offset)
     for log in (disk.log, other):
         fill(log)
-        log.flusher.flush_now(log.log_end_offset)
+        log.unsynced.flush_now(log.log_end_offset)
     cleaner = disk.manager.cleaner
     cleaner._config = replace(cleaner._config, backoff_ms=1)
     cleanable = cleaner.cleanable
@@ -164,7 +166,7 @@ def test_times_that_no_batch_can_hold_keep_no_log_from_being_cleaned() -> None:
     late = signed_batch(header.replace(base_timestamp=2**63 - 1, max_timestamp=2**63 - 1), bytes(plain[HEADER_SIZE:]))
     disk.log.append_as_leader(bytearray(late), leader_epoch=LeaderEpoch(0), now_ms=0)
     append_keyed(disk.log, (b"a", b"newer"))
-    disk.log.begin_segment(disk.log.log_end_offset, 0)
+    disk.log.roller.begin_segment(disk.log.log_end_offset, disk.log.config, 0)
     assert disk.clean()
     assert disk.log.compaction.uncleanable is None
     assert [(record.offset, record.key) for record in records(disk.log)] == [(1, b"b"), (2, b"a")]
@@ -221,7 +223,9 @@ def test_retention_that_takes_what_is_being_cleaned_is_no_failure(
 
     def meanwhile(cleaning: Cleaning, *arguments: Any) -> OffsetMap:
         offsets = map_offsets(cleaning, *arguments)
-        delete_expired_segments(disk.log, disk.clock.wall_ms() + DAY_MS, disk.log.segments.active.base_offset)
+        delete_expired_segments(
+            disk.log, disk.clock.wall_ms() + DAY_MS, disk.log.segments.active.base_offset, UNREPLICATED
+        )
         return offsets
 
     monkeypatch.setattr(Cleaning, "map_offsets", meanwhile)
@@ -270,4 +274,4 @@ def test_no_more_is_read_for_a_topic_that_is_no_longer_compacted(monkeypatch: py
     assert not disk.clean()
     assert len(files) == 1
     assert records(disk.log) == before
-    assert disk.log.compaction.is_complete_below(Offset(0))
+    assert is_complete_below(disk.log, Offset(0))

@@ -9,7 +9,7 @@ import pytest
 from harness.committed_reader import CommittedRecord, fetch_committed, read_committed
 from harness.fake_file_system import FakeFileSystem, Killed
 from harness.keyed_logs import COMPACTED, CleanedDisk, append_keyed
-from harness.log_builder import end, expire
+from harness.log_builder import end, expire, is_complete_below
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.producers.open_transactions import AbortMarker
 from klamm.broker.log.upkeep.compaction.offset_map import BYTES_PER_KEY
@@ -102,7 +102,7 @@ def test_a_log_that_loses_the_marker_again_is_not_complete() -> None:
     assert disk.clean()
     assert log.compaction.cleaned_to <= marker_offset
     assert not [header for header in headers(log) if header.is_transactional and not header.is_control]
-    assert not log.compaction.is_complete_below(Offset(marker_offset))
+    assert not is_complete_below(log, Offset(marker_offset))
 
 
 @pytest.mark.parametrize("is_marker_cleaned", [False, True])
@@ -120,8 +120,8 @@ def test_a_log_that_loses_the_commit_of_a_record_that_has_replaced_another_is_no
     assert disk.clean()
     assert (log.compaction.cleaned_to > marker_offset) is is_marker_cleaned
     assert [each.value for each in read_committed(log, 0) if each.key == b"key"] == [b"new"]
-    assert not log.compaction.is_complete_below(Offset(marker_offset))
-    assert log.compaction.is_complete_below(log.compaction.cleaned_to) is is_marker_cleaned
+    assert not is_complete_below(log, Offset(marker_offset))
+    assert is_complete_below(log, log.compaction.cleaned_to) is is_marker_cleaned
 
 
 @pytest.mark.rules("T19")
@@ -142,7 +142,7 @@ def test_a_marker_goes_after_its_last_batch_and_the_delete_horizon(commits: bool
     with pytest.raises(InvalidProducerEpochError):
         write(log, 7, 0, (b"key", b"late"))
     for now in (0, 1):
-        expire(log.producer_states, now, 0)
+        expire(log.producers.states, now, 0)
     fill_up(log)
     assert disk.clean()
     assert markers(log) == [1]

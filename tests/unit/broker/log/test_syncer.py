@@ -9,10 +9,12 @@ import pytest
 from harness.fake_file_system import FakeFileSystem
 from harness.keyed_logs import run_in_line
 from harness.log_builder import DIRECTORY, append, end, new_log, write
-from klamm.broker.log.flusher import SEGMENTS_MAX
+from klamm.broker.log.directory_parts import DirectoryParts
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.storage.disk_calls import DiskCalls, DiskThreads
+from klamm.broker.log.syncer import Syncer
+from klamm.broker.log.unsynced import SEGMENTS_MAX
 from klamm.proto.errors import KafkaStorageError
 from klamm.proto.identifiers import Offset
 
@@ -66,7 +68,7 @@ def test_any_other_change_also_syncs_the_folder_once(change: str) -> None:
     epoch = int("epoch" in change)
     append(log, epoch=epoch)
     if change == "synced epoch":  # by the housekeeping, which leaves its name to the flush
-        log.flusher.sync_epochs()
+        log.unsynced.sync_epochs()
     synced = disk.flush(log)
     assert synced[-1] == "folder"
     assert (".txnindex" in synced, "leader-epoch-checkpoint" in synced) == (change == "abort", change == "epoch")
@@ -84,7 +86,7 @@ def test_many_segments_are_synced_a_few_at_a_time(truncated_at: int | None) -> N
         if truncated_at is not None and not log.truncations:
             log.truncate_to(Offset(truncated_at))
     disk.flush(log)
-    assert not log.flusher.truncation_pending
+    assert not log.unsynced.truncation_pending
     assert all(disk.files[segment.path].durable == disk.files[segment.path].data for segment in log.segments)
 
 
@@ -130,7 +132,7 @@ def test_only_a_sync_that_clients_wait_for_is_watched(config: LogConfig, stuck_m
         disk = FakeFileSystem()
         calls = DiskCalls()
         log = new_log(disk, config)
-        log.storage.use_threads(DiskThreads(disk, calls))
+        log.join_directory(DirectoryParts(log.disk, Syncer(DiskThreads(disk, calls)), log.storage.events))
         append(log)
         disk.sync_gate.clear()
         flush = asyncio.ensure_future(log.flush())

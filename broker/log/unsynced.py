@@ -1,15 +1,14 @@
-"""Flushes a log to disk without blocking the event loop, one flush at a time.
+"""What one log owes the disk. `plan` lists the calls that pay it, `syncer.py` makes them, and `done` takes the result.
 
-A flush syncs only the files that have changed, in a thread. Usually that is the active segment alone, and then one
-fdatasync covers all that was appended while the previous one ran.
+A sync covers only the files that have changed. Usually that is the active segment alone, and then one fdatasync covers
+all that was appended while the previous one ran.
 
-The recovery point advances only after the sync, and never past a truncation that happened while the sync ran.
-A flush also syncs a new log start, for which the answer to a deletion waits.
+The recovery point advances only after the sync, and never past a truncation that happened while the sync ran. A sync
+also covers a new log start, for which the answer to a deletion waits.
 """
 
 from __future__ import annotations
 
-import asyncio
 import logging
 from collections.abc import Callable
 from contextlib import suppress
@@ -22,10 +21,13 @@ from ...proto.identifiers import Offset
 from ...transport.background import report_failure
 from .errors import DescriptorsExhaustedError, lacks_descriptors
 from .formats.text_files import LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA
+from .integrity.lost_files import LostFiles
+from .log_config import LogConfig
 from .producers.aborted_transactions import AbortedTransactions
 from .segments.segment import Segment
 from .segments.segment_list import SegmentList
-from .storage.disk_calls import Step, set_outcome
+from .storage.disk_calls import Step
+from .storage.log_offsets import LogOffsets
 from .storage.log_state import LogState
 from .storage.log_storage import LogStorage
 
@@ -34,19 +36,17 @@ logger = logging.getLogger(__name__)
 SEGMENTS_MAX: Final = 8
 """One flush syncs at most this many segments, because their files stay open until it ends."""
 
-FlushEnded = Callable[[KafkaStorageError | None], None]
+_NEVER: Final = 2**63
 
 
-class _Flush:
-    """What one flush does, and what is on disk when it has succeeded."""
+class SyncPlan:
+    """The calls of one sync, and what is on disk when they have succeeded."""
 
-    def __init__(self, ended: FlushEnded, is_awaited: bool, is_repeated: bool) -> None:
-        self.ended: Final = ended
+    def __init__(self, target: Offset, is_awaited: bool) -> None:
+        self.target = target
         self.is_awaited: Final = is_awaited
-        self.is_repeated: Final = is_repeated  # the first attempt has missed the log's folder
         self.steps: Final[list[Step]] = []
         self.pinned: Final[list[Segment]] = []
-        self.target = Offset(0)
         self.truncation: int | None = None
         self.epochs_written = 0
         self.starts_written = 0
@@ -54,25 +54,32 @@ class _Flush:
         self.last_segment: Segment | None = None
 
 
-class Flusher:
-    """Owns the recovery point of one log."""
+class Unsynced:
+    """Owns the recovery point of one log, and decides when a sync is due."""
 
     def __init__(
         self,
         storage: LogStorage,
+        offsets: LogOffsets,
         segments: SegmentList,
         aborted: AbortedTransactions,
         state: LogState,
+        lost_files: LostFiles,
         recovery_point: Offset,
-        log_end_offset: Callable[[], Offset],
     ) -> None:
-        self._storage = storage
+        self.storage: Final = storage
         self._file_system = storage.file_system
+        self._offsets = offsets
         self._segments = segments
         self._aborted = aborted
         self._state = state
-        self._log_end_offset = log_end_offset
+        self._lost_files = lost_files
         self.recovery_point = recovery_point
+        self._flush_messages: int | None = None
+        self._syncs_markers = False
+        self._marker_end: int = offsets.end  # the last process may have left a marker unsynced
+        self.flush_at = _NEVER  # the log end at which records must be synced before they are acknowledged or served
+        self._is_all_wanted = False
         self._epochs_written = 0  # counts writes of the epoch checkpoint
         self._epochs_synced = 0  # the value of the counter that was synced last
         self._starts_written = 0  # counts the new log starts in the state file
@@ -81,15 +88,71 @@ class Flusher:
         # The last segment, and the value of the counter, whose names a flush has synced. A new checkpoint is renamed.
         self._segment_named: Segment | None = None
         self._epochs_named = 0
-        self._is_running = False
-        self._is_paused = False
-        self._waiters: list[FlushEnded] = []  # called when a flush or a pause ends
         # The lowest truncation since the last sync. The old tail may still be on disk.
         self._truncation: int | None = None
         # The first segment for which `sync_first_name` has ended, and the error that it has met, if any.
         self._named: Segment | None = None
         self._name_error: OSError | None = None
-        self.is_first_name_wanted = False
+
+    # -- what is due
+
+    def configure(self, config: LogConfig) -> None:
+        """Applies flush.messages. If the directory cannot note that syncs are off, they stay on. Blocks."""
+        limit = config.flush_messages
+        if limit != 1 and config.is_known and not self.storage.allow_unsynced_acks():
+            limit = 1
+        self._flush_messages = limit
+        self._syncs_markers = config.syncs_markers
+        self.find_flush_offset()
+
+    def find_flush_offset(self) -> None:
+        """Sets `flush_at`. Call it after a truncation.
+
+        The coordinator sends a marker only once. If a power cut took it away, the transaction would stay open, or count
+        as part of its producer's next one.
+        """
+        offset = _NEVER if self._flush_messages is None else self.recovery_point + self._flush_messages
+        marker_end = min(self._marker_end, self._offsets.end)  # a truncation may have left an earlier marker
+        self.flush_at = min(offset, marker_end) if marker_end > self.recovery_point and self._syncs_markers else offset
+
+    def marker_appended(self, offset: int) -> None:
+        """Notes the marker of a transaction."""
+        self._marker_end = offset + 1
+        if self._syncs_markers:
+            self.flush_at = min(self.flush_at, self._marker_end)
+
+    def want_all(self) -> None:
+        """Makes a sync of all records due: for flush.ms, or because a roll waits for the name of the first segment."""
+        self._is_all_wanted = True
+
+    @property
+    def owes_start(self) -> bool:
+        """True if the log start needs a sync before a deletion is acknowledged."""
+        return self.synced_start is not None and self._flush_messages is not None
+
+    @property
+    def is_due(self) -> bool:
+        """True if flush.messages, a rolled segment, a new start or `want_all` calls for a sync."""
+        if self._offsets.end >= self.flush_at or self._is_all_wanted:
+            return True
+        return self._segments.active.base_offset > self.recovery_point or self.owes_start
+
+    @property
+    def is_awaited(self) -> bool:
+        """True if clients wait for the syncs that are due."""
+        return self._flush_messages is not None or self._offsets.end >= self.flush_at
+
+    def take_due_target(self) -> Offset:
+        """Returns how far the sync that is due must reach. After a roll, that may leave out the new segment."""
+        is_all_wanted, self._is_all_wanted = self._is_all_wanted, False
+        end = self._offsets.end
+        return end if is_all_wanted or end >= self.flush_at else Offset(self._segments.active.base_offset)
+
+    def lacks(self, target: Offset) -> bool:
+        """Returns True unless everything below `target` is on disk."""
+        return self._truncation is not None or self.recovery_point < min(target, self._offsets.end)
+
+    # -- changes of other files
 
     @property
     def truncation_pending(self) -> bool:
@@ -104,7 +167,7 @@ class Flusher:
     def epochs_written(self, *, synced: bool) -> None:
         """Notes that the epoch checkpoint was written. If it was not synced, the next flush does that."""
         self._epochs_written += 1
-        self._storage.note_change()
+        self.storage.note_change()
         if synced:
             self._epochs_synced = self._epochs_written
 
@@ -123,9 +186,9 @@ class Flusher:
         try:
             self._sync_epoch_checkpoint()
         except OSError as error:
-            if not self._storage.closed:
+            if not self.storage.closed:
                 raise KafkaStorageError(
-                    f"{self._storage.topic_partition}: epoch checkpoint not synced: {error}"
+                    f"{self.storage.topic_partition}: epoch checkpoint not synced: {error}"
                 ) from error
         else:
             self._epochs_synced = max(self._epochs_synced, written)
@@ -139,7 +202,7 @@ class Flusher:
         The scrub or the next start rebuilds a small file that somebody has deleted (rule 40).
         """
         with suppress(FileNotFoundError):
-            sync_file(self._file_system, f"{self._storage.directory}/{name}")
+            sync_file(self._file_system, f"{self.storage.directory}/{name}")
 
     # After a power cut, recovery notices a missing segment by the gap that it leaves. A missing first segment leaves no
     # gap, so its name must be on disk before a second segment exists.
@@ -150,24 +213,19 @@ class Flusher:
         segments = self._segments
         return len(segments) == 1 and self.recovery_point <= segments.base_offset and self._named is not segments.active
 
-    def want_first_name(self) -> None:
-        """Notes that a roll was postponed, until the next flush or call of `sync_first_name`."""
-        self.is_first_name_wanted = True
-
     async def sync_first_name(self) -> None:
         """Syncs the folder in a thread, if a roll needs that. If the disk fails, `require_first_name` reports it."""
-        self.is_first_name_wanted = False
-        if not self.needs_first_name or self._storage.closed:
+        if not self.needs_first_name or self.storage.closed:
             return
         segment = self._segments.active
         try:
-            await self._storage.threads.call(partial(self._file_system.sync_folder, self._storage.directory))
+            await self.storage.threads.call(partial(self._file_system.sync_folder, self.storage.directory))
         except FileNotFoundError:
-            self._storage.file_not_found()  # makes the folder again
+            self._lost_files.notice()  # makes the folder again
             return
         except OSError as error:
             if lacks_descriptors(error):
-                self._storage.pool.free_descriptors()
+                self.storage.pool.free_descriptors()
                 return
             self._name_error = error.with_traceback(None)  # another sync would succeed: the kernel reports it once
         self._named = segment
@@ -182,7 +240,7 @@ class Flusher:
             if error is not None:
                 raise error
             if self.needs_first_name:
-                self._storage.pool.with_descriptor_retry(lambda: self._file_system.sync_folder(self._storage.directory))
+                self.storage.pool.with_descriptor_retry(lambda: self._file_system.sync_folder(self.storage.directory))
         finally:
             self._named = None
 
@@ -196,7 +254,7 @@ class Flusher:
             self.recovery_point, self._truncation = before
 
         self._state.set_truncation_pending(True)
-        self._storage.note_change()
+        self.storage.note_change()
         self.recovery_point = min(self.recovery_point, Offset(offset))
         if self._truncation is None or offset < self._truncation:
             self._truncation = offset
@@ -207,101 +265,59 @@ class Flusher:
         first = self.recovery_point - 1 if self.truncation_pending else self.recovery_point
         return self._segments.from_offset(first)
 
-    async def flush(self, target: Offset, *, is_awaited: bool = False) -> None:
-        """Returns once everything below `target` is on disk. `is_awaited` is True if a client waits for that.
+    # -- one sync
 
-        :raises KafkaStorageError: the disk failed, and so has the log. If only an index could not be written, and the
-            disk is full or no client waits, the log has not failed.
-        :raises DescriptorsExhaustedError: not everything could be synced; try again.
-        """
-        while self._is_needed(target) and not self._storage.closed:
-            ended: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-            self.begin(target, partial(set_outcome, ended), is_awaited)
-            await ended
-
-    def begin(self, target: Offset, ended: FlushEnded, is_awaited: bool) -> None:
-        """Begins a flush up to `target`, or waits for the running one. Then calls `ended` with the error of `flush`.
-
-        That may happen at once. Even without an error, it may take further flushes to reach the target.
-        """
-        if self._is_running or self._is_paused:
-            self._waiters.append(ended)
-        else:
-            self.is_first_name_wanted = False
-            self._begin(target, _Flush(ended, is_awaited, False))
-
-    async def pause(self) -> None:
-        """Returns when no flush runs. None begins until `resume` is called."""
-        self._is_paused = True
-        while self._is_running:
-            ended: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-            self._waiters.append(partial(set_outcome, ended))
-            await ended
-
-    def resume(self) -> None:
-        """Ends the pause, if there is one."""
-        self._is_paused = False
-        self._wake_waiters()
-
-    def _wake_waiters(self) -> None:
-        waiters, self._waiters = self._waiters, []
-        for waiter in waiters:
-            waiter(None)
-
-    def _is_needed(self, target: Offset) -> bool:
-        return self._truncation is not None or self.recovery_point < min(target, self._log_end_offset())
-
-    def _begin(self, target: Offset, flush: _Flush) -> None:
-        storage = self._storage
-        if storage.closed or (self.synced_start is None and not self._is_needed(target)):
-            flush.ended(None)
-            return
-        if storage.failure is not None:  # another sync would succeed: the kernel reports an error once
-            flush.ended(storage.failed())
-            return
-        try:
-            self._plan(flush, min(target, self._log_end_offset()))
-            storage.threads.submit(flush.steps, partial(self._end, flush), is_awaited=flush.is_awaited)
-            self._is_running = True
-        except Exception as error:  # noqa: BLE001 - `_end` sorts it out
-            self._end(flush, error)
-
-    def _plan(self, flush: _Flush, target: Offset) -> None:
+    def plan(self, target: Offset, is_awaited: bool) -> SyncPlan | None:
         """Lists the calls that bring everything below `target` to the disk, or its first few segments.
 
-        :raises OSError: the disk failed.
-        :raises KafkaStorageError: an index cannot be written.
+        Returns None if there is nothing to do. A plan must end with `done`, `failed` or `missed_folder`.
+
+        :raises KafkaStorageError: see `failed`.
         """
+        storage = self.storage
+        if storage.closed or (self.synced_start is None and not self.lacks(target)):
+            return None
+        if storage.failure is not None:  # another sync would succeed: the kernel reports an error once
+            raise storage.failed()
+        plan = SyncPlan(min(target, self._offsets.end), is_awaited)
+        try:
+            self._fill(plan)
+        except Exception as error:  # noqa: BLE001 - `failed` sorts it out
+            raise self.failed(plan, error)  # noqa: B904 - it may be the same error
+        return plan
+
+    def _fill(self, plan: SyncPlan) -> None:
+        target = plan.target
         self._state.store_owed()
         segments = self._segments.from_offset(self.recovery_point - 1)
-        self._write_indexes(segments, flush.is_awaited)
+        self._write_indexes(segments, plan.is_awaited)
         # If the log rolled right where the last flush ended, the indexes of that segment were written after the flush.
         # An index without its end looks complete, and would hide the newest records from look-ups by time.
         if len(segments) > 1 and segments[1].base_offset == self.recovery_point and self._truncation is None:
-            self._plan_indexes(flush, segments[0])
+            self._plan_indexes(plan, segments[0])
             segments = segments[1:]
         segments = [segment for segment in segments if segment.base_offset <= target]
         if len(segments) > SEGMENTS_MAX:
             target = Offset(segments[SEGMENTS_MAX].base_offset)
         if len(segments) <= SEGMENTS_MAX or (self._truncation is not None and self._truncation < target):
-            flush.truncation, self._truncation = self._truncation, None
-        flush.target = target
-        flush.epochs_written = self._epochs_written
-        flush.starts_written = self._starts_written
-        flush.hidden_below = self._state.stored.hidden_below
+            plan.truncation, self._truncation = self._truncation, None
+        plan.target = target
+        plan.epochs_written = self._epochs_written
+        plan.starts_written = self._starts_written
+        plan.hidden_below = self._state.stored.hidden_below
         for segment in segments[:SEGMENTS_MAX]:
-            self._plan_segment(flush, segment)
+            self._plan_segment(plan, segment)
         for index in self._aborted.unsynced:
-            flush.steps.append(index.sync)
+            plan.steps.append(index.sync)
         has_only_grown = (
-            len(flush.steps) == 1
-            and flush.last_segment is self._segment_named
-            and flush.truncation is None
+            len(plan.steps) == 1
+            and plan.last_segment is self._segment_named
+            and plan.truncation is None
             and self._epochs_named == self._epochs_written
             and self._state.is_synced
         )
         if not has_only_grown:
-            flush.steps.extend(self._name_steps())
+            plan.steps.extend(self._name_steps())
 
     def _write_indexes(self, segments: list[Segment], is_awaited: bool) -> None:
         """Skips the active segment. Its indexes are rebuilt after a crash, and a full disk must not prevent the sync of
@@ -317,34 +333,34 @@ class Flusher:
                     segment.write_indexes(final=False)
         except OSError as error:  # no sync has failed, so the log is intact
             if isinstance(error, FileNotFoundError):
-                self._storage.file_not_found()
+                self._lost_files.notice()
             elif lacks_descriptors(error):
-                raise DescriptorsExhaustedError(self._storage.topic_partition, error) from error
+                raise DescriptorsExhaustedError(self.storage.topic_partition, error) from error
             elif is_awaited and not is_out_of_space(error):
                 raise  # the log fails, because all its writes would wait, and no other replica would take over
-            raise KafkaStorageError(f"{self._storage.topic_partition}: an index cannot be written: {error}") from error
+            raise KafkaStorageError(f"{self.storage.topic_partition}: an index cannot be written: {error}") from error
 
-    def _plan_segment(self, flush: _Flush, segment: Segment) -> None:
-        flush.last_segment = segment
+    def _plan_segment(self, plan: SyncPlan, segment: Segment) -> None:
+        plan.last_segment = segment
         try:
             descriptor = segment.pin()
         except FileNotFoundError:  # there is nothing left to sync, and the repair syncs what it writes
-            self._storage.file_not_found()
+            self._lost_files.notice()
         else:
-            flush.pinned.append(segment)
-            flush.steps.append(partial(self._file_system.sync, descriptor))
-        self._plan_indexes(flush, segment)
+            plan.pinned.append(segment)
+            plan.steps.append(partial(self._file_system.sync, descriptor))
+        self._plan_indexes(plan, segment)
 
-    def _plan_indexes(self, flush: _Flush, segment: Segment) -> None:
+    def _plan_indexes(self, plan: SyncPlan, segment: Segment) -> None:
         if segment is not self._segments.active and not segment.indexes_synced:
-            flush.steps.append(segment.offset_index.sync)
-            flush.steps.append(segment.time_index.sync)
+            plan.steps.append(segment.offset_index.sync)
+            plan.steps.append(segment.time_index.sync)
 
     def _name_steps(self) -> list[Step]:
         """Returns the calls that sync the epoch checkpoint, the state file and the names of all files. The first flush
         also syncs the name of the log's folder and the file with its topic id.
         """
-        directory = self._storage.directory
+        directory = self.storage.directory
         steps: list[Step] = [self._sync_epoch_checkpoint] if self.epochs_unsynced else []
         steps.append(self._sync_state)
         steps.append(partial(self._file_system.sync_folder, directory))
@@ -357,58 +373,33 @@ class Flusher:
         with suppress(FileNotFoundError):
             self._state.sync(with_name=False)
 
-    def _end(self, flush: _Flush, error: Exception | None) -> None:
-        self._is_running = False
-        failure = None
-        try:
-            for segment in flush.pinned:
-                segment.unpin()
-            if self._storage.closed:  # deleted while the sync ran
-                pass
-            elif error is None:
-                self._advance(flush)
-            elif isinstance(error, FileNotFoundError) and not flush.is_repeated and not self._is_paused:
-                self._keep_truncation(flush)
-                self._storage.file_not_found()  # makes the folder again
-                self._begin(flush.target, _Flush(partial(self._report, flush), flush.is_awaited, True))
-                return
-            else:
-                failure = self._failure(flush, error)
-        except Exception as unexpected:  # noqa: BLE001 - the flushes of other logs end in the same call
-            failure = self._failure(flush, unexpected)
-        self._report(flush, failure)
-
-    def _report(self, flush: _Flush, failure: KafkaStorageError | None) -> None:
-        flush.ended(failure)
-        if self._waiters:
-            self._wake_waiters()
-
-    def _advance(self, flush: _Flush) -> None:
-        self._epochs_synced = max(self._epochs_synced, flush.epochs_written)
-        self._epochs_named = flush.epochs_written
-        self._segment_named = flush.last_segment
+    def done(self, plan: SyncPlan) -> None:
+        """Advances the recovery point, because all calls of the plan have succeeded."""
+        _unpin(plan)
+        if self.storage.closed:  # deleted while the sync ran
+            return
+        self._epochs_synced = max(self._epochs_synced, plan.epochs_written)
+        self._epochs_named = plan.epochs_written
+        self._segment_named = plan.last_segment
         self._own_name_synced = True
-        if flush.starts_written == self._starts_written:
+        if plan.starts_written == self._starts_written:
             self.synced_start = None
         elif self._truncation is None:  # a truncation may have lowered the log start
-            self.synced_start = Offset(flush.hidden_below)
-        target = flush.target
+            self.synced_start = Offset(plan.hidden_below)
+        target = plan.target
         if self._truncation is None:
             self._state.set_truncation_pending(False)
         else:
             target = min(target, Offset(self._truncation))
         self.recovery_point = max(self.recovery_point, target)
-        self._storage.note_flushed()
+        self.find_flush_offset()
+        self.storage.note_change()
 
-    def _keep_truncation(self, flush: _Flush) -> None:
-        """Leaves the truncation that this flush should have covered to the next one."""
-        if flush.truncation is not None and (self._truncation is None or flush.truncation < self._truncation):
-            self._truncation = flush.truncation
-
-    def _failure(self, flush: _Flush, error: Exception) -> KafkaStorageError:
+    def failed(self, plan: SyncPlan, error: Exception) -> KafkaStorageError:
         """Returns the error for the caller, and fails the log unless it is known to be intact."""
-        storage = self._storage
-        self._keep_truncation(flush)
+        storage = self.storage
+        _unpin(plan)
+        self._keep_truncation(plan)
         if isinstance(error, KafkaStorageError):
             return error
         if lacks_descriptors(error):  # no sync has failed
@@ -419,8 +410,19 @@ class Flusher:
         storage.fail(f"flush failed: {error}")
         return storage.failed()
 
+    def missed_folder(self, plan: SyncPlan) -> None:
+        """Makes the log's folder again, which a call of the plan has not found. Another plan may then succeed."""
+        _unpin(plan)
+        self._keep_truncation(plan)
+        self._lost_files.notice()
+
+    def _keep_truncation(self, plan: SyncPlan) -> None:
+        """Leaves the truncation that this flush should have covered to the next one."""
+        if plan.truncation is not None and (self._truncation is None or plan.truncation < self._truncation):
+            self._truncation = plan.truncation
+
     def flush_now(self, target: Offset) -> None:
-        """Flushes like `flush`, but blocks, and writes all indexes that the disk has space for. For closing the log.
+        """Syncs without a thread, and writes all indexes that the disk has space for. For closing the log.
 
         :raises OSError: the disk failed.
         """
@@ -432,7 +434,7 @@ class Flusher:
         for segment in self._segments:
             segment.maybe_write_indexes(final=segment is self._segments.active)
             segment.sync_indexes()
-        if not self._is_needed(target) and not self.epochs_unsynced:
+        if not self.lacks(target) and not self.epochs_unsynced:
             return
         for segment in unsynced:
             try:
@@ -449,4 +451,9 @@ class Flusher:
         self._truncation = None
         self._state.set_truncation_pending(False)
         self.recovery_point = target
-        self._storage.note_change()
+        self.storage.note_change()
+
+
+def _unpin(plan: SyncPlan) -> None:
+    while plan.pinned:
+        plan.pinned.pop().unpin()
