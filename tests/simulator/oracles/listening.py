@@ -36,6 +36,7 @@ from klamm.controller.state_machine import MetadataStateMachine
 from klamm.proto.errors import ErrorCode, KafkaStorageError
 from klamm.proto.identifiers import ProducerId, TopicIdPartition, TopicPartition
 from klamm.proto.records.batch import batches, parse_header
+
 from simulator.oracles.freshness_oracle import FreshnessOracle
 from simulator.oracles.group_oracle import CommitTry
 from simulator.oracles.hooks import Hooks
@@ -367,7 +368,7 @@ class _Replicas:
 
     def _advanced(self, _: None, leader: LeaderReplica, high_watermark: int) -> None:
         self._oracles.replicas.leader_has_committed(leader.topic_id_partition, high_watermark)
-        partition = leader._host.by_key.get(leader.key)  # type: ignore[attr-defined]
+        partition = leader._host._partitions.by_key.get(leader.key)  # type: ignore[attr-defined]
         if partition is not None and partition.leader is leader:
             view = leader_view(partition, self._oracles.run_of(f"broker-{partition.host.broker_id}"))
             if view is not None:

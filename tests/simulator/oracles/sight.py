@@ -13,6 +13,7 @@ from klamm.proto.errors import CorruptRecordError
 from klamm.proto.identifiers import TopicIdPartition
 from klamm.proto.problems_pb2 import Problem
 from klamm.proto.records.batch import check_stored_batch, parse_header
+
 from simulator.machine.process import current_process
 from simulator.oracles.breach import Report
 from simulator.oracles.commit_oracle import LeaderView
@@ -72,7 +73,7 @@ def leader_view(partition: Partition, run: int) -> LeaderView | None:
         committed_isr=state.isr.committed,
         proposed=dict(pending.broker_epochs) if pending is not None and grows else {},
         min_isr=min(state.min_isr, effective),
-        image=partition.host._image,  # type: ignore[attr-defined]
+        image=partition.host._partitions.image,  # type: ignore[attr-defined]
         run=run,
     )
 

@@ -10,8 +10,6 @@ from simulator.schedule import draw_mixed
 from simulator.worlds.cluster import ALL_TOPICS
 from simulator.worlds.power_failure import play
 
-pytestmark = pytest.mark.interpreted
-
 
 @pytest.mark.rules("3", "37", "47")
 @pytest.mark.job("long", keep=2)

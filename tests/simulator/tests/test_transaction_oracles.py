@@ -201,7 +201,9 @@ def test_the_oracle_knows_which_replicas_have_a_marker(
     epoch: int | None, is_open: bool, log_start: int, marked: Marked | None, expected: bool
 ) -> None:
     entry = None if epoch is None else SimpleNamespace(epoch=epoch, transaction_start=5 if is_open else None)
-    log: Any = SimpleNamespace(log_start_offset=log_start, producer_states={} if entry is None else {9: entry})
+    log: Any = SimpleNamespace(
+        log_start_offset=log_start, producers=SimpleNamespace(states={} if entry is None else {9: entry})
+    )
     view = LogView()
     if marked is not None:
         view.marked[9] = marked

@@ -36,7 +36,6 @@ def test_every_rule_holds_on_bad_links(seed: int) -> None:
 
 
 @pytest.mark.job("tools")
-@pytest.mark.interpreted
 def test_the_command_runs_seeds_in_worker_processes() -> None:
     tests = Path(__file__).parents[2]
     command = [sys.executable, "-m", "simulator", "--first", "40", "--seeds", "2", "--jobs", "2"]

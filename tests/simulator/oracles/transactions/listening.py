@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from dataclasses import replace
 from typing import Any, Final
 
 from klamm.broker.log.partition_log import PartitionLog
@@ -11,6 +12,7 @@ from klamm.proto.identifiers import TopicPartition
 from klamm.proto.records.batch import RecordBatchHeader, parse_header
 from klamm.proto.records.codec import read_batch
 from klamm.proto.records.transaction_marker import TransactionMarker
+
 from simulator.oracles.hooks import Hooks
 from simulator.oracles.transactions.decision_oracle import DecisionOracle
 from simulator.oracles.transactions.log_oracle import TransactionLogOracle
@@ -60,7 +62,7 @@ class TransactionEars:
         if appended.duplicate:
             return appended
         if view is not None:
-            self._logs.appended(self._name(log), view, header.replace(base_offset=int(appended.base_offset)))
+            self._logs.appended(self._name(log), view, replace(header, base_offset=int(appended.base_offset)))
         if is_state:
             is_deposed = self._note_writer(log, named["leader_epoch"])
             for record in read_batch(bytes(batch)):
@@ -87,7 +89,8 @@ class TransactionEars:
         is_open = marker.producer_id in view.open
         appended = mark(log, marker, transaction_version, **named)
         if not appended.duplicate:
-            header = _NO_HEADER.replace(
+            header = replace(
+                _NO_HEADER,
                 base_offset=int(appended.base_offset),
                 producer_id=marker.producer_id,
                 producer_epoch=marker.producer_epoch,

@@ -17,6 +17,7 @@ from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.producers.producer_snapshots import ProducerSnapshots
 from klamm.proto.records.batch import RecordBatchHeader, batches
 from klamm.proto.records.transaction_marker import TransactionMarker, read_marker
+
 from simulator.oracles.breach import Report
 from simulator.oracles.transactions.log_view import LogView
 from simulator.oracles.transactions.state_record import State
@@ -119,7 +120,7 @@ class TransactionLogOracle:
         assert view is not None
         expected = view.last_stable_offset(high_watermark, start)
         # A snapshot has only the open transactions, as in Kafka. The outcome of the others cannot change any more.
-        highest = view.last_stable_offset(high_watermark, start, self.snapshots_loaded.get(log._snapshots, 0))
+        highest = view.last_stable_offset(high_watermark, start, self.snapshots_loaded.get(log.snapshots, 0))
         if last_stable_offset > highest or (last_stable_offset < expected and self._known[log].is_complete):
             self._report(
                 "T17",

@@ -14,6 +14,7 @@ from klamm.broker.groups.records import (
     parse_offset_key,
     parse_offset_value,
 )
+
 from simulator.oracles.transactions.log_view import Fate, FatedRecord
 
 
