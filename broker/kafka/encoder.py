@@ -12,7 +12,7 @@ import dataclasses
 import struct
 from collections.abc import Callable, Iterable
 from functools import cache
-from itertools import starmap
+from itertools import repeat, starmap
 from operator import attrgetter
 from typing import Any, Final, get_args, get_origin
 
@@ -94,7 +94,15 @@ def _column_encoder(run: list[dataclasses.Field[Any]], flexible: bool) -> Encode
         pack = struct_of(run, _FORMATS).pack
         return lambda entities: starmap(pack, map(select, entities))
     encode = _field_encoder(run[0], flexible)
-    return lambda entities: map(encode, map(select, entities))
+    if run[0].metadata.get("kafka_type") != "string" or get_origin(without_none(run[0].type)[0]) is tuple:
+        return lambda entities: map(encode, map(select, entities))
+
+    def encode_strings(entities: Any) -> Iterable[bytes]:
+        strings = list(map(select, entities))
+        are_equal = strings.count(strings[0]) == len(strings)  # as the metadata of commits and error messages often are
+        return repeat(encode(strings[0]), len(strings)) if are_equal else map(encode, strings)
+
+    return encode_strings
 
 
 def _tagged_fields(kind: Any) -> dict[int, dataclasses.Field[Any]]:
