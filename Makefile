@@ -5,7 +5,7 @@ PYTHON ?= $(shell $(PREFERRED_PYTHON) -c '' 2>/dev/null && echo $(PREFERRED_PYTH
 VENV ?= .venv
 BIN := $(VENV)/bin
 
-.PHONY: help dev cluster-up cluster-down cluster-status cluster-clean demo-failover
+.PHONY: help dev compile cluster-up cluster-down cluster-status cluster-clean demo-failover
 .PHONY: test test-all check simulate chaos disasters bench proto messages docs site wheels clean
 .PHONY: check-types check-style check-layers check-platforms check-proto check-messages
 
@@ -28,7 +28,8 @@ help:  ## list all targets
 	    line = line " " words[i] } \
 	  print line }' Makefile
 
-INSTALL := scripts/install $(VENV)
+# Only the target `compile` compiles, so that the tests need not wait for it.
+INSTALL := KLAMM_COMPILE=0 scripts/install $(VENV)
 
 # A half-made environment is removed: the next run would take it for a complete one.
 $(BIN)/python:
@@ -55,7 +56,10 @@ $(VENV)/.dev: pyproject.toml | $(BIN)/python
 
 dev: $(VENV)/.dev  ## install all tools and test libraries into .venv
 
-cluster-up: $(VENV)/.run  ## start a cluster with 3 controllers and 3 brokers; UP_OPTIONS="--kafka-port 19092" passes options to `klamm up`
+compile: $(VENV)/.run  ## compile the loops over records, if they have changed and there is a C compiler
+	@$(BIN)/python -P compiled/build.py
+
+cluster-up: compile  ## start a cluster with 3 controllers and 3 brokers; UP_OPTIONS="--kafka-port 19092" passes options to `klamm up`
 	@$(BIN)/klamm up $(UP_OPTIONS)
 
 cluster-down: $(VENV)/.run  ## stop the cluster; its data is kept
@@ -67,7 +71,7 @@ cluster-status: $(VENV)/.run  ## show the state of controllers, brokers and topi
 cluster-clean: $(VENV)/.run  ## delete the cluster and its data, after asking
 	@$(BIN)/klamm clean
 
-demo-failover: $(VENV)/.run  ## kill brokers and controllers under load, and check that no record is lost
+demo-failover: compile  ## kill brokers and controllers under load, and check that no record is lost
 	@$(BIN)/klamm demo failover
 
 # The tests of a file run in one worker, because they share a cluster. tests/conftest.py puts long files first.
@@ -122,7 +126,7 @@ check-layers: dev
 	$(BIN)/python -m pytest --quiet --job lint
 
 check-platforms: dev
-	scripts/check-platform $(VENV) darwin proto transport cluster faults controller broker client schemas kafka_client registry tables tasks deploy migration console testing cli
+	scripts/check-platform $(VENV) darwin compiled proto transport cluster faults controller broker client schemas kafka_client registry tables tasks deploy migration console testing cli
 	scripts/check-platform $(VENV) win32 proto transport client
 
 check-proto: dev
@@ -200,4 +204,4 @@ site: $(VENV)/.docs $(MERMAID)  ## only build the site; SITE=FOLDER says where
 	$(MKDOCS) build $(if $(SITE),--site-dir $(SITE))
 
 clean:  ## remove build products and .venv
-	rm -rf $(VENV) .types _version.py build dist *.egg-info
+	rm -rf $(VENV) .types _version.py compiled/v*/ build dist *.egg-info

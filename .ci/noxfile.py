@@ -249,15 +249,27 @@ def holes(job: Job) -> None:
 # The builds check other environments every night.
 
 
+TESTS_OF_COMPILED_MODULES = (
+    "smoke/test_build.py",
+    "unit/proto/records",
+    "unit/broker/log/upkeep/compaction",
+    "unit/broker/replication/batches",
+    "unit/tables/formats/test_avro.py",
+    "unit/tables/test_raw_reader.py",
+    "integration/tables/test_source.py",
+)
+
+
 @job_in("builds")
 def compiled(job: Job) -> None:
     """Installs the compiled build, and tests and fuzzes its modules."""
     job.require("cc")
     job.run("make --silent dev")
-    job.run("COMPILED_COPY=build/compiled .venv/bin/python -m pytest tests/docs/readme/compiled_install.py")
-    job.python("tests/packaging/builds/run_compiled.py --no-build --job compiled")
-    job.python("tests/packaging/builds/run_compiled.py --no-build --short")
-    job.python("tests/packaging/builds/run_compiled.py --no-build --module campaigns.fuzz --frames 30000")
+    job.python("-m pytest tests/docs/readme/compiled_install.py")
+    job.run("KLAMM_COMPILE=1 make --silent compile")
+    for tests in ("--job compiled", " ".join(f"tests/{path}" for path in TESTS_OF_COMPILED_MODULES)):
+        job.run(f"EXPECTED_BUILD=compiled .venv/bin/python -m pytest -n 2 --dist loadfile {tests}")
+    job.run("EXPECTED_BUILD=compiled PYTHONPATH=tests .venv/bin/python -m campaigns.fuzz --frames 30000")
 
 
 @job_in("builds")

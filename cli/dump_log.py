@@ -6,6 +6,7 @@ import json
 import mmap
 import re
 import sys
+from dataclasses import asdict
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -88,7 +89,7 @@ def _check(data: Any, position: int, expected: int | None) -> tuple[str | None, 
 def _print_batch(header: RecordBatchHeader, position: int, problem: str | None, as_json: bool) -> None:
     compression = COMPRESSION_NAMES[header.compression] if header.compression < len(COMPRESSION_NAMES) else "unknown"
     if as_json:
-        fields = header.as_dict() | {"position": position, "size_bytes": header.size_bytes, "compression": compression}
+        fields = asdict(header) | {"position": position, "size_bytes": header.size_bytes, "compression": compression}
         print(json.dumps({"batch": fields | {"crc_is_right": problem is None}}))
         return
     producer = (

@@ -1,4 +1,4 @@
-"""The record that consumers return. The compiled build makes one several times faster than a named tuple. Pure."""
+"""The record that consumers return. Pure."""
 
 from __future__ import annotations
 

@@ -16,9 +16,9 @@ from .consumer_record import K, V
 from .network.closing import outside_cancel_scopes
 from .network.loop_thread import loop_thread
 from .network.waiter import Waiter
+from .produce.accumulator import Flush
 from .produce.config import producer_config
 from .produce.delivery_future import AsyncDeliveryFuture, DeliveryFuture
-from .produce.flush import Flush
 from .produce.inbox import find_inbox, knows_inbox, to_inbox
 from .produce.lifetime import close_core, flush_core, open_core
 from .produce.producer_core import ProducerCore

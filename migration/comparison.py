@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 from hashlib import blake2b
 from itertools import zip_longest
 from typing import Final, NamedTuple
@@ -90,7 +91,7 @@ def _differing_batch(migration: Migration, partition: TopicPartition, end: int) 
             for position, header in batches(fetched.records):
                 if header.base_offset < end and header.record_count:  # reads from a disk leave empty batches out
                     records = fetched.records[position + HEADER_SIZE : position + header.size_bytes]
-                    yield _Batch(header.replace(partition_leader_epoch=0), records)
+                    yield _Batch(replace(header, partition_leader_epoch=0), records)
 
     for theirs, ours in zip_longest(read(migration.source), read(migration.target)):
         if theirs != ours:

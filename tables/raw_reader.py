@@ -1,106 +1,45 @@
-"""Writes the records of batches straight into Arrow's buffers. Only the compiled build uses it."""
+"""Reads the batches of a poll into Arrow's columns, without an object for each record."""
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
-import pyarrow as pa
-import pyarrow.compute as pc
-from librt.strings import BytesWriter, write_i32_le, write_i64_le
-
-from ..client.consume.batch_readers import CursorReader
+from ..client.consume.batch_readers import CodecReader
 from ..client.consume.positions import OpenBatch
+from ..proto.records.batch import HEADER_SIZE, RecordBatchHeader
 from ..proto.records.cursor import RecordCursor
-from .raw import HEADERS, from_columns
+from .raw_columns import RawColumns
 
 _POLL_BYTES_MAX: Final = 4 << 20
 """Decoding a poll needs several times its size, and larger polls are no faster."""
 
 
-class _Binary:
-    """The buffers of a column of bytes."""
-
-    def __init__(self) -> None:
-        self.count = 0
-        self._is_valid: Final = BytesWriter()
-        self._offsets: Final = BytesWriter()
-        self._data: Final = BytesWriter()
-        write_i32_le(self._offsets, 0)
-
-    def append(self, content: bytes | None) -> None:
-        if content is not None:
-            self._data.write(content)
-        self._is_valid.append(0 if content is None else 1)
-        write_i32_le(self._offsets, len(self._data))
-        self.count += 1
-
-    def array(self, kind: Any) -> Any:
-        """Returns the column as an array of the type `kind`, which is binary or string."""
-        is_valid = pc.cast(_numbers(pa.uint8(), self._is_valid), pa.bool_())
-        _, validity_bits = is_valid.buffers()
-        buffers = [validity_bits, pa.py_buffer(self._offsets.getvalue()), pa.py_buffer(self._data.getvalue())]
-        return pa.Array.from_buffers(kind, self.count, buffers)
-
-
-class RawReader(CursorReader):
+class RawReader(CodecReader):
     """A `BatchReader` for one poll, which collects the columns of `RAW`."""
 
     def __init__(self) -> None:
-        super().__init__()
-        self._bytes_max = _POLL_BYTES_MAX
-        self._partitions: Final = BytesWriter()
-        self._offsets: Final = BytesWriter()
-        self._timestamps: Final = BytesWriter()
-        self._header_ends: Final = BytesWriter()
-        self._keys: Final = _Binary()
-        self._values: Final = _Binary()
-        self._header_names: Final = _Binary()
-        self._header_values: Final = _Binary()
-        write_i32_le(self._header_ends, 0)
+        super().__init__(_POLL_BYTES_MAX)
+        self._columns = RawColumns()
+
+    def open(self, buffer: bytes, position: int, header: RecordBatchHeader) -> RecordCursor:
+        if not header.compression:
+            return RecordCursor(header, buffer, position + HEADER_SIZE, position + header.size_bytes)
+        data = self._uncompressed(buffer, position, header)
+        return RecordCursor(header, data, 0, len(data))
 
     def read(self, batch: OpenBatch, first: int, taken: list[Any], records_max: int) -> bool:
         """Reads the whole batch. In place of its records, `taken` gets one object with the offset of the last one."""
-        cursor: RecordCursor = batch.records
-        partition = batch.topic_partition[1]
-        last = -1
         try:
-            while cursor.advance():
-                if cursor.offset < first:
-                    continue
-                write_i32_le(self._partitions, partition)
-                write_i64_le(self._offsets, cursor.offset)
-                write_i64_le(self._timestamps, cursor.timestamp)
-                self._keys.append(cursor.key)
-                self._values.append(cursor.value)
-                for name, content in cursor.headers or ():
-                    self._header_names.append(name.encode())
-                    self._header_values.append(content)
-                write_i32_le(self._header_ends, self._header_names.count)
-                last = cursor.offset
+            self._columns.add(batch.records, batch.topic_partition[1], first)
         finally:
-            if last >= 0:
-                taken.append(_LastRow(last))
+            if self._columns.last_offset >= 0:
+                taken.append(_LastRow(self._columns.last_offset))
         return True
 
     def record_batch(self) -> Any:
         """Returns all rows that were read."""
-        pairs = [self._header_names.array(pa.string()), self._header_values.array(pa.binary())]
-        headers = pa.StructArray.from_arrays(pairs, fields=list(HEADERS.value_type))
-        return from_columns(
-            _numbers(pa.int32(), self._partitions),
-            _numbers(pa.int64(), self._offsets),
-            _numbers(pa.int64(), self._timestamps),
-            self._keys.array(pa.binary()),
-            pa.ListArray.from_arrays(_numbers(pa.int32(), self._header_ends), headers),
-            self._values.array(pa.binary()),
-        )
+        return self._columns.record_batch()
 
 
-class _LastRow:
-    def __init__(self, offset: int) -> None:
-        self.offset: Final = offset
-
-
-def _numbers(kind: Any, written: BytesWriter) -> Any:
-    data = written.getvalue()
-    return pa.Array.from_buffers(kind, len(data) // kind.byte_width, [None, pa.py_buffer(data)])
+class _LastRow(NamedTuple):
+    offset: int

@@ -24,7 +24,7 @@ from ..client.process import without_collector
 from ..client.strategies.assignors import AssignableMember, PartitionCounts
 from ..client.strategies.sticky_assignor import StickyPartitionAssignor
 from ..client.structs import ConsumerRecord, OffsetAndMetadata, OffsetAndTimestamp, Partition
-from ..proto.build_info import IS_COMPILED
+from ..compiled import is_compiled
 from ..proto.errors import KafkaTimeoutError, NotLeaderOrFollowerError, OffsetOutOfRangeError
 from ..proto.identifiers import TopicPartition
 from ..proto.restores import Restore
@@ -58,7 +58,7 @@ class Source(AbstractContextManager["Source"]):
         return is_receiving(self._consumer)
 
     def poll_batch(self, timeout_ms: float) -> pa.RecordBatch | None:
-        if not IS_COMPILED:
+        if not is_compiled():  # aiokafka's codec is then several times faster than the cursor
             return without_collector(partial(_from_records, self._consumer.poll(timeout_ms)))
         reader = self._consumer.poll_into(RawReader, timeout_ms)
         return None if reader is None else reader.record_batch()

@@ -7,16 +7,13 @@ import os
 import signal
 from collections.abc import Generator
 from pathlib import Path
-from typing import Any
 
 import pytest
 import typer.main
-from harness.compiled import skip_if_compiled
 from harness.memory_limits import variables_for_limit
 from harness.watchdog import Watchdog, refuse_fork
 from hypothesis import HealthCheck, settings
 from klamm.deploy.machine.launcher import LAUNCHER
-from klamm.proto.build_info import IS_COMPILED
 
 TESTS = Path(__file__).parent
 
@@ -101,30 +98,10 @@ def pytest_make_collect_report(
     return report
 
 
-if IS_COMPILED:
-
-    @pytest.fixture
-    def monkeypatch(monkeypatch: pytest.MonkeyPatch) -> pytest.MonkeyPatch:
-        """Skips a test that replaces a part of a compiled module: the compiled code would not notice."""
-        replace = monkeypatch.setattr
-
-        def setattr_or_skip(target: Any, *arguments: Any, **options: Any) -> None:
-            skip_if_compiled(target)
-            replace(target, *arguments, **options)
-
-        monkeypatch.setattr = setattr_or_skip  # type: ignore[method-assign,assignment]
-        return monkeypatch
-
-
 @pytest.hookimpl(wrapper=True, tryfirst=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> Generator[None]:
-    """Skips what cannot run against compiled modules, and begins with long files: a worker that took one last would
-    run on alone while the others have nothing left to do.
-    """
+    """Begins with long files: a worker that took one last would run on alone while the others have nothing to do."""
     if "PYTEST_XDIST_WORKER" in os.environ:
         items.sort(key=lambda item: str(item.path))  # all workers need the same order, which pytest-randomly shuffles
     yield
-    for item in items:
-        if IS_COMPILED and item.get_closest_marker("interpreted"):
-            item.add_marker(pytest.mark.skip("replaces parts of modules that are compiled here"))
     items.sort(key=lambda item: (not item.nodeid.startswith(LONGEST_FOLDER), not item.nodeid.startswith(LONG_FOLDERS)))

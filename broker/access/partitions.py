@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Iterable, Mapping, Sequence
+from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from ...cluster.delay_topics import route_of, target_of
@@ -235,7 +236,7 @@ class ClientPartitions:
         readable = [partition for place, partition in enumerate(fetch.partitions) if place not in refused]
         first = fetch.first % len(readable) if readable else 0
         # `caught_up` is keyed by index in the list of partitions, and those indexes have changed.
-        allowed = fetch.replace(partitions=readable, first=first, caught_up=None)
+        allowed = replace(fetch, partitions=readable, first=first, caught_up={})
         return with_refused(self._replicas.reader.read(allowed, self.owner, self.requester), refused)
 
     def wait_for_records(

@@ -23,10 +23,9 @@ from ...proto.errors import ErrorCode
 from ...proto.identifiers import BrokerId, TopicId, TopicPartition
 from ...transport.background import keep_running
 from ..replication.deadline_timer import DeadlineTimer
-from .entry import Entry
 from .keys import fits
 from .loader import load
-from .shard import Shard, ShardState
+from .shard import Entry, Shard, ShardState
 from .state_log import StateLog, StateLogs
 from .state_topic import StateTopic, StateTopicConfig, Submit
 

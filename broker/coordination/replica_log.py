@@ -11,8 +11,10 @@ import logging
 from collections.abc import AsyncGenerator, Sequence
 
 from ...cluster.clock import Clock
+from ...cluster.process.time_slice import TimeSlice
 from ...proto.errors import ErrorCode, KafkaStorageError
 from ...proto.identifiers import LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicId, TopicPartition
+from ...proto.records.batch import parse_header
 from ...proto.records.transaction_marker import TransactionMarker
 from ...transport.background import start_awaited
 from ..replication.deadline_timer import DeadlineTimer
@@ -22,10 +24,9 @@ from ..replication.partition_request import ACKS_ALL, PartitionProduce, ProduceO
 from ..replication.purgatory import WaitingProduce
 from ..replication.replica_manager import ReplicaManager
 from ..replication.transactions.verification import ProducerTransaction
-from .batches import Producer, encode_batch
+from .batches import Producer, batches_to_replay, decode_batch, encode_batch
 from .effects import StateRecord
 from .replay import LogRecord
-from .replica_read import read_replica
 from .state_log import Appended, NotCoordinatingError, StateLog
 
 logger = logging.getLogger(__name__)
@@ -178,8 +179,33 @@ class ReplicaStateLog:
 
     # --- reading ---
 
-    def read(self, slice_bytes: int) -> AsyncGenerator[list[LogRecord] | TransactionMarker]:
-        return read_replica(self._led_replica, slice_bytes)
+    async def read(self, slice_bytes: int) -> AsyncGenerator[list[LogRecord] | TransactionMarker]:
+        """Yields the contents of the log in time slices, so that a long log does not block other work."""
+        offset = self._led_replica().log.log_start_offset
+        writing = set[int]()
+        time_slice = TimeSlice()
+        while True:
+            replica = self._led_replica()
+            log = replica.log
+            if offset >= log.log_end_offset:
+                return
+            try:
+                data = log.read(offset, max_bytes=slice_bytes, end_offset=log.log_end_offset, min_one_batch=True)
+            except KafkaStorageError as error:
+                replica.suspend(error)  # another replica may be able to read what this one cannot (rule 27)
+                raise
+            if not data:
+                name = f"{replica.topic}-{replica.topic_id_partition.partition}"
+                raise KafkaStorageError(f"{name}: nothing to read at offset {offset} of {log.log_end_offset}")
+            positions, end_offset = batches_to_replay(data, writing)
+            for position in positions:
+                header = parse_header(data, position)
+                if header.record_count:  # compaction may have emptied the batch
+                    for piece in decode_batch(data[position : position + header.size_bytes], header, offset):
+                        yield piece
+                        await time_slice.pause()
+            offset = max(offset, end_offset)
+            await time_slice.pause()
 
 
 def _hand_on(done: asyncio.Future[list[ProduceOutcome]], outcome: asyncio.Future[ErrorCode]) -> None:

@@ -25,9 +25,9 @@ from ...proto.errors import ErrorCode
 from ...proto.identifiers import Offset, TopicId
 from ...transport.background import start_awaited
 from ..replication.deadline_timer import DeadlineTimer
+from ..replication.purgatory import Waiting
 from .append_queue import AppendQueue, Write
 from .effects import Append, Effects, Reply, StateMachine, Ticket
-from .entry import Entry
 from .ledger import PARSED_FACTOR, RECORD_BYTES, Ledger, StateBudget, account_of
 from .replay import Replay
 from .state_log import StateLog
@@ -47,6 +47,22 @@ class ShardState(Enum):
     LOADING = "loading"
     ACTIVE = "active"
     CLOSED = "closed"
+
+
+class Entry[M: StateMachine](Waiting):
+    """One key of a shard. In the timer it stands for the next deadline of its state machine."""
+
+    __slots__ = ("account", "deadline_ms", "key", "last_end_offset", "machine", "shard", "user")
+
+    def __init__(self, shard: Shard[M], key: str, machine: M) -> None:
+        super().__init__()
+        self.shard = shard
+        self.key = key
+        self.machine = machine
+        self.deadline_ms: int | None = None  # as the timer knows it
+        self.last_end_offset = Offset(0)  # of the last batch that the state machine appended
+        self.account = ""  # what the state machine adds counts for this account (`ledger.py`)
+        self.user = ""  # the account's user; not known after a load
 
 
 @dataclass(slots=True, kw_only=True)

@@ -94,7 +94,9 @@ class ProduceCall(_BatchCall):
                 refused[place] = broker.replica_manager.appender.refuse(batch, error, error.message)
             else:
                 rest.append(topic._replace(partitions=[partition]))
-        others = produce.handle_any(self._frame, self._request._replace(topics=rest), self._context) if rest else None
+        others = (
+            produce.handle_request(self._frame, self._request._replace(topics=rest), self._context) if rest else None
+        )
         return start_awaited(self._merge(_response_of(others), refused))
 
     async def _merge(self, others: Awaitable[Parts | None], refused: dict[int, ProduceOutcome]) -> Parts:

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from ...proto.identifiers import Offset
-from ...proto.value import Value
 from .formats.epoch_cache import EpochCache
 from .integrity.damage import FoundDamage
 from .producers.aborted_transactions import AbortedTransactions
@@ -15,16 +15,14 @@ from .segments.segment_list import SegmentList
 from .storage.log_state import LogState
 
 
-class AppendedBatch(Value):
+@dataclass(slots=True)
+class AppendedBatch:
     """The offsets that a leader's batch got."""
 
-    def __init__(
-        self, base_offset: Offset, last_offset: Offset, duplicate: bool, log_append_time_ms: int | None
-    ) -> None:
-        self.base_offset: Final = base_offset
-        self.last_offset: Final = last_offset
-        self.duplicate: Final = duplicate  # a retry: these are the offsets of the first attempt
-        self.log_append_time_ms: Final = log_append_time_ms  # None: records keep the producer's timestamps
+    base_offset: Final[Offset]
+    last_offset: Final[Offset]
+    duplicate: Final[bool]  # a retry: these are the offsets of the first attempt
+    log_append_time_ms: Final[int | None]  # None: records keep the producer's timestamps
 
 
 class Shortening(NamedTuple):

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable
+from dataclasses import replace
 from typing import Final, NamedTuple
 
 from ...proto.errors import (
@@ -136,8 +137,8 @@ class _Append:
         topic = self._routing.topic_of(self.partition)
         number = self.partition.partition
         link = self._routing.to_leader(topic.name, number)
-        header = self.header.replace(
-            producer_id=producer.producer_id, producer_epoch=0, base_sequence=producer.next_sequence
+        header = replace(
+            self.header, producer_id=producer.producer_id, producer_epoch=0, base_sequence=producer.next_sequence
         )
         attempt = self._routing.timeouts.attempt(self.partition, ATTEMPT_MS)
         timeout_ms = min(self.retries.left_ms, attempt.timeout_ms)

@@ -7,7 +7,7 @@ dataclasses, because those take three times as long to create. Pure.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any, Final
 
 from ...cluster.clock import Clock
@@ -15,7 +15,6 @@ from ...cluster.confirmed_clock import clock_doubt
 from ...proto.errors import ErrorCode, KafkaError
 from ...proto.identifiers import KAFKA_LISTENER, BrokerId, LeaderEpoch, Offset, TopicId
 from ...proto.records.batch import Buffer, batches
-from ...proto.value import Value
 from ..log.reading.deferred_reads import DeferredReads
 from .batches.record_validation import DivisibleBatchError, InvalidRecordsError, InvalidTimestampsError
 
@@ -35,49 +34,30 @@ EARLIEST_PENDING_UPLOAD_TIMESTAMP: Final = -6
 (KIP-405)."""
 
 
-class PartitionProduce(Value):
+@dataclass(slots=True)
+class PartitionProduce:
     """Asks to append `records`, exactly one record batch. A writable memoryview may be patched in place."""
 
-    def __init__(
-        self,
-        topic: str,
-        topic_id: TopicId | None,
-        partition: int,
-        current_leader_epoch: LeaderEpoch | None,
-        records: Buffer,
-        is_own_state: bool = False,
-        start: int | None = None,
-    ) -> None:
-        self.topic: Final = topic
-        self.topic_id: Final = topic_id  # None: any topic that has the name now
-        self.partition: Final = partition
-        self.current_leader_epoch: Final = current_leader_epoch  # None: not checked
-        self.records: Final = records
-        self.is_own_state: Final = is_own_state  # a coordinator's: it may use the space that clients may not
-        self.start: Final = start  # where the view `records` begins in its bytearray, if known: it is then read there
+    topic: Final[str]
+    topic_id: Final[TopicId | None]  # None: any topic that has the name now
+    partition: Final[int]
+    current_leader_epoch: Final[LeaderEpoch | None]  # None: not checked
+    records: Final[Buffer]
+    is_own_state: Final[bool] = False  # a coordinator's: it may use the space that clients may not
 
 
-class ProduceOutcome(Value):
+@dataclass(slots=True)
+class ProduceOutcome:
     """After REQUEST_TIMED_OUT and NOT_ENOUGH_REPLICAS_AFTER_APPEND, it is unknown if the batch will stay (rule 16)."""
 
-    def __init__(
-        self,
-        error: ErrorCode,
-        message: str = "",
-        base_offset: Offset | None = None,
-        log_append_time_ms: int | None = None,
-        log_start_offset: Offset | None = None,
-        record_errors: tuple[tuple[int, str], ...] = (),
-        is_divisible: bool = False,
-    ) -> None:
-        self.error: Final = error
-        self.message: Final = message
-        self.base_offset: Final = base_offset
-        self.log_append_time_ms: Final = log_append_time_ms  # None: records keep the producer's timestamps
-        self.log_start_offset: Final = log_start_offset
-        # The index and the error of each invalid record (KIP-467). Empty if the whole batch is invalid.
-        self.record_errors: Final = record_errors
-        self.is_divisible: Final = is_divisible  # the batch is too large, but has more than one record
+    error: Final[ErrorCode]
+    message: Final[str] = ""
+    base_offset: Final[Offset | None] = None
+    log_append_time_ms: Final[int | None] = None  # None: records keep the producer's timestamps
+    log_start_offset: Final[Offset | None] = None
+    # The index and the error of each invalid record (KIP-467). Empty if the whole batch is invalid.
+    record_errors: Final[tuple[tuple[int, str], ...]] = ()
+    is_divisible: Final[bool] = False  # the batch is too large, but has more than one record
 
 
 def refusal(error: KafkaError, clock: Clock | None = None) -> ProduceOutcome:
@@ -94,66 +74,41 @@ def refusal(error: KafkaError, clock: Clock | None = None) -> ProduceOutcome:
     return ProduceOutcome(error.error_code, message, record_errors=record_errors, is_divisible=is_divisible)
 
 
-class PartitionFetch(Value):
+@dataclass(slots=True)
+class PartitionFetch:
     """Asks for complete batches from `fetch_offset` on."""
 
-    def __init__(
-        self,
-        topic: str,
-        topic_id: TopicId | None,
-        partition: int,
-        current_leader_epoch: LeaderEpoch | None,
-        fetch_offset: Offset,
-        partition_max_bytes: int,
-        last_fetched_epoch: LeaderEpoch | None = None,
-    ) -> None:
-        self.topic: Final = topic
-        self.topic_id: Final = topic_id
-        self.partition: Final = partition
-        self.current_leader_epoch: Final = current_leader_epoch
-        self.fetch_offset: Final = fetch_offset
-        self.partition_max_bytes: Final = partition_max_bytes
-        self.last_fetched_epoch: Final = last_fetched_epoch  # set: report where the logs diverge (KIP-320)
+    topic: Final[str]
+    topic_id: Final[TopicId | None]
+    partition: Final[int]
+    current_leader_epoch: Final[LeaderEpoch | None]
+    fetch_offset: Final[Offset]
+    partition_max_bytes: Final[int]
+    last_fetched_epoch: Final[LeaderEpoch | None] = None  # set: report where the logs diverge (KIP-320)
 
 
-class Fetch(Value):
+@dataclass(slots=True)
+class Fetch:
     """A request for several partitions, the most important first."""
 
-    def __init__(
-        self,
-        partitions: Sequence[PartitionFetch],
-        max_wait_ms: int,
-        min_bytes: int,
-        max_bytes: int,
-        read_committed: bool = False,
-        from_any_replica: bool = False,
-        rack: str = "",
-        listener: str = KAFKA_LISTENER,
-        first: int = 0,
-        confirmed: set[tuple[str, int, LeaderEpoch]] | None = None,
-        beside_aborted: list[str] | None = None,
-        caught_up: dict[int, Any] | None = None,
-        min_one_batch: bool = True,
-        reads: DeferredReads | None = None,
-    ) -> None:
-        self.partitions: Final = partitions
-        self.max_wait_ms: Final = max_wait_ms
-        self.min_bytes: Final = min_bytes
-        self.max_bytes: Final = max_bytes  # for all partitions
-        self.min_one_batch: Final = min_one_batch  # the first batch is read even if it is larger than `max_bytes`
-        self.read_committed: Final = read_committed
-        # Followers may answer too, with records that they know to be committed (KIP-392).
-        self.from_any_replica: Final = from_any_replica
-        self.rack: Final = rack  # set: name a replica in this rack that should be read instead
-        self.listener: Final = listener  # the replica's broker must have one with this name
-        self.first: Final = first  # the index of the partition with which reading begins
-        # Partitions that this broker was confirmed to lead, with the leader epoch. Filled in while the fetch waits.
-        self.confirmed: Final = set() if confirmed is None else confirmed
-        # Topics with aborted transactions whose records were read under read_uncommitted. Filled in by each read.
-        self.beside_aborted: Final = [] if beside_aborted is None else beside_aborted
-        # The reader's notes on partitions without new records, by their places. Filled in when it begins to wait.
-        self.caught_up: Final = {} if caught_up is None else caught_up
-        self.reads: Final = DeferredReads() if reads is None else reads  # what a thread must read, or has read
+    partitions: Final[Sequence[PartitionFetch]]
+    max_wait_ms: Final[int]
+    min_bytes: Final[int]
+    max_bytes: Final[int]  # for all partitions
+    read_committed: Final[bool] = False
+    # Followers may answer too, with records that they know to be committed (KIP-392).
+    from_any_replica: Final[bool] = False
+    rack: Final[str] = ""  # set: name a replica in this rack that should be read instead
+    listener: Final[str] = KAFKA_LISTENER  # the replica's broker must have one with this name
+    first: Final[int] = 0  # the index of the partition with which reading begins
+    # Partitions that this broker was confirmed to lead, with the leader epoch. Filled in while the fetch waits.
+    confirmed: Final[set[tuple[str, int, LeaderEpoch]]] = field(default_factory=set)
+    # Topics with aborted transactions whose records were read under read_uncommitted. Filled in by each read.
+    beside_aborted: Final[list[str]] = field(default_factory=list)
+    # The reader's notes on partitions without new records, by their places. Filled in when it begins to wait.
+    caught_up: Final[dict[int, Any]] = field(default_factory=dict)
+    min_one_batch: Final[bool] = True  # the first batch is read even if it is larger than `max_bytes`
+    reads: Final[DeferredReads] = field(default_factory=DeferredReads)  # what a thread must read, or has read
 
 
 def end_of(records: Buffer) -> int:
@@ -162,46 +117,30 @@ def end_of(records: Buffer) -> int:
     return last.next_offset
 
 
-class FetchOutcome(Value):
+@dataclass(slots=True)
+class FetchOutcome:
     """`records` begins with the batch that contains the requested offset, so it may start at a lower one."""
 
-    def __init__(
-        self,
-        error: ErrorCode,
-        message: str = "",
-        high_watermark: Offset | None = None,
-        last_stable_offset: Offset | None = None,
-        log_start_offset: Offset | None = None,
-        aborted_transactions: Sequence[AbortedTransaction] | None = None,
-        records: Buffer = b"",
-        diverging_epoch: tuple[LeaderEpoch, Offset] | None = None,
-        preferred_read_replica: BrokerId | None = None,
-        to_be_confirmed: bool = False,
-        lacks_memory: bool = False,
-        is_downloading: bool = False,
-        deferred_bytes: int = 0,
-    ) -> None:
-        self.error: Final = error
-        self.message: Final = message
-        self.high_watermark: Final = high_watermark
-        self.last_stable_offset: Final = last_stable_offset
-        self.log_start_offset: Final = log_start_offset
-        # Under read_committed, the aborted transactions with batches in `records`, by first offset. Otherwise None.
-        self.aborted_transactions: Final = aborted_transactions
-        self.records: Final = records
-        self.diverging_epoch: Final = diverging_epoch  # the largest epoch not above the reader's, and its end
-        # Set: nothing was read, because this replica is nearer (KIP-392).
-        self.preferred_read_replica: Final = preferred_read_replica
-        self.to_be_confirmed: Final = to_be_confirmed  # the offset is out of range if this broker still leads
-        self.lacks_memory: Final = lacks_memory  # for the next batch, which is large (`large_responses.py`)
-        self.is_downloading: Final = is_downloading  # the records are on their way from the bucket
-        self.deferred_bytes: Final = (
-            deferred_bytes  # a thread must read this much first (`log/reading/deferred_reads.py`)
-        )
+    error: Final[ErrorCode]
+    message: Final[str] = ""
+    high_watermark: Final[Offset | None] = None
+    last_stable_offset: Final[Offset | None] = None
+    log_start_offset: Final[Offset | None] = None
+    # Under read_committed, the aborted transactions with batches in `records`, by first offset. Otherwise None.
+    aborted_transactions: Final[Sequence[AbortedTransaction] | None] = None
+    records: Final[Buffer] = b""
+    # The largest epoch not above the reader's, and its end.
+    diverging_epoch: Final[tuple[LeaderEpoch, Offset] | None] = None
+    # Set: nothing was read, because this replica is nearer (KIP-392).
+    preferred_read_replica: Final[BrokerId | None] = None
+    to_be_confirmed: Final[bool] = False  # the offset is out of range if this broker still leads
+    lacks_memory: Final[bool] = False  # for the next batch, which is large (`large_responses.py`)
+    is_downloading: Final[bool] = False  # the records are on their way from the bucket
+    deferred_bytes: Final[int] = 0  # a thread must read this much first (`log/reading/deferred_reads.py`)
 
     def without_records(self) -> FetchOutcome:
         """Returns the outcome for a client that has exceeded its quota."""
-        return self.replace(records=b"", aborted_transactions=None)
+        return replace(self, records=b"", aborted_transactions=None)
 
     @property
     def is_urgent(self) -> bool:
@@ -217,36 +156,24 @@ class FetchOutcome(Value):
         return end_of(self.records) < end_offset
 
 
-class OffsetQuery(Value):
+@dataclass(slots=True)
+class OffsetQuery:
     """Asks one partition of a topic for the offset of a time, or of one of the special timestamps."""
 
-    def __init__(
-        self,
-        partition: int,
-        timestamp: int,
-        current_leader_epoch: LeaderEpoch | None,
-    ) -> None:
-        self.partition: Final = partition
-        self.timestamp: Final = timestamp
-        self.current_leader_epoch: Final = current_leader_epoch  # None: not checked
+    partition: Final[int]
+    timestamp: Final[int]
+    current_leader_epoch: Final[LeaderEpoch | None]  # None: not checked
 
 
-class ListOffsetOutcome(Value):
+@dataclass(slots=True)
+class ListOffsetOutcome:
     """`offset` is None if there is no record at or after the requested timestamp."""
 
-    def __init__(
-        self,
-        error: ErrorCode,
-        message: str = "",
-        timestamp: int | None = None,
-        offset: Offset | None = None,
-        leader_epoch: LeaderEpoch | None = None,
-    ) -> None:
-        self.error: Final = error
-        self.message: Final = message
-        self.timestamp: Final = timestamp
-        self.offset: Final = offset
-        self.leader_epoch: Final = leader_epoch
+    error: Final[ErrorCode]
+    message: Final[str] = ""
+    timestamp: Final[int | None] = None
+    offset: Final[Offset | None] = None
+    leader_epoch: Final[LeaderEpoch | None] = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -479,7 +479,7 @@ class BrokerService(
 
     def _within_share(self, fetch: ReplicaFetch, user: str) -> ReplicaFetch:
         max_bytes = self.memory.responses.bytes_for_one(user)
-        return fetch if fetch.max_bytes <= max_bytes else fetch.replace(max_bytes=max_bytes)
+        return fetch if fetch.max_bytes <= max_bytes else replace(fetch, max_bytes=max_bytes)
 
     def _add_response(
         self, response: broker_pb2.FetchResponse, partition: PartitionFetch, outcome: FetchOutcome

@@ -7,6 +7,7 @@ times. An excerpt is what compaction would leave of the batch: the same offsets 
 from __future__ import annotations
 
 from array import array
+from dataclasses import replace
 from typing import Final
 
 from ...proto.errors import KafkaError
@@ -77,7 +78,7 @@ class BatchExcerpts:
             return self.batch
         if not is_intact or end - start >= header.batch_length:
             return self.batch
-        plain = header.replace(attributes=header.attributes & ~COMPRESSION_MASK, record_count=last - first + 1)
+        plain = replace(header, attributes=header.attributes & ~COMPRESSION_MASK, record_count=last - first + 1)
         return signed_batch(plain, records[start:end])
 
     def _find_up_to(self, index: int) -> None:

@@ -13,9 +13,8 @@ from typing import Final
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import TopicId
 from ...proto.records.transaction_marker import TransactionMarker
-from ..coordination.entry import Entry
 from ..coordination.ledger import PARSED_FACTOR
-from ..coordination.shard import Shard, ShardContext
+from ..coordination.shard import Entry, Shard, ShardContext
 from ..coordination.state_log import StateLog
 from ..replication.transactions.verification import AddedPartition
 from .decisions import Request, TransactionContext

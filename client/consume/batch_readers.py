@@ -1,4 +1,4 @@
-"""Turns batches into `ConsumerRecord`s. This is the work for each record, so the compiled build compiles it."""
+"""Turns batches into `ConsumerRecord`s, with aiokafka's codec."""
 
 from __future__ import annotations
 
@@ -9,7 +9,6 @@ from ...proto.identifiers import RECORD_BATCH_BYTES_MAX
 from ...proto.records import codec
 from ...proto.records.batch import HEADER_SIZE, LOG_APPEND_TIME_FLAG, RecordBatchHeader
 from ...proto.records.compression import decompress
-from ...proto.records.cursor import RecordCursor
 from ..consumer_record import ConsumerRecord, headers_size
 from .positions import OpenBatch
 
@@ -18,23 +17,17 @@ _POLL_BYTES_MAX: Final = 64 * 1024 * 1024
 _ERRORS: Final[tuple[type[Exception], ...]] = (KafkaError, *codec.decode_errors())
 
 
-class CursorReader:
-    """The `BatchReader` of the compiled build. Each poll has its own."""
+class CodecReader:
+    """The consumer's `BatchReader`. Each poll has its own."""
 
-    def __init__(self) -> None:
-        self._bytes_max = _POLL_BYTES_MAX
+    def __init__(self, bytes_max: int = _POLL_BYTES_MAX) -> None:
+        self._bytes_max = bytes_max
         self.errors = _ERRORS
         self.is_full = False
         self._size_bytes = 0
 
     def crc_is_right(self, buffer: bytes, position: int, header: RecordBatchHeader) -> bool:
         return codec.crc_is_right(buffer, position, header)
-
-    def open(self, buffer: bytes, position: int, header: RecordBatchHeader) -> Any:
-        if not header.compression:
-            return RecordCursor(header, buffer, position + HEADER_SIZE, position + header.size_bytes)
-        data = self._uncompressed(buffer, position, header)
-        return RecordCursor(header, data, 0, len(data))
 
     def _uncompressed(self, buffer: bytes, position: int, header: RecordBatchHeader) -> bytes:
         data = buffer[position + HEADER_SIZE : position + header.size_bytes]
@@ -43,37 +36,6 @@ class CursorReader:
         self.is_full = self._size_bytes >= self._bytes_max
         return data
 
-    def read(self, batch: OpenBatch, first: int, taken: list[Any], records_max: int) -> bool:
-        cursor: RecordCursor = batch.records
-        topic, partition, leader_epoch, timestamp_type = _shared_fields(batch)
-        while cursor.advance():
-            if cursor.offset < first:
-                continue
-            key, value = cursor.key, cursor.value
-            consumer_record = ConsumerRecord(
-                topic,
-                partition,
-                leader_epoch,
-                cursor.offset,
-                cursor.timestamp,
-                timestamp_type,
-                key,
-                value,
-                cursor.headers,
-                None,
-                -1 if key is None else len(key),
-                -1 if value is None else len(value),
-                cursor.headers_size,
-            )
-            taken.append(consumer_record)
-            if len(taken) >= records_max:
-                return False
-        return True
-
-
-class CodecReader(CursorReader):
-    """The `BatchReader` of the pure build, on aiokafka's compiled codec."""
-
     def open(self, buffer: bytes, position: int, header: RecordBatchHeader) -> Any:
         batch = buffer[position : position + header.size_bytes]
         if header.compression:
@@ -81,7 +43,9 @@ class CodecReader(CursorReader):
         return codec.read_batch(batch)
 
     def read(self, batch: OpenBatch, first: int, taken: list[Any], records_max: int) -> bool:
-        topic, partition, leader_epoch, timestamp_type = _shared_fields(batch)
+        topic, partition = batch.topic_partition
+        leader_epoch = batch.leader_epoch
+        timestamp_type = 1 if batch.header.attributes & LOG_APPEND_TIME_FLAG else 0
         for record in batch.records:
             offset = record.offset
             if offset < first:
@@ -108,8 +72,3 @@ class CodecReader(CursorReader):
             if len(taken) >= records_max:
                 return False
         return True
-
-
-def _shared_fields(batch: OpenBatch) -> tuple[str, int, int | None, int]:
-    topic, partition = batch.topic_partition
-    return topic, partition, batch.leader_epoch, 1 if batch.header.attributes & LOG_APPEND_TIME_FLAG else 0

@@ -10,14 +10,13 @@ import math
 from collections.abc import Callable, Collection
 from functools import partial
 
-from ...proto.build_info import IS_COMPILED
 from ...proto.errors import KafkaError
 from ...proto.identifiers import TopicPartition
 from ..consumer_record import ConsumerRecord, K, V
 from ..process import without_collector
 from ..serialization.deserializer import RecordDeserializer
 from .assignment import Assignment
-from .batch_readers import CodecReader, CursorReader
+from .batch_readers import CodecReader
 from .callers import Caller, Place
 from .config import ConsumerConfig
 from .positions import BatchReader, PartitionPosition
@@ -162,7 +161,7 @@ class FetchedRecords:
         polled: Polled = {}
         remaining = records_max
         if reader is None:
-            reader = CursorReader() if IS_COMPILED else CodecReader()
+            reader = CodecReader()
         with self._assignment.lock:
             if self._assignment.successors:
                 self._fetch(self._assignment.follow_successors(may_reset=self._config.auto_offset_reset != "none"))

@@ -1,4 +1,4 @@
-"""Hands out records one at a time, for loops and `getone`. This is work for each record, so it is compiled.
+"""Hands out records one at a time, for loops and `getone`.
 
 Each step of a loop counts as a poll: it shows that the program is alive, commits, rebalances and looks for a wakeup. A
 real poll costs as much as dozens of records, so a step leaves it out if the last one was less than a millisecond ago.

@@ -31,7 +31,7 @@ class _InterruptSafeRLock(_thread.RLock):  # type: ignore[misc]  # only its type
 
 
 class _InterruptSafeLock:
-    """A plain lock has no subclasses. Compiled code cannot use this one, because it calls the class's `__exit__`."""
+    """A plain lock has no subclasses."""
 
     # `__exit__` stays the lock's own method: one written in Python could be interrupted before its first line.
     __slots__ = ("__exit__", "__weakref__", "_acquisitions", "_lock", "acquire", "release")

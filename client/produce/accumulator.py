@@ -16,12 +16,15 @@ from weakref import WeakSet
 
 from ...proto.identifiers import TopicPartition
 from ...proto.records.batch import HEADER_SIZE, parse_header
-from .flush import Flush
 from .partition_queue import SERIAL_SPAN, PartitionQueue
 from .producer_batch import ProducerBatch
 
 GROWTH: Final = 16
 BUSY: Final = -1
+
+
+class Flush:
+    """Held by each running flush(), and released however that ends."""
 
 
 class QueueForgottenError(Exception):

@@ -43,11 +43,10 @@ from ..results.ledger import Ledger
 from ..results.owners import Opener, Owner, current_owner, loop_of_thread, owner_of_context
 from ..results.watch import Pending, ResultWatch
 from ..strategies.partitioner import DEFAULT_PARTITIONER, KeyHashes, StickyPartition
-from .accumulator import BUSY, Accumulator, QueueForgottenError
+from .accumulator import BUSY, Accumulator, Flush, QueueForgottenError
 from .config import ProducerConfig
 from .delivery_future import AsyncDeliveryFuture, BaseDeliveryFuture, DeliveryFuture, delivery_future
 from .failures import Failures
-from .flush import Flush
 from .partition_queue import PartitionQueue
 from .producer_batch import ProducerBatch
 from .sender import Sender
@@ -154,7 +153,7 @@ class ProducerCore:
         value: bytes | None,
         key: bytes | None,
         headers: Sequence[tuple[str, bytes | None]] | None,
-        partition: Any,  # int | None, or another integer type, which compiled code would refuse
+        partition: Any,  # int | None, or another integer type, such as NumPy's
         timestamp_ms: Any,
     ) -> Any:
         """Appends a record to a batch, and returns its future, which is awaitable for the asynchronous producer.

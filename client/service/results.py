@@ -14,8 +14,8 @@ from typing import Final, NamedTuple
 from ...proto.errors import IllegalStateError
 from ...proto.identifiers import TopicPartition
 from ..consumer_record import headers_size
+from ..produce.accumulator import Flush
 from ..produce.delivery_future import AsyncDeliveryFuture, held_future, shared_its_batch
-from ..produce.flush import Flush
 from ..producer import AsyncProducer
 from ..structs import Headers
 from .failures import Fault, fault_of

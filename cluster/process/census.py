@@ -59,7 +59,7 @@ def _slots(kind: type) -> tuple[str, ...] | None:
     if not str(kind.__module__).startswith("klamm.") or issubclass(kind, type):
         return None
     names = (name for base in kind.__mro__ for name in getattr(base, "__slots__", ()))
-    return tuple({*names, *getattr(kind, "__mypyc_attrs__", ())} - {"__dict__"})
+    return tuple(set(names) - {"__dict__"})
 
 
 def _largest(counts: Counter[str], shown_max: int) -> str:

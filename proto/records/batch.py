@@ -14,6 +14,8 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterator
+from dataclasses import dataclass
+from operator import attrgetter
 from typing import Final
 
 from crc32c import crc32c
@@ -26,7 +28,6 @@ from ..errors import (
     UnsupportedForMessageFormatError,
 )
 from ..kafka_types import Buffer as Buffer  # re-exported for the modules that read batches
-from ..value import Value
 
 _HEADER: Final = struct.Struct(">qiibIhiqqqhii")
 _PREFIX: Final = struct.Struct(">qi")
@@ -58,38 +59,23 @@ RETRY_FLAG: Final = 0x4000
 COMPRESSION_NAMES: Final = ("none", "gzip", "snappy", "lz4", "zstd")
 
 
-class RecordBatchHeader(Value):
+@dataclass(slots=True)
+class RecordBatchHeader:
     """The header's fields, with the same values as in the bytes (-1 for "none")."""
 
-    def __init__(
-        self,
-        base_offset: int,
-        batch_length: int,
-        partition_leader_epoch: int,
-        magic: int,
-        crc: int,
-        attributes: int,
-        last_offset_delta: int,
-        base_timestamp: int,
-        max_timestamp: int,
-        producer_id: int,
-        producer_epoch: int,
-        base_sequence: int,
-        record_count: int,
-    ) -> None:
-        self.base_offset: Final = base_offset
-        self.batch_length: Final = batch_length
-        self.partition_leader_epoch: Final = partition_leader_epoch
-        self.magic: Final = magic
-        self.crc: Final = crc
-        self.attributes: Final = attributes
-        self.last_offset_delta: Final = last_offset_delta
-        self.base_timestamp: Final = base_timestamp
-        self.max_timestamp: Final = max_timestamp
-        self.producer_id: Final = producer_id
-        self.producer_epoch: Final = producer_epoch
-        self.base_sequence: Final = base_sequence
-        self.record_count: Final = record_count
+    base_offset: Final[int]
+    batch_length: Final[int]
+    partition_leader_epoch: Final[int]
+    magic: Final[int]
+    crc: Final[int]
+    attributes: Final[int]
+    last_offset_delta: Final[int]
+    base_timestamp: Final[int]
+    max_timestamp: Final[int]
+    producer_id: Final[int]
+    producer_epoch: Final[int]
+    base_sequence: Final[int]
+    record_count: Final[int]
 
     @property
     def size_bytes(self) -> int:
@@ -128,6 +114,9 @@ class RecordBatchHeader(Value):
         return bool(self.attributes & CONTROL_FLAG)
 
 
+_AFTER_LENGTH: Final = attrgetter(*RecordBatchHeader.__match_args__[2:])
+
+
 def parse_header(buffer: Buffer, position: int = 0) -> RecordBatchHeader:
     """Returns the header of the batch that begins at `position`.
 
@@ -139,13 +128,7 @@ def parse_header(buffer: Buffer, position: int = 0) -> RecordBatchHeader:
         raise CorruptRecordError(
             f"a record batch has a header of {HEADER_SIZE} bytes, but only {len(buffer) - position} are left"
         )
-    # By names, because compiled code would pass `*fields` through the interpreter's way of calling.
-    offset, length, epoch, magic, crc, flags, delta, base_ms, max_ms, producer, producer_epoch, sequence, count = (
-        _HEADER.unpack_from(buffer, position)
-    )
-    return RecordBatchHeader(
-        offset, length, epoch, magic, crc, flags, delta, base_ms, max_ms, producer, producer_epoch, sequence, count
-    )
+    return RecordBatchHeader(*_HEADER.unpack_from(buffer, position))
 
 
 def check_batch(buffer: Buffer, position: int = 0, *, size_bytes_max: int | None = None) -> RecordBatchHeader:
@@ -247,7 +230,7 @@ def filler(first_offset: int, end_offset: int, leader_epoch: int) -> bytes:
 def signed_batch(header: RecordBatchHeader, records: bytes) -> bytes:
     """Returns the batch with this header and these records, with the right length and CRC."""
     length = HEADER_SIZE - LENGTH_OVERHEAD + len(records)
-    batch = bytearray(_HEADER.pack(*header.replace(batch_length=length).as_dict().values()))
+    batch = bytearray(_HEADER.pack(header.base_offset, length, *_AFTER_LENGTH(header)))
     batch += records
     _CRC.pack_into(batch, _CRC_OFFSET, crc32c(memoryview(batch)[_CRC_START:]))
     return bytes(batch)

@@ -1,6 +1,6 @@
 """Reads every record of a produced batch without decoding it: its structure, its offset, its time and its key. Pure.
 
-A broker does this for each batch. It takes about a microsecond for each record, and much less in the compiled build.
+A broker does this for each batch. It takes about a microsecond for each record, and a tenth of that if it is compiled.
 
 Like Kafka's DefaultRecord.readFrom, this refuses lengths that do not add up, counts that lie, and numbers that are too
 long. It is stricter where consumers written in Python stumble, and no client writes such records: Kafka takes any
@@ -35,12 +35,12 @@ class RecordCheck:
         "oldest",
     )
 
-    def __init__(self, data: bytes, count: int, position: int = 0, end: int | None = None) -> None:
-        """Prepares to check `count` uncompressed records in `data`, from `position` to `end` or to its own end."""
+    def __init__(self, data: bytes, count: int, position: int = 0) -> None:
+        """Prepares to check `count` uncompressed records in `data`, from `position` to its end."""
         self._data = data
         self._count = count
         self._position = position
-        self._limit = len(data) if end is None else end
+        self._limit = len(data)
         self._number = 0  # of the next record
         self._headers = 0  # how many are left in a record that has very many
         self._end = 0  # of that record

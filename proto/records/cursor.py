@@ -1,8 +1,7 @@
 """Decodes the records of a batch, without an object for each. `scan.py` describes their layout. Pure.
 
-The compiled build reads both a consumer's records and Arrow's columns with it. Interpreted, it is several times slower
-than aiokafka's codec, so the pure build's consumer uses that. Both accept the same records. Compaction uses the cursor
-in both builds, because it needs no values or headers, and must know where each record is.
+Compaction uses it, because it needs no values or headers, and must know where each record is. So do Arrow's columns.
+It accepts the same records as aiokafka's codec, which is several times faster unless this module is compiled.
 """
 
 from __future__ import annotations
@@ -34,13 +33,13 @@ class RecordCursor:
         self.record_end: i64 = start
         self.offset: i64 = 0
         self._timestamp_position: i64 = start
-        self.key: bytes | None = None
+        self._key_start: i64 = -1  # -1: it has no key
+        self._key_end: i64 = start
 
         # Only `advance` sets these.
         self.timestamp: i64 = 0
         self.value: bytes | None = None
         self.headers: list[tuple[str, bytes | None]] | None = None  # if it has any
-        self.headers_size = -1  # the bytes of all names and values; -1 without headers
 
     def advance(self) -> bool:
         """Moves to the next record. Returns False after the last one.
@@ -56,7 +55,6 @@ class RecordCursor:
             self.timestamp = header.max_timestamp
         self.value = self._bytes()
         self.headers = None
-        self.headers_size = -1
         if count := self._varint():
             self._read_headers(count)
         if self._position != self.record_end:
@@ -77,7 +75,7 @@ class RecordCursor:
             return False
         self._left -= 1
         data = self._data
-        # The usual short numbers are decoded in line. In the pure build, a call for each would double the time.
+        # The usual short numbers are decoded in line. Interpreted, a call for each would double the time.
         try:
             size: i64 = data[position]
             if size < 0x80:
@@ -114,14 +112,20 @@ class RecordCursor:
 
         if key_size & 1:
             key_end = position
-            self.key = None
+            self._key_start = -1
         else:
             key_end = position + (key_size >> 1)
-            self.key = data[position:key_end]
+            self._key_start = position
         if size & 1 or key_end < position or key_end >= record_end or record_end > self._end:
             raise CorruptRecordError(f"the record at offset {self.offset} does not fit its length")
-        self._position = key_end
+        self._position = self._key_end = key_end
         return True
+
+    def has_key(self) -> bool:
+        return self._key_start >= 0
+
+    def key(self) -> bytes | None:
+        return None if self._key_start < 0 else self._data[self._key_start : self._key_end]
 
     def timestamp_delta(self) -> i64:
         """Returns the milliseconds from the batch's base timestamp to that of the record."""
@@ -147,14 +151,12 @@ class RecordCursor:
         if count < 0:
             raise CorruptRecordError(f"a record has {count} headers")
         self.headers = []
-        self.headers_size = 0
         for _ in range(count):
             name = self._bytes()
             if name is None:
                 raise CorruptRecordError("a header has no name")
             content = self._bytes()
             self.headers.append((name.decode(), content))
-            self.headers_size += len(name) + (0 if content is None else len(content))
 
     def _bytes(self) -> bytes | None:
         size = self._varint()

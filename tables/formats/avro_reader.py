@@ -1,4 +1,4 @@
-"""The loop over Avro's bytes, which the compiled build compiles. Pure.
+"""The loop over Avro's bytes. It is compiled if the install can do that. Pure.
 
 There is one node for each place in a schema. A node only notes where its values are, as 64-bit integers, and `avro.py`
 makes Arrow arrays of these notes. The checks that Arrow can do for a whole array, such as UTF-8, are left to it.

@@ -108,7 +108,6 @@ def _breaking_changes(contracts: Path, baseline: Path, rules: dict[str, list[str
 
 
 def _run_buf(contracts: Path, *arguments: str | Path) -> subprocess.CompletedProcess[str]:
-    # In the tests of the compiled build, the program is not beside the running Python.
     [buf] = [file.locate() for file in files("buf-bin") or () if file.stem == "buf"]
     with tempfile.TemporaryDirectory() as root:
         # The files import each other from klamm/proto/, but a clone can have any name.

@@ -6,7 +6,6 @@ import shlex
 import sys
 from pathlib import Path
 
-import pytest
 from benchmarks.__main__ import parse_arguments
 from harness.repository import ROOT
 from harness.samples import run_shell, sample
@@ -15,7 +14,6 @@ MAKE = f"make --no-print-directory --old-file=dev BIN={shlex.quote(str(Path(sys.
 """Uses the tests' environment, and installs nothing."""
 
 
-@pytest.mark.interpreted
 def test_one_seed_of_the_simulator() -> None:
     output = run_shell(sample("simulate-one-seed", {"make ": MAKE}), ROOT)
     assert "start broker-1" in output

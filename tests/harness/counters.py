@@ -15,10 +15,9 @@ from klamm.broker.coordination.append_queue import Write
 from klamm.broker.coordination.batches import Producer
 from klamm.broker.coordination.coordinator import Coordinator
 from klamm.broker.coordination.effects import Append, Effects, Reply, StateRecord, Ticket, Token
-from klamm.broker.coordination.entry import Entry
 from klamm.broker.coordination.ledger import StateBudget
 from klamm.broker.coordination.replay import LogRecord, TransactionalRecord, TransactionalReplay
-from klamm.broker.coordination.shard import Shard, ShardContext
+from klamm.broker.coordination.shard import Entry, Shard, ShardContext
 from klamm.broker.coordination.state_log import StateLog
 from klamm.broker.coordination.state_topic import StateTopicConfig
 from klamm.proto.errors import ErrorCode

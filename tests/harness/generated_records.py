@@ -58,4 +58,4 @@ def steps(records: bytes, count: int) -> Iterator[RecordCursor]:
 
 def keys_in(records: bytes, count: int) -> list[tuple[int, bytes | None, bool]]:
     """Returns the offset and key of each record, and whether it is a tombstone."""
-    return [(cursor.offset, cursor.key, cursor.is_tombstone()) for cursor in steps(records, count)]
+    return [(cursor.offset, cursor.key(), cursor.is_tombstone()) for cursor in steps(records, count)]

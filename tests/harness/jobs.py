@@ -11,6 +11,7 @@ from functools import cache
 from pathlib import Path
 from typing import Any, Final
 
+import harness.source  # noqa: F401 - this plugin is loaded before any code of Klamm
 import pytest
 
 JOB_OF_FOLDER: Final = {

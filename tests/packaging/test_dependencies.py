@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from dependencies.audit import LOCKS, ROOT, VULNERABLE, main
 from dependencies.lock import RELEASE_TOOLS
-from harness.repository import setup_constant
+from klamm.compiled.build import MYPY_SERIES
 from packaging.markers import Marker
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
@@ -27,7 +27,7 @@ def test_the_locks_have_only_pins_with_hashes_and_all_that_the_project_needs() -
     extras = settings["project"]["optional-dependencies"]
     to_run = settings["project"]["dependencies"] + extras["console"] + extras["registry"]
     to_build = settings["build-system"]["requires"]
-    to_compile = [*to_build, *setup_constant("BUILD_REQUIREMENTS")]
+    to_compile = [*to_build, f"mypy~={MYPY_SERIES}.0"]
     locks = dict(zip(LOCKS, (to_run, to_build, to_compile), strict=True))
     locks[ROOT / "deploy/release/tool-requirements.txt"] = [*to_build, *RELEASE_TOOLS]
     locks[ROOT / "deploy/release/site-requirements.txt"] = settings["project"]["dependencies"] + extras["docs"]

@@ -129,10 +129,6 @@ def test_kio_describes_its_schemas_in_attributes() -> None:
     assert dataclasses.fields(HeartbeatRequest)[0].metadata["kafka_type"] == "string"
 
 
-def test_mypyc_lists_the_attributes_of_a_compiled_class() -> None:
-    assert "line" in import_module("mypy.nodes").Context.__mypyc_attrs__  # mypy is compiled with its own mypyc
-
-
 @pytest.mark.parametrize("secret", [pydantic.SecretStr, pydantic.SecretBytes])
 def test_the_serializers_of_secrets_in_pydantic_are_recognized(secret: type) -> None:
     schema = pydantic.TypeAdapter(secret).core_schema["lax_schema"]

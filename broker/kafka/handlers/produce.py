@@ -21,7 +21,7 @@ from uuid import UUID
 
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import MAX_TOPIC_NAME_LENGTH
-from ....proto.kafka_types import NO_TAGS, ClientLimit, WireError, WireReader, WireWriter, uuid_of, uvarint
+from ....proto.kafka_types import NO_TAGS, ClientLimit, WireError, WireReader, WireWriter, uvarint
 from ....proto.records.batch import (
     COMPRESSION_MASK,
     COMPRESSION_NAMES,
@@ -45,9 +45,6 @@ ADMIN_CLIENT_ID: Final = "__admin_client"
 _ZERO_ID: Final = bytes(16)
 _ZSTD: Final = COMPRESSION_NAMES.index("zstd")
 _MAGIC_OFFSET: Final = 16
-_BEGIN: Final = struct.Struct(">BhiB")
-_ONE_PARTITION: Final = struct.Struct(">BiB")
-_NO_TAGS_AT_ALL: Final = b"\0\0\0"
 _ONE_APPENDED: Final = struct.Struct(">BihqqqBBBBiB")
 _ACKS_AND_TIMEOUT: Final = struct.Struct(">hi")
 _BATCH_BEGIN: Final = struct.Struct(">qiibIh")
@@ -79,12 +76,6 @@ class Request(NamedTuple):
     topics: list[Topic]
 
 
-OneBatch = tuple[str | None, int, int, str, UUID | None, int, int, int]
-"""A request with one batch: the transactional id, acks, the timeout in ms, the topic's name and id, and the fields of
-its `Partition`. Most requests have only one batch, and a plain tuple is the fastest to create.
-"""
-
-
 def read_request(frame: bytearray, position: int, version: int, client_limit: ClientLimit | None = None) -> Request:
     """Decodes a request.
 
@@ -111,87 +102,17 @@ def read_request(frame: bytearray, position: int, version: int, client_limit: Cl
     return Request(transactional_id, acks, timeout_ms, topics)
 
 
-def _read_one_batch(frame: bytearray, position: int, version: int) -> OneBatch | None:
-    """Decodes a flexible request with one batch, three times as fast as `read_request`. Returns None for others."""
-    length: int  # the annotations make the arithmetic faster when this module is compiled
-    size: int
-    topic_count: int
-    partition_count: int
-    try:
-        length, acks, timeout_ms, topic_count = _BEGIN.unpack_from(frame, position)
-        transactional_id = None
-        if length:  # a compact string stores its length plus one, and 0 means null
-            if not 1 < length <= 0x7F:
-                return None
-            transactional_id = frame[position + 1 : position + length].decode()
-            position += length - 1
-            _, acks, timeout_ms, topic_count = _BEGIN.unpack_from(frame, position)
-        position += _BEGIN.size
-        name = ""
-        topic_id = None
-        if version >= TOPIC_IDS:
-            topic_id = uuid_of(bytes(frame[position : position + 16]))
-            position += 16
-            if not topic_id.int:
-                return None
-        else:
-            size = frame[position]
-            if not 1 <= size <= 0x7F:
-                return None
-            name = frame[position + 1 : position + size].decode()
-            position += size
-        partition_count, number, size = _ONE_PARTITION.unpack_from(frame, position)
-        if topic_count != 2 or partition_count != 2:
-            return None
-        position += _ONE_PARTITION.size
-        shift = 7
-        if size > 0x7F:
-            size &= 0x7F
-            while frame[position] > 0x7F and shift < 28:
-                size |= (frame[position] & 0x7F) << shift
-                shift += 7
-                position += 1
-            size |= frame[position] << shift
-            position += 1
-    except struct.error, IndexError, ValueError:
-        return None
-    end = position + size - 1
-    if size < 1 or frame[end : end + 3] != _NO_TAGS_AT_ALL:
-        return None
-    return transactional_id, acks, timeout_ms, name, topic_id, number, position, end
-
-
-def _request_of(single: OneBatch) -> Request:
-    transactional_id, acks, timeout_ms, name, topic_id, number, start, end = single
-    return Request(transactional_id, acks, timeout_ms, [Topic(name, topic_id, [Partition(number, start, end)])])
-
-
 def handle(frame: bytearray, position: int, context: RequestContext) -> Parts | Deferred | None:
     """Appends the batches at once, in the order of the requests. The response may have to wait for the replicas.
 
     :raises WireError: the bytes are not a produce request, or a request without a response (acks=0) has failed. Closing
         the connection is then the only way to tell the client.
     """
-    version = context.api_version
-    single = _read_one_batch(frame, position, version) if version >= FLEXIBLE else None
-    if single is None:
-        return handle_any(frame, read_request(frame, position, version, context.entries_max), context)
-    # This is the fast path for one well-formed batch outside a transaction. It must give the same result as
-    # `handle_any`.
-    transactional_id, acks, timeout_ms, name, topic_id, number, start, end = single
-    if topic_id is not None:
-        name = context.broker.image().topic_names.get(topic_id, "")
-    if transactional_id is not None or not name or _validate_batch(frame, start, end, version, None) is not None:
-        return handle_any(frame, _request_of(single), context)
-    batches = (PartitionProduce(name, topic_id, number, None, memoryview(frame)[start:end], False, start),)
-    partitions = context.partitions
-    outcomes, admitted = partitions.append(batches, acks, timeout_ms, None, context.client_id == ADMIN_CLIENT_ID)
-    if isinstance(outcomes, list):
-        return _respond_to_one(context, single, name, outcomes)
-    return Deferred(outcomes, partial(_respond_to_one, context, single, name), partitions.holds(admitted))
+    return handle_request(frame, read_request(frame, position, context.api_version, context.entries_max), context)
 
 
-def handle_any(frame: bytearray, request: Request, context: RequestContext) -> Parts | Deferred | None:
+def handle_request(frame: bytearray, request: Request, context: RequestContext) -> Parts | Deferred | None:
+    """Does the work of `handle` for a request that is decoded already."""
     version = context.api_version
     topic_names = context.broker.image().topic_names if version >= TOPIC_IDS else {}
     view = memoryview(frame)
@@ -221,7 +142,7 @@ def handle_any(frame: bytearray, request: Request, context: RequestContext) -> P
                     partitions.produce_error(name, transaction, is_tool) or malformed
                 )  # an authorization error takes precedence
             else:
-                batches.append(PartitionProduce(name, topic.topic_id, index, None, view[start:end], start=start))
+                batches.append(PartitionProduce(name, topic.topic_id, index, None, view[start:end]))
     outcomes, admitted = partitions.append(batches, request.acks, request.timeout_ms, transaction, is_tool)
     if isinstance(outcomes, list):
         return _response(context, request, names, outcomes)
@@ -291,15 +212,6 @@ def _old_format(magic: int) -> ProduceOutcome:
 
 
 # --- the response ----------------------------------------------------------------------------------------------
-
-
-def _respond_to_one(
-    context: RequestContext, single: OneBatch, name: str, outcomes: Sequence[ProduceOutcome]
-) -> Parts | None:
-    _, acks, _, _, topic_id, number, _, _ = single
-    if acks and not outcomes[0].error:
-        return (_response_of_one_batch(name, topic_id, number, context.api_version, outcomes[0]),)
-    return _response(context, _request_of(single), (name,), outcomes)
 
 
 def _response(

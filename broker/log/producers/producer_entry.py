@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import struct
 from collections import OrderedDict
+from dataclasses import dataclass
 from itertools import pairwise
 from typing import Final
 
@@ -22,7 +23,6 @@ from crc32c import crc32c
 from ....proto.identifiers import Offset
 from ....proto.records.batch import RecordBatchHeader
 from ....proto.records.transaction_marker import TransactionMarker
-from ....proto.value import Value
 from ..errors import CorruptFileError
 
 NO_EPOCH: Final = -1
@@ -44,17 +44,15 @@ _IDLE_SINCE: Final = -3
 _IDLE_PRODUCER: Final = -4
 
 
-class ProducedBatch(Value):
+@dataclass(slots=True)
+class ProducedBatch:
     """A batch that was appended."""
 
-    def __init__(
-        self, first_sequence: int, last_sequence: int, first_offset: int, last_offset: int, timestamp_ms: int
-    ) -> None:
-        self.first_sequence: Final = first_sequence
-        self.last_sequence: Final = last_sequence
-        self.first_offset: Final = first_offset
-        self.last_offset: Final = last_offset
-        self.timestamp_ms: Final = timestamp_ms
+    first_sequence: Final[int]
+    last_sequence: Final[int]
+    first_offset: Final[int]
+    last_offset: Final[int]
+    timestamp_ms: Final[int]
 
 
 class ProducerEntry:

@@ -9,12 +9,12 @@ later, but never earlier, nor past the log end.
 from __future__ import annotations
 
 import struct
+from dataclasses import dataclass
 from typing import Final
 
 from crc32c import crc32c
 
 from ....proto.records.batch import HEADER_SIZE, LENGTH_OVERHEAD, MAGIC_V2, RecordBatchHeader
-from ....proto.value import Value
 from ..formats.epoch_cache import EpochCache
 
 # The fields that a read checks: base offset, batch length, leader epoch, magic, CRC, attributes, last offset delta.
@@ -23,15 +23,15 @@ _CRC_START: Final = 21
 _BATCH_LENGTH_MIN: Final = HEADER_SIZE - LENGTH_OVERHEAD
 
 
-class Trimmed(Value):
+@dataclass(slots=True)
+class Trimmed:
     """The part of a run that can be served."""
 
-    def __init__(self, start: int, end: int, next_offset: int, bytes_missing: int, flaw: str) -> None:
-        self.start: Final = start  # position of the first batch that holds the wanted offset
-        self.end: Final = end  # position after the last complete batch
-        self.next_offset: Final = next_offset  # offset after that batch
-        self.bytes_missing: Final = bytes_missing  # to complete the batch or the header in which the run ended
-        self.flaw: Final = flaw  # the error that ended the walk at `end`, or ""
+    start: Final[int]  # position of the first batch that holds the wanted offset
+    end: Final[int]  # position after the last complete batch
+    next_offset: Final[int]  # offset after that batch
+    bytes_missing: Final[int]  # to complete the batch or the header in which the run ended
+    flaw: Final[str]  # the error that ended the walk at `end`, or ""
 
 
 def trim_run(
@@ -57,11 +57,6 @@ def trim_run(
     epoch: int | None = None
     epoch_end: int | None = -1
     view = memoryview(data)
-    base: int  # compiled code calculates faster with numbers whose type it knows
-    batch_length: int
-    batch_epoch: int
-    magic: int
-    delta: int
     while length - position >= HEADER_SIZE:
         base, batch_length, batch_epoch, magic, crc, _, delta = _READ_FIELDS.unpack_from(data, position)
         batch_end = position + LENGTH_OVERHEAD + batch_length

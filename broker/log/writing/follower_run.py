@@ -2,20 +2,20 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import Final
 
 from ....proto.errors import CorruptRecordError
 from ....proto.records.batch import RecordBatchHeader, check_stored_batch
-from ....proto.value import Value
 
 
-class LogEnd(Value):
+@dataclass(slots=True)
+class LogEnd:
     """The end of the log, which the batches must continue."""
 
-    def __init__(self, offset: int, epoch: int, is_empty: bool) -> None:
-        self.offset: Final = offset
-        self.epoch: Final = epoch  # of the last batch; 0 if there is none
-        self.is_empty: Final = is_empty
+    offset: Final[int]
+    epoch: Final[int]  # of the last batch; 0 if there is none
+    is_empty: Final[bool]
 
 
 def checked_headers(records: bytes | memoryview, end: LogEnd, *, gaps: bool) -> tuple[list[RecordBatchHeader], bool]:

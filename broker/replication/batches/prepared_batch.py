@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import Final
 
 from ....cluster.topic_config import NO_DECOMPRESSED_LIMIT, TopicConfig
-from ....proto.build_info import IS_COMPILED
+from ....compiled import is_compiled
 from ....proto.records.batch import (
     DELETE_HORIZON_FLAG,
     LOG_APPEND_TIME_FLAG,
@@ -15,7 +16,6 @@ from ....proto.records.batch import (
     set_create_time,
 )
 from ....proto.records.check import RecordCheck
-from ....proto.value import Value
 from .topic_compression import needs_recompression
 
 IN_LINE_RECORDS_MAX: Final = 1_000
@@ -26,31 +26,31 @@ IN_LINE_DECOMPRESSED_BYTES_MAX: Final = 512 * 1024
 """Decompression takes less time."""
 TIMESTAMP_MAX: Final = 2**63 - 1
 
-READ_MAX: Final = IN_LINE_RECORDS_MAX * (10 if IS_COMPILED else 1)
+READ_MAX: Final = IN_LINE_RECORDS_MAX * (10 if is_compiled() else 1)
 """How many records may be read before other requests are served. Compiled code is more than ten times as fast."""
 
 
-class PreparedBatch(Value):
+@dataclass(slots=True)
+class PreparedBatch:
     """A batch that is ready for a topic with these settings."""
 
-    def __init__(self, records: Buffer, header: RecordBatchHeader, config: TopicConfig) -> None:
-        self.records: Final = records
-        self.header: Final = header
-        self.config: Final = config
+    records: Final[Buffer]
+    header: Final[RecordBatchHeader]
+    config: Final[TopicConfig]
 
     def suits(self, config: TopicConfig) -> bool:
         """Returns True if the topic still has the settings that the batch was prepared for."""
         return config is self.config or _relevant(config) == _relevant(self.config)
 
 
-class UnpreparedBatch(Value):
+@dataclass(slots=True)
+class UnpreparedBatch:
     """A batch with a valid header that must be prepared in the background, for a topic with these settings."""
 
-    def __init__(self, records: Buffer, header: RecordBatchHeader, config: TopicConfig, wall_ms: int) -> None:
-        self.records: Final = records
-        self.header: Final = header
-        self.config: Final = config
-        self.wall_ms: Final = wall_ms
+    records: Final[Buffer]
+    header: Final[RecordBatchHeader]
+    config: Final[TopicConfig]
+    wall_ms: Final[int]
 
 
 def _relevant(config: TopicConfig) -> tuple[object, ...]:

@@ -19,7 +19,6 @@ from typing import Final, NamedTuple, Protocol
 
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import LeaderEpoch, Offset
-from ....proto.value import Value
 
 CLOCK_TOLERANCE_MS: Final = 300_000
 """How far ahead of a follower's clock a leader's may have been when it applied retention."""
@@ -40,27 +39,18 @@ class LocalLog(Protocol):
     def end_offset_for_epoch(self, epoch: LeaderEpoch) -> tuple[LeaderEpoch | None, Offset]: ...
 
 
-class LeaderResponse(Value):
+@dataclass(slots=True)
+class LeaderResponse:
     """The leader's response for one partition, without the records themselves."""
 
-    def __init__(
-        self,
-        leader_epoch: LeaderEpoch,
-        fetch_offset: Offset,
-        error: ErrorCode,
-        high_watermark: Offset,
-        log_start_offset: Offset,
-        diverging_epoch: tuple[LeaderEpoch, Offset] | None,
-        has_records: bool,
-    ) -> None:
-        self.leader_epoch: Final = leader_epoch  # the epoch in the request; also the leader's, unless `error` is set
-        self.fetch_offset: Final = fetch_offset  # the offset in the request
-        self.error: Final = error
-        self.high_watermark: Final = high_watermark
-        self.log_start_offset: Final = log_start_offset
-        # If the logs diverge: the leader's largest epoch that is not above the follower's, and its end offset.
-        self.diverging_epoch: Final = diverging_epoch
-        self.has_records: Final = has_records
+    leader_epoch: Final[LeaderEpoch]  # the epoch in the request; also the leader's, unless `error` is set
+    fetch_offset: Final[Offset]  # the offset in the request
+    error: Final[ErrorCode]
+    high_watermark: Final[Offset]
+    log_start_offset: Final[Offset]
+    # If the logs diverge: the leader's largest epoch that is not above the follower's, and its end offset.
+    diverging_epoch: Final[tuple[LeaderEpoch, Offset] | None]
+    has_records: Final[bool]
 
 
 @dataclass(frozen=True, slots=True)

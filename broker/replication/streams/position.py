@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import NONE_ID, BrokerId, LeaderEpoch, Offset
 from ....proto.replication_pb2 import EpochEndOffset, ReplicaPartitionData, ReplicaPosition
-from ....proto.value import Value
 from ...log.views.integrity import damaged_ranges
 from ...log.views.layout import earliest_epoch
 from ...log.views.log_start import deleted_below, deletion_due_ms
@@ -18,38 +18,23 @@ if TYPE_CHECKING:
     from ..partition import Partition
 
 
-class Position(Value):
+@dataclass(slots=True)
+class Position:
     """A follower's request for one partition: where its log ends, and what it already knows."""
 
-    def __init__(
-        self,
-        leader_epoch: int,
-        fetch_offset: Offset,
-        last_fetched_epoch: LeaderEpoch | None,
-        high_watermark: int,
-        log_start_offset: int,
-        cleaned_by: int = 0,
-        cleaned_by_epoch: int = 0,
-        confirmed_round: int = 0,
-        throttled: bool = False,
-        clean_below: int = 0,
-        is_recopying: bool = False,
-        has_lost_start: bool = False,
-        log_start_only: bool = False,
-    ) -> None:
-        self.leader_epoch: Final = leader_epoch
-        self.fetch_offset: Final = fetch_offset
-        self.last_fetched_epoch: Final = last_fetched_epoch
-        self.high_watermark: Final = high_watermark
-        self.log_start_offset: Final = log_start_offset
-        self.cleaned_by: Final = cleaned_by
-        self.cleaned_by_epoch: Final = cleaned_by_epoch
-        self.confirmed_round: Final = confirmed_round
-        self.throttled: Final = throttled
-        self.clean_below: Final = clean_below
-        self.is_recopying: Final = is_recopying
-        self.has_lost_start: Final = has_lost_start
-        self.log_start_only: Final = log_start_only
+    leader_epoch: Final[int]
+    fetch_offset: Final[Offset]
+    last_fetched_epoch: Final[LeaderEpoch | None]
+    high_watermark: Final[int]
+    log_start_offset: Final[int]
+    cleaned_by: Final[int] = 0
+    cleaned_by_epoch: Final[int] = 0
+    confirmed_round: Final[int] = 0
+    throttled: Final[bool] = False
+    clean_below: Final[int] = 0
+    is_recopying: Final[bool] = False
+    has_lost_start: Final[bool] = False
+    log_start_only: Final[bool] = False
 
 
 def fill_log_start(data: ReplicaPartitionData, partition: Partition) -> None:

@@ -34,7 +34,7 @@ class Kind(Enum):
 class Sample(NamedTuple):
     """One value. `labels` is text such as `topic="orders",partition="0"`, or empty."""
 
-    value: int | float  # with `float` alone, compiled code would convert integers, and round large ones
+    value: float
     labels: str = ""
     suffix: str = ""  # after the family's name, in histograms
 
@@ -121,8 +121,7 @@ class Histogram:
         """
         place = bisect_left(below, position)
         if not below[-1] or place >= len(BUCKETS_S):
-            # The last limit. With a constant index, the code of mypyc 2.5 raises a NameError.
-            return BUCKETS_S[place - 1] if below[-1] else 0.0
+            return BUCKETS_S[-1] if below[-1] else 0.0
         lower = BUCKETS_S[place - 1] if place else 0.0
         before = below[place - 1] if place else 0
         share = (position - before) / (below[place] - before) if below[place] > before else 0.0

@@ -106,7 +106,6 @@ class Target:
         kafka = self.server._kafka
         assert kafka is not None
         self.listener, self.context = kafka, self.server.components.kafka_context
-        # The compiled build lets nobody replace the log itself, but its methods can be replaced.
         log = _Log(self)
         vars(self.listener.limits.log).update(info=log.info, exception=log.exception)
         (acceptor,) = self.listener._servers

@@ -11,8 +11,6 @@ from klamm.proto.broker_pb2 import OffsetToCommit
 from klamm.proto.errors import TransactionAbortableError
 from klamm.testing import Kit
 
-pytestmark = pytest.mark.interpreted
-
 
 def test_the_transaction_fails_without_waiting_for_its_timeout(klamm: Kit, monkeypatch: pytest.MonkeyPatch) -> None:
     klamm.topic("orders", partitions=1)

@@ -95,9 +95,9 @@ def test_topics_are_described(connect: Callable[..., Any], cluster: LocalCluster
 def test_the_reader_of_the_compiled_build_gets_the_same_rows(cluster: LocalCluster) -> None:
     ranges = {FIRST: (0, 8), SECOND: (2, 4)}
     with Connection(bootstrap_servers=cluster.bootstrap_servers).source(fetch_max_wait_ms=10) as source:
-        with patch("klamm.tables.source.IS_COMPILED", False):
+        with patch("klamm.tables.source.is_compiled", lambda: False):
             expected = rows(source, ranges)
-        with patch("klamm.tables.source.IS_COMPILED", True):
+        with patch("klamm.tables.source.is_compiled", lambda: True):
             assert rows(source, ranges) == expected
             assert rows(source, {FIRST: (5, 7)}) == []
     assert len(expected) == 7

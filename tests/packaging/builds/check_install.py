@@ -35,9 +35,9 @@ def check(build: str) -> None:
                 metric = page.read().decode()
             assert f'build="{build}"' in metric, f"{url}: {metric}"
         if sys.platform == "linux":  # psutil has no memory maps on macOS
-            for node in (f"{role}-{number}" for role in ("broker", "controller") for number in (1, 2, 3)):
+            for node in ("broker-1", "broker-2", "broker-3"):
                 mapped = [each.path for each in psutil.Process(cluster.pid_of(node)).memory_maps()]
-                assert any("klamm__mypyc" in path for path in mapped) == (build == "compiled"), node
+                assert any("all__mypyc" in path for path in mapped) == (build == "compiled"), node
 
 
 def _write_and_read(servers: str) -> None:

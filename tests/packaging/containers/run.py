@@ -4,7 +4,7 @@ To use an engine on this machine, name it: KLAMM_TEST_ENGINE=unix:///var/run/doc
 must then be free. Otherwise, this starts a private engine that pulls no image, which needs micromamba, and root on
 Debian 12. DOCKER_HOST and Docker's current context are never used.
 
-The image has pure Python. For the compiled one, set KLAMM_COMPILE to 1 or to quickly.
+The image has pure Python. For the compiled one, set KLAMM_COMPILE to 1.
 """
 
 from __future__ import annotations

@@ -22,12 +22,12 @@ def main() -> None:
     upgrade = ["--upgrade"] if parser.parse_args().upgrade else []
     settings = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))
     extras, to_build = settings["project"]["optional-dependencies"], settings["build-system"]["requires"]
-    setup_constant = runpy.run_path(str(ROOT / "tests" / "harness" / "repository.py"))["setup_constant"]
+    mypy_series = runpy.run_path(str(ROOT / "compiled" / "build.py"))["MYPY_SERIES"]
     to_run = settings["project"]["dependencies"]
     locks = {
         "image/requirements.txt": [*to_run, *extras["console"], *extras["registry"]],
         "image/build-requirements.txt": to_build,
-        "image/compile-requirements.txt": [*to_build, *setup_constant("BUILD_REQUIREMENTS")],
+        "image/compile-requirements.txt": [*to_build, f"mypy~={mypy_series}.0"],
         "release/tool-requirements.txt": [*to_build, *RELEASE_TOOLS],
         "release/site-requirements.txt": [*to_run, *extras["docs"]],
     }

@@ -18,7 +18,7 @@ from types import FunctionType, ModuleType
 from typing import Any, Final, Protocol
 from unittest.mock import patch
 
-from harness.compiled import skip_if_compiled
+from klamm.compiled import is_compiled
 from simulator.oracles.breach import Rule
 
 LIVENESS: Final = 0
@@ -103,9 +103,9 @@ class Mutant:
     @contextmanager
     def planted(self) -> Iterator[None]:
         """Inside this context the code has the bug; afterwards it is as before."""
+        assert not is_compiled(), "compiled code would not notice the change"
         with ExitStack() as patches:
             for change in self.changes:
-                skip_if_compiled(change.owner)
                 patches.enter_context(patch.object(change.owner, change.name, change.made()))
             yield
 

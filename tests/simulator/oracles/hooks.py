@@ -9,7 +9,7 @@ import functools
 from collections.abc import Callable
 from typing import Any
 
-from harness.compiled import skip_if_compiled
+from klamm.compiled import is_compiled
 
 
 class Hooks:
@@ -42,11 +42,7 @@ class Hooks:
         self._put(owner, name, wrapped)
 
     def _put(self, owner: Any, name: str, wrapped: Callable[..., Any]) -> None:
-        try:
-            skip_if_compiled(owner)  # an oracle that misses calls reports breaches that never happened
-        except BaseException:
-            self.close()
-            raise
+        assert not is_compiled(), "an oracle that misses calls reports breaches that never happened"
         self._undo.append((owner, name, vars(owner).get(name), name in vars(owner)))
         setattr(owner, name, wrapped)
 

@@ -36,7 +36,6 @@ from klamm.controller.state_machine import MetadataStateMachine
 from klamm.proto.errors import ErrorCode, KafkaStorageError
 from klamm.proto.identifiers import ProducerId, TopicIdPartition, TopicPartition
 from klamm.proto.records.batch import batches, parse_header
-
 from simulator.oracles.freshness_oracle import FreshnessOracle
 from simulator.oracles.group_oracle import CommitTry
 from simulator.oracles.hooks import Hooks

@@ -13,7 +13,6 @@ from klamm.proto.errors import CorruptRecordError
 from klamm.proto.identifiers import TopicIdPartition
 from klamm.proto.problems_pb2 import Problem
 from klamm.proto.records.batch import check_stored_batch, parse_header
-
 from simulator.machine.process import current_process
 from simulator.oracles.breach import Report
 from simulator.oracles.commit_oracle import LeaderView

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Coroutine
+from dataclasses import replace
 from random import Random
 from typing import Any, Final
 
@@ -60,7 +61,7 @@ class Source:
         if self._has_gaps and random.random() < 0.3:  # its tombstones are due for removal when they arrive
             header = parse_header(batch)
             batch = signed_batch(
-                header.replace(attributes=header.attributes | DELETE_HORIZON_FLAG), batch[HEADER_SIZE:]
+                replace(header, attributes=header.attributes | DELETE_HORIZON_FLAG), batch[HEADER_SIZE:]
             )
         self._add(batch)
         if producer_id >= 0:

@@ -133,7 +133,6 @@ def test_a_seek_is_done_or_not_done() -> None:
     assert chance > 1
 
 
-@pytest.mark.interpreted  # otherwise there are hardly any opportunities
 @pytest.mark.parametrize("sent_before", [0, 2], ids=["a new batch", "an open batch"])
 def test_a_send_that_was_broken_off_spoils_no_batch(cluster: FakeCluster, sent_before: int) -> None:
     chance = 0
@@ -158,7 +157,6 @@ def test_a_send_that_was_broken_off_spoils_no_batch(cluster: FakeCluster, sent_b
     assert chance > 5
 
 
-@pytest.mark.interpreted
 def test_a_batch_is_made_sound_before_another_thread_may_append_to_it(
     cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -200,7 +198,6 @@ class Unaddable(int):
 
 
 @pytest.mark.job("slow")
-@pytest.mark.interpreted
 @pytest.mark.parametrize("sent_before", [0, 2], ids=["a new batch", "an open batch"])
 @pytest.mark.parametrize("what", ["flush", "send", "get", "wait"])
 def test_a_signal_handler_that_uses_the_producer_does_not_hang_and_spoils_nothing(
@@ -294,7 +291,6 @@ class NotingLock(StruckLock):
         super().release()
 
 
-@pytest.mark.interpreted
 def test_the_sender_is_notified_of_a_batch_before_a_signal_handler_may_add_to_it(
     cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -313,7 +309,6 @@ def test_the_sender_is_notified_of_a_batch_before_a_signal_handler_may_add_to_it
 
 
 @pytest.mark.job("slow")
-@pytest.mark.interpreted
 @pytest.mark.parametrize("strikes", [{1, 2}, {1, 3}, {2, 3}], ids=str)
 def test_two_signals_one_after_the_other_hold_nothing_up(cluster: FakeCluster, strikes: set[int]) -> None:
     # After acquire, or acquire and release, come _is_owned and perhaps release, to recover from the first signal.
@@ -333,7 +328,6 @@ def test_two_signals_one_after_the_other_hold_nothing_up(cluster: FakeCluster, s
         assert [value for value in values if value != b"broken off"] == [b"before", b"after"]
 
 
-@pytest.mark.interpreted
 def test_nothing_is_added_to_a_batch_that_is_being_made_sound(
     cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -363,7 +357,6 @@ def test_nothing_is_added_to_a_batch_that_is_being_made_sound(
 
 
 @pytest.mark.job("slow")
-@pytest.mark.interpreted
 def test_a_fork_in_the_midst_of_a_send_leaves_the_child_no_core_that_takes_records(cluster: FakeCluster) -> None:
     chance = 0
     happened = True
@@ -383,7 +376,6 @@ def test_a_fork_in_the_midst_of_a_send_leaves_the_child_no_core_that_takes_recor
     assert chance > 5
 
 
-@pytest.mark.interpreted
 def test_where_the_event_loop_is_broken_off_the_lock_is_free(cluster: FakeCluster) -> None:
     # Like AsyncProducer's handler, which runs in the main thread.
     chance = 0

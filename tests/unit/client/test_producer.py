@@ -77,7 +77,6 @@ def test_one_key_always_lands_in_javas_partition() -> None:
     run(body, partitions=7)
 
 
-@pytest.mark.interpreted
 def test_a_topic_that_grows_while_a_record_is_sent_harms_nobody(monkeypatch: pytest.MonkeyPatch) -> None:
     # Another thread has learned of the new partitions, and records without a key now go to one of them.
     async def body(cluster: FakeCluster, producer: AsyncProducer) -> None:
@@ -605,7 +604,6 @@ def test_no_record_is_taken_for_a_duplicate_where_a_topic_seemed_to_be_gone() ->
     run(body)
 
 
-@pytest.mark.interpreted
 def test_a_topic_that_is_made_again_while_a_record_is_sent_harms_nobody(monkeypatch: pytest.MonkeyPatch) -> None:
     # Another thread has sent to the new topic since this one looked up the old one.
     async def body(cluster: FakeCluster, producer: AsyncProducer) -> None:

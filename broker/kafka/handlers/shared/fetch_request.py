@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import struct
+from dataclasses import dataclass
 from typing import Final, NamedTuple
 from uuid import UUID
 
 from .....proto.identifiers import Offset
 from .....proto.kafka_types import ClientLimit, WireReader
-from .....proto.value import Value
 
 FLEXIBLE: Final = 12
 TOPIC_IDS: Final = 13
@@ -20,26 +20,17 @@ _WITH_EPOCH: Final = struct.Struct(">iiqqi")  # 9 to 11
 _WITH_EPOCHS: Final = struct.Struct(">iiqiqi")  # 12 and up
 
 
-class FetchPartition(Value):
+@dataclass(slots=True)
+class FetchPartition:
     """What the client requests from one partition. -1 stands for none, as on the wire."""
 
-    def __init__(
-        self,
-        topic: str,
-        topic_id: UUID | None,
-        partition: int,
-        current_leader_epoch: int,
-        fetch_offset: Offset,
-        last_fetched_epoch: int,
-        partition_max_bytes: int,
-    ) -> None:
-        self.topic: Final = topic  # "" if the request names topics by id
-        self.topic_id: Final = topic_id
-        self.partition: Final = partition
-        self.current_leader_epoch: Final = current_leader_epoch
-        self.fetch_offset: Final = fetch_offset
-        self.last_fetched_epoch: Final = last_fetched_epoch
-        self.partition_max_bytes: Final = partition_max_bytes
+    topic: Final[str]  # "" if the request names topics by id
+    topic_id: Final[UUID | None]
+    partition: Final[int]
+    current_leader_epoch: Final[int]
+    fetch_offset: Final[Offset]
+    last_fetched_epoch: Final[int]
+    partition_max_bytes: Final[int]
 
 
 class FetchRequest(NamedTuple):

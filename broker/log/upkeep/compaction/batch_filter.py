@@ -15,6 +15,7 @@ transactions.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 from typing import Final, NamedTuple
 
 from .....proto.records.batch import (
@@ -84,7 +85,7 @@ def map_batch(batch: bytes, header: RecordBatchHeader, offsets: OffsetMap, pause
     while cursor.advance_to_key():
         if cursor.record_start > step_end:
             step_end = _next_step(cursor, pause)
-        key = cursor.key
+        key = cursor.key()
         if key is not None and cursor.offset >= start_offset and not offsets.put(key, cursor.offset):
             offsets.end_at(cursor.offset)
             return False
@@ -99,6 +100,8 @@ def filter_batch(batch: bytes, header: RecordBatchHeader, rules: CleaningRules) 
     count = header.record_count
     if header.is_control or header.base_offset >= rules.offsets.end_offset:
         return Cleaned(batch, count, count, 0)
+    if rules.offsets.are_all_replaced(header.base_offset, header.next_offset):
+        return without_records(header, rules)
     kept = _choose(records_of(batch, header), header, rules)
     # A batch has only one horizon. If it holds a tombstone past the end of this compaction, the batch gets its horizon
     # from a later one: the time of a tombstone must not begin while the records that it deletes are still there.
@@ -161,7 +164,7 @@ def _choose(records: bytes, header: RecordBatchHeader, rules: CleaningRules) -> 
             step_end = _next_step(cursor, rules.pause)
         offset = cursor.offset
         if offset < end_offset:
-            key = cursor.key
+            key = cursor.key()
             if key is None:
                 kept.invalid_count += 1
                 continue
@@ -186,7 +189,7 @@ def _rewritten(header: RecordBatchHeader, kept: _Choice, rules: CleaningRules, n
         max_timestamp = header.max_timestamp  # every record has this time
     else:
         max_timestamp = min(kept.newest_timestamp, _INT64_MAX)
-    header = header.replace(record_count=kept.count, max_timestamp=max_timestamp)
+    header = replace(header, record_count=kept.count, max_timestamp=max_timestamp)
     return _with_horizon(header, kept.records, rules) if needs_horizon else _batch_of(header, kept.records)
 
 
@@ -205,7 +208,7 @@ def _with_horizon(header: RecordBatchHeader, records: bytes, rules: CleaningRule
         if timestamp > _INT64_MAX or timestamp - horizon < -_INT64_MAX:
             return _batch_of(header, records)
         parts.append(cursor.with_timestamp_delta(timestamp - horizon))
-    header = header.replace(attributes=header.attributes | DELETE_HORIZON_FLAG, base_timestamp=horizon)
+    header = replace(header, attributes=header.attributes | DELETE_HORIZON_FLAG, base_timestamp=horizon)
     return _batch_of(header, b"".join(parts))
 
 
@@ -222,5 +225,5 @@ def _batch_of(header: RecordBatchHeader, records: bytes) -> bytes:
 def empty_batch(header: RecordBatchHeader) -> bytes:
     """Returns the batch without records, but with offsets and producer (DefaultRecordBatch.writeEmptyHeader)."""
     return signed_batch(
-        header.replace(attributes=header.attributes & _KEPT_FLAGS, base_timestamp=-1, record_count=0), b""
+        replace(header, attributes=header.attributes & _KEPT_FLAGS, base_timestamp=-1, record_count=0), b""
     )

@@ -247,7 +247,7 @@ class Cleaning:
         :raises OSError: the disk failed.
         :raises KafkaError: records cannot be read.
         """
-        offsets = OffsetMap(start_offset, size_bytes)
+        offsets = OffsetMap(start_offset, size_bytes, self._pause)
         aborted = self._aborted_from(sources[0])
         for source in sources:
             for batch, header in self._batches(source):

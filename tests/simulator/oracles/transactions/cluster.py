@@ -13,7 +13,6 @@ from klamm.cluster.topic_names import OFFSETS_TOPIC
 from klamm.proto.errors import CorruptRecordError
 from klamm.proto.identifiers import BrokerId, TopicIdPartition
 from klamm.proto.records.batch import RecordBatchHeader
-
 from simulator.ledger import Transaction
 from simulator.oracles.hooks import Hooks
 from simulator.oracles.sight import current_node_id, records_on_disk, replicas, serving_server

@@ -13,7 +13,6 @@ from collections.abc import Callable
 from typing import Final
 
 from klamm.broker.log.partition_log import PartitionLog
-
 from simulator.oracles.breach import Report
 from simulator.oracles.transactions.log_view import LogView
 from simulator.oracles.transactions.state_record import AT_REST, PREPARED, State, StateRecord, read_key, read_value

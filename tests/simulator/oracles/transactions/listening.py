@@ -12,7 +12,6 @@ from klamm.proto.identifiers import TopicPartition
 from klamm.proto.records.batch import RecordBatchHeader, parse_header
 from klamm.proto.records.codec import read_batch
 from klamm.proto.records.transaction_marker import TransactionMarker
-
 from simulator.oracles.hooks import Hooks
 from simulator.oracles.transactions.decision_oracle import DecisionOracle
 from simulator.oracles.transactions.log_oracle import TransactionLogOracle

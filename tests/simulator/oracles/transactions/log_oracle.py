@@ -17,7 +17,6 @@ from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.producers.producer_snapshots import ProducerSnapshots
 from klamm.proto.records.batch import RecordBatchHeader, batches
 from klamm.proto.records.transaction_marker import TransactionMarker, read_marker
-
 from simulator.oracles.breach import Report
 from simulator.oracles.transactions.log_view import LogView
 from simulator.oracles.transactions.state_record import State

@@ -14,7 +14,6 @@ from klamm.broker.groups.records import (
     parse_offset_key,
     parse_offset_value,
 )
-
 from simulator.oracles.transactions.log_view import Fate, FatedRecord
 
 

@@ -79,7 +79,6 @@ def test_others_have_their_turn_while_many_small_batches_are_read(
 
 
 @pytest.mark.rules("27")
-@pytest.mark.interpreted
 def test_a_log_that_cannot_be_loaded_takes_the_leadership_away(tmp_path: Path) -> None:
     async def main() -> None:
         broker = OneBroker(tmp_path)

@@ -6,11 +6,9 @@ import asyncio
 import inspect
 from types import SimpleNamespace
 
-import pytest
 from klamm.broker.kafka.sasl_login import SaslLogin
 
 
-@pytest.mark.interpreted
 def test_the_check_of_a_token_is_closed_if_it_is_cancelled_before_it_begins() -> None:
     check = asyncio.sleep(0)
     login = SaslLogin.__new__(SaslLogin)

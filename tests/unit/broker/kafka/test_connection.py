@@ -173,7 +173,6 @@ def test_a_request_that_waits_for_its_turn_begins_if_its_client_closes(monkeypat
         run(test)
 
 
-@pytest.mark.interpreted
 @pytest.mark.parametrize("is_alone", [False, True])
 def test_a_long_request_is_followed_by_a_pause_if_other_users_are_there(is_alone: bool) -> None:
     parked, clock, pauses = Parked(), SimpleNamespace(seconds=0.0), list[int]()

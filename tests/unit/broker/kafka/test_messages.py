@@ -63,7 +63,6 @@ def test_every_version_fits_the_typed_classes(name: str) -> None:
 
 
 @pytest.mark.job("slow")
-@pytest.mark.interpreted
 @pytest.mark.parametrize("name", TYPED_APIS)
 def test_a_handler_declares_the_messages_of_its_api(name: str) -> None:
     handler = importlib.import_module(f"klamm.broker.kafka.handlers.{name}")

@@ -452,7 +452,6 @@ def test_little_is_read_in_vain_if_the_first_batch_does_not_fit(
 
 
 @pytest.mark.job("slow")
-@pytest.mark.interpreted
 def test_indexes_that_nobody_reads_leave_the_memory_with_the_next_retention(disk: FakeFileSystem) -> None:
     """A client that reads a thousand logs once leaves the indexes of four segments of each in memory."""
     managed = CleanedDisk(disk, config=replace(SMALL, retention_ms=None))

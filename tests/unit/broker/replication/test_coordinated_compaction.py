@@ -92,7 +92,6 @@ def test_an_old_copy_of_a_folder_is_copied_again(form: str, marks: bytes | None)
 
 
 @pytest.mark.rules("41")
-@pytest.mark.interpreted
 def test_an_old_copy_that_counts_as_in_sync_leaves_the_isr_before_it_is_emptied() -> None:
     async def test(story: Story) -> None:
         await story.begin()
@@ -118,7 +117,6 @@ def test_an_old_copy_that_counts_as_in_sync_leaves_the_isr_before_it_is_emptied(
 
 
 @pytest.mark.rules("41")
-@pytest.mark.interpreted
 def test_a_new_replica_goes_on_copying_from_the_next_leader(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:

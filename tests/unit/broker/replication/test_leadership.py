@@ -189,7 +189,6 @@ def test_waiters_are_notified_when_the_leadership_ends() -> None:
 
 
 @pytest.mark.rules("4")
-@pytest.mark.interpreted
 def test_a_lower_minimum_moves_nothing_of_a_leader_that_the_same_metadata_depose() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from uuid import UUID
 
 import pytest
@@ -19,7 +20,7 @@ REFUSED = ErrorCode.NOT_ENOUGH_REPLICAS
 
 def header(sequence: int, *, epoch: int = 0, producer_id: int = 7) -> RecordBatchHeader:
     plain = parse_header(record_batch(producer_id=producer_id, producer_epoch=epoch, base_sequence=0))
-    return plain.replace(base_sequence=sequence)
+    return replace(plain, base_sequence=sequence)
 
 
 class Waiting:

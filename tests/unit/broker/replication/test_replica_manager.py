@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import errno
 from collections.abc import Awaitable, Callable
+from dataclasses import replace
 from typing import Any
 from unittest.mock import patch
 from weakref import ReferenceType, ref
@@ -371,7 +372,7 @@ def test_a_fetch_that_its_limits_stop_short_does_not_wait_for_more() -> None:
         [first] = await fetch_from(manager(cluster, 1).reader, [request], 60_000, 150, 150)
         assert 0 < len(first.records) < 150
         [limited] = await fetch_from(
-            manager(cluster, 1).reader, [request.replace(partition_max_bytes=150)], 60_000, 200, 1 << 20
+            manager(cluster, 1).reader, [replace(request, partition_max_bytes=150)], 60_000, 200, 1 << 20
         )
         assert limited.records == first.records
         assert cluster.loop.time() - began < 1

@@ -56,7 +56,6 @@ def started() -> tuple[Appends, asyncio.Future[Sequence[ProduceOutcome]]]:
     return appends, produced
 
 
-@pytest.mark.interpreted
 def test_the_refusal_of_an_internal_topic_takes_its_place_among_the_answers() -> None:
     async def main() -> None:
         appends, produced = started()
@@ -68,7 +67,6 @@ def test_the_refusal_of_an_internal_topic_takes_its_place_among_the_answers() ->
     asyncio.run(main())
 
 
-@pytest.mark.interpreted
 def test_a_failure_of_the_appends_reaches_a_client_that_asked_for_an_internal_topic_as_well() -> None:
     async def main() -> None:
         appends, produced = started()
@@ -85,7 +83,6 @@ def test_a_failure_of_the_appends_reaches_a_client_that_asked_for_an_internal_to
     asyncio.run(main())
 
 
-@pytest.mark.interpreted
 def test_a_cancelled_call_cancels_its_appends() -> None:
     async def main() -> None:
         appends, produced = started()
@@ -97,7 +94,6 @@ def test_a_cancelled_call_cancels_its_appends() -> None:
     asyncio.run(main())
 
 
-@pytest.mark.interpreted
 def test_appends_are_cancelled_even_if_the_client_leaves_at_once() -> None:
     async def main() -> None:
         appends, produced = started()

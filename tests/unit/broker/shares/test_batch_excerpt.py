@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 from random import Random
 
 import pytest
@@ -39,7 +40,7 @@ def test_a_compressed_batch_is_sent_uncut_if_that_is_less() -> None:
 
 @pytest.mark.parametrize("compression", [0, 1])
 def test_a_batch_with_unreadable_records_is_sent_uncut(compression: int) -> None:
-    header = excerpts_of([b"value"] * 10).header.replace(attributes=compression)
+    header = replace(excerpts_of([b"value"] * 10).header, attributes=compression)
     for records in (b"\xff" * 200, bytes(200), b"\xfe" * 8 + bytes(200)):
         batch = signed_batch(header, records)
         assert BatchExcerpts(batch, parse_header(batch)).excerpt(103, 104) == batch
@@ -47,7 +48,7 @@ def test_a_batch_with_unreadable_records_is_sent_uncut(compression: int) -> None
 
 def test_a_compacted_batch_is_sent_uncut() -> None:
     whole = excerpts_of([b"value"] * 10)
-    batch = signed_batch(whole.header.replace(last_offset_delta=20), whole.batch[HEADER_SIZE:])
+    batch = signed_batch(replace(whole.header, last_offset_delta=20), whole.batch[HEADER_SIZE:])
     assert BatchExcerpts(batch, parse_header(batch)).excerpt(103, 104) == batch
 
 

@@ -349,7 +349,6 @@ async def test_so_are_those_below_a_start_offset_that_no_leader_has_loaded(it: S
 
 
 @pytest.mark.mutant("successor_ignores_the_lease")
-@pytest.mark.interpreted
 @with_share_leader()
 async def test_a_new_leader_waits_for_as_long_as_the_stored_lease(it: ShareLeader) -> None:
     await it.fill(1)
@@ -562,7 +561,6 @@ async def test_the_partitions_of_one_user_leave_room_for_another(it: ShareLeader
     assert places.held_by("modest") == 0
 
 
-@pytest.mark.interpreted
 @with_share_leader()
 async def test_a_change_of_one_topic_visits_only_its_share_partitions_and_members(it: ShareLeader) -> None:
     await it.broker.create_topic("u", [1])
@@ -595,7 +593,6 @@ async def test_new_settings_reach_all_share_partitions_in_several_time_slices(it
     taking.cancel()
 
 
-@pytest.mark.interpreted
 @with_share_leader()
 async def test_a_refresh_that_raises_does_not_stop_the_later_ones(it: ShareLeader) -> None:
     taking = take(it.member("worker", it.partition(0), it.partition(1)))

@@ -86,7 +86,6 @@ async def test_only_true_copies_are_skipped_or_counted(leader: ShareLeader) -> N
         assert sorted(await take(member) + await take(member)) == [(1, 1, 2), (2, 5, 1), (6, 6, 5)]
 
 
-@pytest.mark.interpreted
 @with_share_leader()
 async def test_copies_do_not_pass_the_limit_of_unfinished_records(leader: ShareLeader) -> None:
     for _ in range(4):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 from unittest.mock import Mock
 
 import pytest
@@ -17,8 +18,6 @@ from klamm.proto.errors import ErrorCode
 from klamm.proto.records.batch import HEADER_SIZE, parse_header, signed_batch
 from klamm.proto.records.codec import build_batch, new_builder
 
-pytestmark = pytest.mark.interpreted  # compiled code does not take a mock for the log
-
 GZIP = 1
 
 
@@ -28,7 +27,7 @@ def compacted(base_offset: int, length: int, kept: Sequence[int], *, size: int =
     for delta in kept:
         builder.append(delta, 0, b"%d" % delta, bytes(size), [])
     batch = bytes(build_batch(builder, compression))
-    header = parse_header(batch).replace(base_offset=base_offset, last_offset_delta=length - 1)
+    header = replace(parse_header(batch), base_offset=base_offset, last_offset_delta=length - 1)
     return signed_batch(header, batch[HEADER_SIZE:])
 
 

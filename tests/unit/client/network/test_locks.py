@@ -39,15 +39,6 @@ def test_an_interrupted_with_statement_releases_the_lock(new_lock: Callable[[], 
         signal.signal(signal.SIGALRM, previous_handler)
 
 
-def test_compiled_code_releases_a_reentrant_lock() -> None:
-    """mypyc takes the methods of a `with` statement from the class, and passes them the lock."""
-    lock = interrupt_safe(threading.RLock())
-    type(lock).__enter__(lock)
-    type(lock).__exit__(lock, None, None, None)
-    with pytest.raises(RuntimeError):  # it is not held
-        lock.release()
-
-
 def test_the_lock_keeps_other_threads_out() -> None:
     lock = interrupt_safe(threading.RLock())
     with ThreadPoolExecutor(1) as other_thread:

@@ -1,4 +1,4 @@
-"""The cursor as compaction uses it. tests/unit/client/consume/test_batch_readers.py covers complete records."""
+"""The cursor as compaction uses it. tests/unit/tables/test_raw_reader.py covers complete records."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from klamm.proto.records.scan import scan_records, timestamp_delta_at, write_var
 def test_it_finds_what_the_scan_finds(content: list[Row]) -> None:
     records = records_of(content)
     for cursor, scanned in zip(steps(records, len(content)), scan_records(records, len(content)), strict=True):
-        assert (cursor.record_start, cursor.record_end, cursor.offset, cursor.key, cursor.is_tombstone()) == scanned
+        assert (cursor.record_start, cursor.record_end, cursor.offset, cursor.key(), cursor.is_tombstone()) == scanned
         assert cursor.timestamp_delta() == timestamp_delta_at(records, cursor.record_start)
 
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 from harness.generated_records import steps
 from hypothesis import given
@@ -50,9 +52,9 @@ def test_a_marker_comes_back_even_if_compaction_has_moved_its_time(marker: Trans
 def test_other_batches_hold_no_marker() -> None:
     batch = encode_marker(MARKER, 1_000)
     header = parse_header(batch)
-    assert read_marker(batch[:HEADER_SIZE], header.replace(record_count=0)) is None  # compaction has emptied it
-    assert read_marker(batch, header.replace(attributes=CONTROL_FLAG)) is None
-    assert read_marker(batch, header.replace(attributes=0)) is None
+    assert read_marker(batch[:HEADER_SIZE], replace(header, record_count=0)) is None  # compaction has emptied it
+    assert read_marker(batch, replace(header, attributes=CONTROL_FLAG)) is None
+    assert read_marker(batch, replace(header, attributes=0)) is None
     batch[HEADER_SIZE + 8] = 4  # the type of a control record of Kafka's Raft log
     assert read_marker(batch, header) is None
 

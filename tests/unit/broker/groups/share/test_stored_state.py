@@ -373,7 +373,7 @@ def test_no_late_write_or_load_takes_the_state_back() -> None:
     [
         "load",
         "snapshot",
-        pytest.param("snapshot without tombstones", marks=pytest.mark.interpreted),
+        "snapshot without tombstones",
         "reset",
         "delete group",
     ],

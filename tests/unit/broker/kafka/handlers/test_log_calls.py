@@ -132,7 +132,6 @@ def test_offsets_by_time(version: int) -> None:
     asking(test)
 
 
-@pytest.mark.interpreted
 @pytest.mark.parametrize("version", versions_of("list_offsets"))
 def test_offsets_that_cannot_be_told(version: int) -> None:
     async def test(cluster: ReplicaWorld, handlers: Callable[[int], Handlers]) -> None:

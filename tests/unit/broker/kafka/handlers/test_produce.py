@@ -6,18 +6,14 @@ import asyncio
 import logging
 from datetime import timedelta
 from pathlib import Path
-from random import Random
 from typing import Any
-from uuid import UUID
 
 import pytest
-from harness.kafka_client import KafkaClient, encode, part, request
+from harness.kafka_client import KafkaClient
 from harness.kafka_listener import OneBroker, one_broker, run_as_a_broker_does, soon
-from harness.kafka_messages import hostile
 from harness.kafka_produce import NEWEST, SECOND, VERSIONS, batch, produce, topic_data
 from harness.raw_client import lying_batch
 from kio.schema.errors import ErrorCode
-from klamm.broker.kafka.handlers.produce import _read_one_batch, _request_of, read_request
 from klamm.broker.replication.batches.prepared_batch import IN_LINE_RECORDS_MAX
 from klamm.proto.errors import KafkaStorageError
 
@@ -265,29 +261,6 @@ def test_a_time_in_the_future_is_refused_also_where_the_header_hides_it(tmp_path
         assert outcome.error_code is ErrorCode.invalid_timestamp
 
     run(tmp_path, test)
-
-
-@pytest.mark.parametrize("transactional_id", [None, "my-id"])
-@pytest.mark.parametrize("version", range(9, NEWEST + 1))
-def test_the_short_way_through_a_request_finds_what_the_long_one_finds(
-    version: int, transactional_id: str | None
-) -> None:
-    random = Random(version)
-    naming = {"name": "a-topic"} if version < 13 else {"topic_id": UUID(int=7)}
-    taken = 0
-    for size in (61, 126, 127, 128, 200, 16_500):
-        partition = part("produce", version, "PartitionProduceData", index=3, records=bytes(size))
-        topic = part("produce", version, "TopicProduceData", partition_data=(partition,), **naming)
-        fields: dict[str, Any] = {"transactional_id": transactional_id, "acks": -1, "timeout": SECOND}
-        whole = encode(request("produce", version, topic_data=(topic,), **fields))
-        assert _read_one_batch(bytearray(b"head" + whole), 4, version) is not None
-        for data in hostile(whole[:100], random, 300):
-            frame = bytearray(b"head" + data + whole[100:])
-            short = _read_one_batch(frame, 4, version)
-            if short is not None:
-                taken += 1
-                assert _request_of(short) == read_request(frame, 4, version)
-    assert taken > 50
 
 
 @pytest.mark.parametrize("version", [9, NEWEST])

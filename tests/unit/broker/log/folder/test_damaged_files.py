@@ -111,7 +111,7 @@ def served(manager: LogManager) -> list[object]:
         seen += [[segment.largest for segment in log.segments]]
         seen += [
             [
-                (each, [batch.replace(timestamp_ms=0) for batch in log.producers.states.get(each).batches])
+                (each, [replace(batch, timestamp_ms=0) for batch in log.producers.states.get(each).batches])
                 for each in sorted(log.producers.states)
             ]
         ]  # type: ignore[union-attr]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import struct
 from collections import Counter
+from dataclasses import replace
 from random import Random
 
 import pytest
@@ -29,7 +30,7 @@ def header(
     sequence: int, count: int = 1, *, epoch: int = 0, producer_id: int = 7, attributes: int = 0
 ) -> RecordBatchHeader:
     plain = parse_header(record_batch([b"v"] * count, producer_id=producer_id, producer_epoch=epoch, base_sequence=0))
-    return plain.replace(base_sequence=sequence, attributes=attributes)
+    return replace(plain, base_sequence=sequence, attributes=attributes)
 
 
 class States:

@@ -130,7 +130,6 @@ def test_a_gap_is_written_only_after_a_thread_has_synced_the_state_that_allows_i
         run_virtual(lambda _, seed=seed: test(seed))  # type: ignore[misc]
 
 
-@pytest.mark.interpreted
 @pytest.mark.parametrize("seed", range(5))
 def test_a_snapshot_has_the_changes_made_while_it_was_drafted(monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
     monkeypatch.setattr(producer_entry, "CHUNK_PRODUCERS", 3)

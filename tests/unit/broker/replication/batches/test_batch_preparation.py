@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from operator import attrgetter
 from typing import Any
 
 import pytest
@@ -11,8 +12,7 @@ from harness.raw_client import lying_batch
 from harness.record_batches import YESTERDAY_MS as NOW_MS
 from harness.strange_batches import batch as batch_of
 from harness.strange_batches import record
-from klamm.broker.replication.batches.batch_preparation import BatchPreparation, prepare
-from klamm.broker.replication.batches.in_line_preparation import prepare_in_line
+from klamm.broker.replication.batches.batch_preparation import BatchPreparation, prepare, prepare_in_line
 from klamm.broker.replication.batches.prepared_batch import (
     IN_LINE_BYTES_MAX,
     IN_LINE_DECOMPRESSED_BYTES_MAX,
@@ -34,6 +34,7 @@ BOTH = TopicConfig.resolve({"cleanup.policy": "compact", "compression.type": "zs
 OTHER = TopicConfig.resolve({"message.timestamp.before.max.ms": "1"})
 FEW: list[Pair] = [(b"key", b"value")] * 3
 MANY: list[Pair] = [(b"key", b"x" * (number % 3)) for number in range(READ_MAX + 1)]
+arguments_of = attrgetter("records", "header", "config", "wall_ms")
 AT_LIMIT: list[Pair] = MANY[:READ_MAX]
 LARGE: list[Pair] = [(b"key", bytes(IN_LINE_BYTES_MAX))]
 
@@ -73,23 +74,6 @@ def test_what_takes_long_is_not_prepared_in_line(
     assert at_once.suits(config) and not at_once.suits(OTHER)
 
 
-@pytest.mark.parametrize("config", [PLAIN, COMPACTED, GZIP])
-@pytest.mark.parametrize("compression", [0, 4])
-def test_a_batch_is_prepared_alike_where_it_lies_in_a_request(compression: int, config: TopicConfig) -> None:
-    batch = keyed_batch([*FEW, *[(b"key", bytes(40))] * 900], compression=compression, timestamp=NOW_MS)
-    header = check_batch(bytes(batch))
-    request = bytearray(b"before") + batch + batch
-    records = memoryview(request)[6 : 6 + len(batch)]
-    expected = prepare_in_line(bytes(batch), header, config, NOW_MS)
-    prepared = prepare_in_line(records, header, config, NOW_MS, 6)
-    assert prepared is not None and expected is not None
-    assert prepared.header == expected.header and bytes(prepared.records) == bytes(expected.records)
-    if not compression:
-        records[HEADER_SIZE] += 2  # the first record's length
-        with pytest.raises(InvalidRecordError):
-            prepare_in_line(records, header, config, NOW_MS, 6)
-
-
 def test_without_validation_most_batches_need_none() -> None:
     header = check_batch(bytes(keyed_batch(FEW, compression=1)))
     assert [needs_preparation(header, config) for config in (PLAIN, GZIP, COMPACTED, BOTH)] == [
@@ -116,7 +100,7 @@ def test_what_cannot_be_taken_is_refused_alike(
         batch[damage[0]] = damage[1]
     unprepared = UnpreparedBatch(bytes(batch), header, COMPACTED, NOW_MS)
     with pytest.raises(error) as at_once:
-        prepare(**unprepared.as_dict())
+        prepare(*arguments_of(unprepared))
     with pytest.raises(error) as aside:
         asyncio.run(BatchPreparation().prepare(unprepared))
     assert str(aside.value) == str(at_once.value)
@@ -128,9 +112,12 @@ def test_offsets_inside_a_batch_count_up(count: int, config: TopicConfig) -> Non
     records = b"".join(record(0, value=b"%d" % number) for number in range(count))
     data = batch_of(records, count)
     unprepared = UnpreparedBatch(data, check_batch(data), config, NOW_MS)
-    in_line = prepare_in_line(**unprepared.as_dict())
+    in_line = prepare_in_line(*arguments_of(unprepared))
     assert (in_line is not None) == (count == 3)
-    for prepared in (in_line or prepare(**unprepared.as_dict()), asyncio.run(BatchPreparation().prepare(unprepared))):
+    for prepared in (
+        in_line or prepare(*arguments_of(unprepared)),
+        asyncio.run(BatchPreparation().prepare(unprepared)),
+    ):
         written = bytes(prepared.records)
         assert check_batch(written) == prepared.header
         assert prepared.header.compression == (1 if config is GZIP else 0)
@@ -174,9 +161,12 @@ def test_the_largest_timestamp_is_that_of_the_records(count: int, config: TopicC
     values = [b"x" * (number % 3) for number in range(count)]
     batch = lying_batch(values, timestamps=times, compression=compression, max_timestamp=times[-1])
     unprepared = UnpreparedBatch(batch, check_batch(batch), config, NOW_MS)
-    in_line = prepare_in_line(**unprepared.as_dict())
+    in_line = prepare_in_line(*arguments_of(unprepared))
     assert (in_line is not None) == (count == 3)
-    for prepared in (in_line or prepare(**unprepared.as_dict()), asyncio.run(BatchPreparation().prepare(unprepared))):
+    for prepared in (
+        in_line or prepare(*arguments_of(unprepared)),
+        asyncio.run(BatchPreparation().prepare(unprepared)),
+    ):
         written = bytes(prepared.records)
         assert check_batch(written) == prepared.header
         assert prepared.header.max_timestamp == 9_000

@@ -8,8 +8,7 @@ from collections.abc import Mapping
 import pytest
 from harness.strange_batches import COMPACTED, HOUR, batch, record
 from klamm.broker.replication.batches import record_validation
-from klamm.broker.replication.batches.batch_preparation import prepare
-from klamm.broker.replication.batches.in_line_preparation import prepare_in_line
+from klamm.broker.replication.batches.batch_preparation import prepare, prepare_in_line
 from klamm.broker.replication.batches.prepared_batch import needs_preparation
 from klamm.broker.replication.batches.record_validation import NO_KEY, InvalidRecordsError, InvalidTimestampsError
 from klamm.cluster.topic_config import TopicConfig

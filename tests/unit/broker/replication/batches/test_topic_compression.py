@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 from harness.keyed_logs import keyed_batch
 from klamm.broker.replication.batches.topic_compression import needs_recompression, recompress
@@ -22,7 +24,7 @@ def test_records_stay_and_the_codec_is_the_topics(number: int, wanted: str) -> N
     written = bytes(recompress(batch, header, wanted))
     after = check_batch(written)
     assert TYPES[after.compression] == wanted
-    assert after.replace(batch_length=header.batch_length, crc=header.crc, attributes=header.attributes) == header
+    assert replace(after, batch_length=header.batch_length, crc=header.crc, attributes=header.attributes) == header
     assert [(r.offset, r.timestamp, r.key, r.value) for r in read_batch(written)] == [
         (r.offset, r.timestamp, r.key, r.value) for r in read_batch(batch)
     ]

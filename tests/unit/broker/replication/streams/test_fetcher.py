@@ -91,7 +91,6 @@ def fetcher_of(
     )
 
 
-@pytest.mark.interpreted
 def test_thousands_of_partitions_are_asked_for_in_several_messages() -> None:
     async def main() -> None:
         stream = Stream()

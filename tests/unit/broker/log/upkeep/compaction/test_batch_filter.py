@@ -5,6 +5,8 @@ from __future__ import annotations
 import sys
 import tracemalloc
 from collections.abc import Sequence
+from dataclasses import replace
+from hashlib import blake2b
 from itertools import takewhile
 from random import Random
 from unittest.mock import Mock
@@ -160,7 +162,7 @@ def test_of_a_compressed_batch_with_a_horizon_an_empty_one_keeps_neither() -> No
 
 def test_control_batches_stay() -> None:
     batch = bytearray(keyed_batch([(b"a", b"1")]))
-    header = parse_header(batch).replace(attributes=CONTROL_FLAG)
+    header = replace(parse_header(batch), attributes=CONTROL_FLAG)
     assert filter_batch(bytes(batch), header, rules({b"a": 9})).data == batch
 
 
@@ -179,7 +181,8 @@ def test_the_map_is_bounded_and_says_so() -> None:
     assert len(offsets) == 2
     assert offsets.put(b"a", 10**6)
     assert not offsets.put(b"a", 10**6 + 1)  # it would need another page of bits
-    assert not offsets.is_replaced(b"a", 10**6)
+    offsets.end_at(10**6 + 1)
+    assert offsets.is_replaced(b"a", 3) and not offsets.is_replaced(b"a", 10**6)
 
 
 @pytest.mark.parametrize("keys_before", [1, 50])
@@ -193,11 +196,12 @@ def test_the_map_ends_before_an_offset_that_is_too_far_to_pack(keys_before: int)
 
 def test_a_map_that_packs_its_keys_loses_none() -> None:
     random = Random(1)
-    keys = [b"%d" % number * random.choice([1, 9]) for number in range(600)]
+    keys = [b"%d" % number * random.choice([1, 9, 40]) for number in range(600)]
     records = [(random.choice(keys), 7 * number) for number in range(3_000)]
     start = records[1_000][1]
     offsets = OffsetMap(start, 800 * BYTES_PER_KEY)
     assert all(offsets.put(key, offset) for key, offset in records[1_000:])
+    offsets.end_at(records[-1][1] + 1)
     latest = dict(records[1_000:])
     assert len(offsets) == len(latest)
     for key, offset in records:
@@ -224,7 +228,11 @@ def test_a_full_map_stays_within_its_memory(size_bytes: int, repeats: int, step:
 
 @pytest.mark.job("slow")
 @given(
-    st.lists(st.tuples(st.sampled_from([b"", b"a", LONG, LONG + b"!"]), st.sampled_from([1, 7, 4095, 4096, 10**14]))),
+    st.lists(
+        st.tuples(
+            st.sampled_from([b"", b"a", LONG, LONG * 9, LONG * 9 + b"!"]), st.sampled_from([1, 7, 4095, 4096, 10**14])
+        )
+    ),
     st.integers(0, 5000),
 )
 def test_a_record_is_replaced_if_a_later_one_of_its_key_is_mapped(steps: list[tuple[bytes, int]], start: int) -> None:
@@ -238,8 +246,34 @@ def test_a_record_is_replaced_if_a_later_one_of_its_key_is_mapped(steps: list[tu
         if offset >= start:
             assert offsets.put(key, offset)
             latest[key] = offset
+    offsets.end_at(max(start, offset + 1))
     for key, offset in records:
         assert offsets.is_replaced(key, offset) == (latest.get(key, -1) > offset)
+
+
+@pytest.mark.parametrize("size_bytes", [1 << 20, 10 * BYTES_PER_KEY], ids=["dict", "packed"])
+def test_a_record_that_the_map_never_got_stays(size_bytes: int) -> None:
+    offsets = OffsetMap(0, size_bytes)
+    assert all(offsets.put(b"a", offset) for offset in (0, 1, 3, 4))
+    assert not offsets.is_replaced(b"a", 0) and not offsets.are_all_replaced(0, 2)  # before the end is known
+    offsets.end_at(5)
+    assert [offsets.is_replaced(b"a", offset) for offset in range(5)] == [True, True, False, True, False]
+    assert offsets.are_all_replaced(0, 2) and not offsets.are_all_replaced(0, 4) and not offsets.are_all_replaced(3, 5)
+
+
+def test_a_key_is_not_taken_for_the_hash_of_a_long_one() -> None:
+    offsets = OffsetMap(0, 1 << 20)
+    assert offsets.put(LONG * 9, 0) and offsets.put(blake2b(LONG * 9, digest_size=16).digest(), 1)
+    assert len(offsets) == 2
+
+
+def test_a_map_pauses_while_it_packs_and_ends() -> None:
+    for size_bytes in (1 << 20, 1 << 22):
+        pause = Mock(return_value=None)
+        offsets = OffsetMap(0, size_bytes, pause)
+        assert all(offsets.put(b"%d" % number, number) for number in range(8_000))
+        offsets.end_at(8_000)
+        assert pause.call_count > 10
 
 
 def test_the_map_does_not_hold_on_to_long_keys() -> None:

@@ -163,7 +163,7 @@ def test_times_that_no_batch_can_hold_keep_no_log_from_being_cleaned() -> None:
     disk = CleanedDisk()
     plain = keyed_batch([(b"a", b"1"), (b"b", b"2")])
     header = parse_header(plain)
-    late = signed_batch(header.replace(base_timestamp=2**63 - 1, max_timestamp=2**63 - 1), bytes(plain[HEADER_SIZE:]))
+    late = signed_batch(replace(header, base_timestamp=2**63 - 1, max_timestamp=2**63 - 1), bytes(plain[HEADER_SIZE:]))
     disk.log.append_as_leader(bytearray(late), leader_epoch=LeaderEpoch(0), now_ms=0)
     append_keyed(disk.log, (b"a", b"newer"))
     disk.log.roller.begin_segment(disk.log.log_end_offset, disk.log.config, 0)
