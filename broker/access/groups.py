@@ -128,12 +128,13 @@ class ClientGroups:
         error = self._client.group_error(Operation.READ, request.group_id)
         if error:
             return OffsetCommitResult((error,) * len(request.offsets))
-        allowed = self._client.topics(Operation.READ, (offset.topic for offset in request.offsets))
-        rest = tuple(offset for offset in request.offsets if offset.topic in allowed)
-        if len(rest) == len(request.offsets):
+        names = {offset.topic for offset in request.offsets}
+        allowed = self._client.topics(Operation.READ, names)
+        if len(allowed) == len(names):
             result = await self._groups.commit_offsets(request)
             self._watch.committed(request, result.errors)
             return result
+        rest = tuple(offset for offset in request.offsets if offset.topic in allowed)
         result = await self._groups.commit_offsets(replace(request, offsets=rest)) if rest else OffsetCommitResult(())
         return _with_refused(request, allowed, result)
 

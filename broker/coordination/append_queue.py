@@ -148,4 +148,12 @@ class AppendQueue:
         if result.outcome.done():
             decided()
         else:
-            result.outcome.add_done_callback(lambda _: self._guard(decided))
+            result.outcome.add_done_callback(lambda _: self._answer_in_turn(decided))
+
+    def _answer_in_turn(self, answer: Callable[[], None]) -> None:
+        """Answers in a turn if requests wait. That time would otherwise count as foreground, and lengthen turns."""
+        requests = running_scheduler().requests
+        if not requests:
+            self._guard(answer)
+            return
+        requests.call(partial(self._guard, answer), is_urgent=True)  # urgent work keeps its order

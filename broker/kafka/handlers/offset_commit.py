@@ -16,6 +16,8 @@ Kafka wrote the offsets of version 0 to ZooKeeper. Here they go to the coordinat
 
 from __future__ import annotations
 
+from itertools import repeat
+from operator import attrgetter
 from typing import Final
 
 from ....cluster.process.time_slice import TimeSlice
@@ -38,6 +40,8 @@ from .shared.full_coordinator import as_policy_violation
 
 _MEMBER_EPOCH_VERSION: Final = 9
 _TOPIC_ID_VERSION: Final = 10
+_OFFSETS_PER_STEP: Final = 128
+_NUMBER: Final = attrgetter("partition_index")
 
 
 async def handle(request: OffsetCommitRequest, context: RequestContext) -> OffsetCommitResponse:
@@ -58,24 +62,14 @@ async def handle(request: OffsetCommitRequest, context: RequestContext) -> Offse
         )
     )
     context.note_member_errors(request.group_id, generation_id, result.errors)
-    errors = map(as_policy_violation, result.errors)
-    return OffsetCommitResponse(
-        throttle_time=NO_THROTTLE,
-        topics=tuple(
-            OffsetCommitResponseTopic(
-                name=topic.name,
-                topic_id=topic.topic_id,
-                partitions=tuple(
-                    OffsetCommitResponsePartition(
-                        partition_index=partition.partition_index,
-                        error_code=unknown if name is None else next(errors),
-                    )
-                    for partition in topic.partitions
-                ),
-            )
-            for topic, name in zip(request.topics, names, strict=True)
-        ),
-    )
+    errors = map(as_policy_violation, result.errors) if any(result.errors) else iter(result.errors)
+    topics = []
+    for topic, name in zip(request.topics, names, strict=True):
+        numbers = map(_NUMBER, topic.partitions)
+        own_errors = repeat(unknown) if name is None else errors
+        partitions = tuple(map(OffsetCommitResponsePartition, numbers, own_errors, strict=False))
+        topics.append(OffsetCommitResponseTopic(name=topic.name, topic_id=topic.topic_id, partitions=partitions))
+    return OffsetCommitResponse(throttle_time=NO_THROTTLE, topics=tuple(topics))
 
 
 async def _offsets(
@@ -96,5 +90,6 @@ async def _offsets(
             offsets.append(
                 OffsetToCommit(name, number, offset, epoch, metadata, topic.topic_id, None, expire_timestamp_ms)
             )
-            await time_slice.pause()
+            if not len(offsets) % _OFFSETS_PER_STEP:
+                await time_slice.pause()
     return tuple(offsets)
