@@ -15,10 +15,10 @@ from pathlib import Path
 from typing import Final
 
 from benchmarks import results, table
-from benchmarks.builds import BUILDS, COMPILED, PURE, BuildError, commit_name, python_of
+from benchmarks.builds import BUILDS, COMPILED, BuildError, commit_name, python_of
 from benchmarks.driver import Driver
 from benchmarks.publication import PAGE, Publication
-from benchmarks.results import BEFORE, COMPILED_KLAMM, KAFKA, KLAMM, SYNCING_KAFKA
+from benchmarks.results import BEFORE, KAFKA, KLAMM, SYNCING_KAFKA
 from benchmarks.row import SYNCS, Row, Side, log
 from contract.kafka_tools import KafkaTools, NoKafkaToolsError
 from klamm.cli.terminal.output import print_table
@@ -71,8 +71,6 @@ def main() -> int:
 def _sides(arguments: argparse.Namespace, rows: Sequence[Row]) -> list[Side]:
     syncs = True if arguments.publish else None
     sides = [Side(KLAMM, python_of(None, arguments.build), dict(arguments.settings), syncs=syncs)]
-    if arguments.publish and any(row in table.COMPARISON for row in rows):
-        sides.append(Side(COMPILED_KLAMM, python_of(None, COMPILED), rows=table.SETS["comparison"], syncs=True))
     if arguments.before:
         sides.append(Side(BEFORE, python_of(arguments.before, arguments.before_build)))
     for side in sides:
@@ -107,7 +105,7 @@ def parse_arguments(words: Sequence[str]) -> tuple[argparse.Namespace, list[Row]
 
 
 def _check_publishable(parser: argparse.ArgumentParser, given: argparse.Namespace, keys: set[str]) -> None:
-    if given.before or given.settings or given.build != PURE or given.minutes is not None:
+    if given.before or given.settings or given.build != COMPILED or given.minutes is not None:
         parser.error("--publish measures the defaults, and takes no --before, --setting, --build or --minutes")
     if others := keys - set(table.SETS["page"]):
         parser.error(f"the page has no figure of {', '.join(sorted(others))}")
@@ -130,7 +128,7 @@ def _parser() -> argparse.ArgumentParser:
     add("rows", nargs="*", help="rows or sets (default: quick; with --kafka, comparison; with --before, costs)")
     add("--kafka", action="store_true", help="also measure Apache Kafka, with syncs and without; needs Java")
     add("--before", metavar="COMMIT", help="also measure this commit, tag or branch")
-    add("--build", choices=BUILDS, default=PURE, help="the build of Klamm (default: %(default)s)")
+    add("--build", choices=BUILDS, default=COMPILED, help="the build of Klamm (default: %(default)s)")
     add("--before-build", choices=BUILDS, help="the build of the earlier commit (default: the same)")
     add(
         "--setting",

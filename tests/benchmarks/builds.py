@@ -51,7 +51,8 @@ def python_of(commit: str | None, build: str, repository: Path = ROOT) -> Path:
 
     :raises BuildError: there is no such commit, or it cannot be compiled.
     """
-    if commit is None and build == PURE:
+    if commit is None and build == COMPILED:
+        _run(sys.executable, "-P", ROOT / "compiled/build.py", KLAMM_COMPILE="1")
         return Path(sys.executable)
     name = commit_name(commit, repository)
     folder = repository / FOLDER / f"{'working-tree' if commit is None else name}-{build}"
@@ -87,7 +88,7 @@ def _copy_source(repository: Path, commit: str | None, source: Path) -> None:
 
 
 def _compile(source: Path, package: Path) -> None:
-    """Takes some minutes. uv is quicker than pip, but it does not read pip.conf, so it may not find the index."""
+    """uv is quicker than pip, but it does not read pip.conf, so it may not find the index."""
     options = ("--quiet", "--no-deps", "--target", package, source)
     uv = Path(sys.executable).with_name("uv")
     if uv.exists():

@@ -11,12 +11,12 @@ from statistics import median
 from typing import Final, NamedTuple
 
 from benchmarks.charts import Bars, bar_chart
-from benchmarks.results import COMPILED_KLAMM, KAFKA, KLAMM, SYNCING_KAFKA, RowResult, number, save, spread
+from benchmarks.results import KAFKA, KLAMM, SYNCING_KAFKA, RowResult, number, save, spread
 from benchmarks.rows import everyday, ordinary, recovery, scaling, tables, tail_latency
 from benchmarks.table import BY_KEY, SDK, TAIL
 
 END_MARK: Final = "<!-- up to here -->"
-CHART_TITLE: Final = "How many times better Klamm in pure Python is than Apache Kafka"
+CHART_TITLE: Final = "How many times better Klamm is than Apache Kafka"
 LOSSES_NAMED_MAX: Final = 3
 
 Results = Mapping[str, RowResult]
@@ -43,19 +43,19 @@ class Column(NamedTuple):
 
 
 class Table(NamedTuple):
-    """The rivals are compared with the first of Klamm's columns."""
+    """The rivals are compared with Klamm's column."""
 
     lines: Sequence[Line]
-    ours: Sequence[Column]
+    ours: Column
     rivals: Sequence[Column] = ()
 
     def unit(self, line: Line, results: Results) -> str:
         """Returns the unit of a line."""
-        return results[line.key].units[self.ours[0].prefix + line.figure]
+        return results[line.key].units[self.ours.prefix + line.figure]
 
     def advantage(self, line: Line, rival: Column, results: Results) -> float:
         """Returns how many times better Klamm's median is."""
-        ratio = median(self.ours[0].samples(line, results)) / median(rival.samples(line, results))
+        ratio = median(self.ours.samples(line, results)) / median(rival.samples(line, results))
         return ratio if self.unit(line, results).endswith("/s") else 1 / ratio
 
 
@@ -77,7 +77,7 @@ TABLES: Final = {
             Line("leader-failover", recovery.LATER_FAILOVER, "later failover after kill -9 of a leader"),
             Line("controller-failover", "kill to next created topic", "failover after kill -9 of the controller"),
         ),
-        (_KLAMM, Column("Klamm, compiled", COMPILED_KLAMM)),
+        _KLAMM,
         _KAFKA,
     ),
     "everyday": Table(
@@ -88,12 +88,12 @@ TABLES: Final = {
             Line("compaction", "a write beside it", "write one record beside a compaction"),
             Line("compaction", "duration", "compact 1.5 million records beside these writes"),
         ),
-        (_KLAMM,),
+        _KLAMM,
         _KAFKA,
     ),
     "tail": Table(
         [Line(row.key, figure, f"{figure} when {row.title}") for row in TAIL for figure in tail_latency.PERCENTILES],
-        (_KLAMM,),
+        _KLAMM,
         _KAFKA,
     ),
     "sdk": Table(
@@ -102,12 +102,12 @@ TABLES: Final = {
             for row in SDK
             for figure, words in ((ordinary.ELAPSED, "elapsed"), (ordinary.BOTH, "processor time"))
         ],
-        (Column("Klamm's SDK", prefix=ordinary.figure(ordinary.SDK, "")),),
+        Column("Klamm's SDK", prefix=ordinary.figure(ordinary.SDK, "")),
         (Column("a Kafka client", prefix=ordinary.figure(ordinary.CONFLUENT, "")),),
     ),
     "scan": Table(
         (Line("scan", "avro", "read Avro into polars"), Line("scan", "json", "read JSON into polars")),
-        (Column("`scan`", prefix=f"{tables.SCAN}: "),),
+        Column("`scan`", prefix=f"{tables.SCAN}: "),
         [Column(way, prefix=f"{way}: ") for way in (tables.USUAL, tables.TUNED)],
     ),
     "sizes": Table(
@@ -126,7 +126,7 @@ TABLES: Final = {
                 for size in sizes
             ),
         ),
-        (_KLAMM,),
+        _KLAMM,
     ),
 }
 """The tables by the names of their marks."""
@@ -135,7 +135,7 @@ TABLES: Final = {
 def sides_of(key: str) -> set[str]:
     """Returns the sides on which the page needs a row to be measured."""
     quoting = [table for table in TABLES.values() if any(line.key == key for line in table.lines)]
-    return {KLAMM, *(column.side for table in quoting for column in (*table.ours, *table.rivals))}
+    return {KLAMM, *(column.side for table in quoting for column in (table.ours, *table.rivals))}
 
 
 def write(page: Path, environment: Mapping[str, str], results: Results) -> None:
@@ -158,10 +158,10 @@ def write(page: Path, environment: Mapping[str, str], results: Results) -> None:
 
 
 def _markdown(table: Table, results: Results) -> str:
-    head = ["work", "unit", *(column.title for column in (*table.ours, *table.rivals))]
+    head = ["work", "unit", *(column.title for column in (table.ours, *table.rivals))]
     lines: list[Iterable[str]] = [head, ["---"] * len(head)]
     for line in table.lines:
-        cells = [spread(column.samples(line, results)) for column in table.ours]
+        cells = [spread(table.ours.samples(line, results))]
         for rival in table.rivals:
             cell = spread(rival.samples(line, results))
             cells.append(f"**{cell}**" if table.advantage(line, rival, results) < 1 else cell)

@@ -11,7 +11,6 @@ from typing import Final
 
 KLAMM: Final = "klamm"
 BEFORE: Final = "before"
-COMPILED_KLAMM: Final = "klamm, compiled"
 SYNCING_KAFKA: Final = "kafka with syncs"
 KAFKA: Final = "kafka without syncs"
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 import time
-from collections.abc import Callable, Container, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -66,8 +66,6 @@ class Side:
     python: Path | None = None
     """The Python that imports this build, or None for Apache Kafka."""
     settings: Mapping[str, str] = field(default_factory=dict)
-    rows: Container[str] | None = None
-    """The keys of the rows that it runs, or None for all."""
     syncs: bool | None = None
     """If a page says whether this side syncs its writes, each new cluster must confirm it."""
 
@@ -78,9 +76,7 @@ class Side:
 
     def runs(self, row: Row) -> bool:
         """Returns True if this side takes part in the row."""
-        if row.klamm_only and self.python is None:
-            return False
-        return self.rows is None or row.key in self.rows
+        return not (row.klamm_only and self.is_java)
 
     def start_cluster(self, brokers: int, *, settings: Mapping[str, str] | None = None) -> Work:
         """Starts a new cluster, and returns when it has acknowledged a record. The caller must close it."""

@@ -77,6 +77,7 @@ PAGE: Final = (
 COSTS: Final = (
     Row("request-cost", "processor time of a one-record request", costs.request_cost, 1, alone=True),
     Row("producer-cost", "processor time for Kafka's producer tool", throughput.producer_cost, 3, alone=True),
+    Row("small-records", "processor time of a small record in a batch", everyday.small_records, 1),
     _klamm_only("one-send", "processor time of one confirmed send", costs.one_send, 1, alone=True),
     _klamm_only("trip", "what a cluster of its own costs a test", costs.trip, 0),
 )

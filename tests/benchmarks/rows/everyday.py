@@ -12,6 +12,7 @@ import time
 import uuid
 from collections.abc import Callable, Iterator
 from contextlib import closing
+from functools import partial
 from statistics import mean, median, quantiles
 from typing import Any, Final
 
@@ -56,6 +57,22 @@ def latency(work: Work) -> Iterator[Sample]:
     loads.check_count(work.servers, partition.topic, 1, 1 + len(times_ms))
     yield Sample("median", median(times_ms[-counted:]), "ms")
     yield Sample("99th percentile", quantiles(times_ms[-counted:], n=100, method="inclusive")[-1], "ms")
+
+
+def small_records(work: Work) -> Iterator[Sample]:
+    """The broker's cost for a record of about 100 bytes with a key, in batches of up to 1 MB, without compression and
+    with lz4. A run has 300,000."""
+    keys = [b"%d" % number for number in range(50_000)]
+
+    def send(producer: Producer, topic: str) -> None:
+        for key, value in zip(keys, itertools.cycle(_EVENTS)):
+            producer.produce(topic, value, key)
+        _flush(producer)
+
+    for codec in ("none", "lz4"):
+        producer = _producer(work, {"linger.ms": 50, "compression.type": codec})
+        cost = _settled_cost(work, partial(send, producer, _started_partitions(work, 1)[0].topic), 6)
+        yield Sample(f"compression {codec}", cost.value / len(keys), cost.unit)
 
 
 def commits(work: Work) -> Iterator[Sample]:

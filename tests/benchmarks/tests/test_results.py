@@ -9,10 +9,10 @@ import pytest
 from benchmarks import pages, publication, results
 from benchmarks.__main__ import parse_arguments
 from benchmarks.publication import PAGE, Publication
-from benchmarks.results import BEFORE, COMPILED_KLAMM, KAFKA, KLAMM, SYNCING_KAFKA, RowResult
+from benchmarks.results import BEFORE, KAFKA, KLAMM, SYNCING_KAFKA, RowResult
 from benchmarks.table import SETS
 
-SAMPLES = {KLAMM: [4.0, 6.0, 9.0], COMPILED_KLAMM: [5.0] * 3, SYNCING_KAFKA: [12.0] * 3, KAFKA: [3.0] * 3}
+SAMPLES = {KLAMM: [4.0, 6.0, 9.0], SYNCING_KAFKA: [12.0] * 3, KAFKA: [3.0] * 3}
 MACHINE = dict.fromkeys(
     ("Klamm", "cores", "processor", "memory", "file system", "Python", "Apache Kafka", "confluent-kafka", "aiokafka"),
     "?",
@@ -43,7 +43,7 @@ def complete_results() -> dict[str, RowResult]:
     measured["disk"].add("sync", "ms", KLAMM, 0.5)
     for table in pages.TABLES.values():
         for line in table.lines:
-            for column in (*table.ours, *table.rivals):
+            for column in (table.ours, *table.rivals):
                 unit = "records/s" if line.figure == "consume" else "s"
                 for sample in SAMPLES[column.side]:
                     measured[line.key].add(column.prefix + line.figure, unit, column.side, sample)
@@ -60,9 +60,9 @@ def test_the_page_shows_both_modes_of_kafka_and_marks_what_beats_klamm(page: Pat
     pending.save(complete_results())
     pending.write()
     text = page.read_text()
-    assert "| work | unit | Klamm | Klamm, compiled | Kafka with syncs | Kafka without syncs |" in text
-    assert "| start a new cluster | s | 6 (4..9) | 5 (5..5) | 12 (12..12) | **3 (3..3)** |" in text
-    assert "| consume | records/s | 6 (4..9) | 5 (5..5) | **12 (12..12)** | 3 (3..3) |" in text
+    assert "| work | unit | Klamm | Kafka with syncs | Kafka without syncs |" in text
+    assert "| start a new cluster | s | 6 (4..9) | 12 (12..12) | **3 (3..3)** |" in text
+    assert "| consume | records/s | 6 (4..9) | **12 (12..12)** | 3 (3..3) |" in text
     assert "* Kafka with syncs: consume (2.0 times)." in text
     assert text.count(pages.END_MARK) == len(pages.TABLES) + 1, "all other text is written by hand"
     assert "older figures" not in text.lower()
@@ -73,8 +73,8 @@ def test_the_page_waits_for_every_round_of_every_side(page: Path) -> None:
     measured = complete_results()
     memory = measured.pop("memory")
     measured["latency"].rounds[SYNCING_KAFKA] = 2
-    del measured["tools"].rounds[COMPILED_KLAMM]
-    del measured["commits"].rounds[COMPILED_KLAMM]  # only the first table has this side
+    del measured["tools"].rounds[KAFKA]
+    del measured["bulk"].rounds[KAFKA]  # its table does not have this side
     Publication(page, 3, 1.0).save(measured)
     assert Publication(page, 3, 1.0).missing_rows() == ["memory", "tools", "latency"]
     Publication(page, 3, 1.0).save({"memory": memory})
@@ -101,7 +101,7 @@ def test_the_published_tables_follow_from_the_published_samples(page: Path) -> N
         "trip --kafka",
         "--rounds 0",
         "--page somewhere.md",
-        "--publish --build compiled",
+        "--publish --build pure",
         "--publish --scale 0.5",
         "--publish --rounds 1",
         "--publish --minutes 5",
