@@ -16,6 +16,7 @@ from hypothesis import HealthCheck, settings
 from klamm.deploy.machine.launcher import LAUNCHER
 
 TESTS = Path(__file__).parent
+os.environ.setdefault("KLAMM_COMPILE", "0")  # many tests install Klamm, and only the job `compiled` waits for mypyc
 
 pytest_plugins = ["harness.documented", "harness.shared_clusters"]
 

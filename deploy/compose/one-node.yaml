@@ -6,13 +6,10 @@
 #   metrics and health             http://localhost:9404/metrics, /readyz
 services:
   klamm:
-    image: ${KLAMM_IMAGE:-klamm:pure}
+    image: ${KLAMM_IMAGE:-klamm}
     build:
       context: ../..
       dockerfile: deploy/image/Dockerfile
-      args:
-        # Compiling takes minutes. This image has a tag of its own, so that it is never mistaken for the compiled one.
-        KLAMM_COMPILE: "0"
     hostname: klamm # the address that programs in other containers are told
     environment:
       KLAMM_REGISTRY: "true"
@@ -29,7 +26,7 @@ services:
 
   # The address of the console is in its log, with a token: docker compose -f deploy/compose/one-node.yaml logs console
   console:
-    image: ${KLAMM_IMAGE:-klamm:pure}
+    image: ${KLAMM_IMAGE:-klamm}
     command: klamm console --host 0.0.0.0 --bootstrap-servers klamm:9192 --registry-url http://klamm:8081
     ports:
       - 127.0.0.1:8080:8080

@@ -7,7 +7,7 @@ ARG BASE=python:3.14-slim
 ARG BUILD_BASE=${BASE}
 
 FROM ${BUILD_BASE} AS build
-# 0 gives an image with pure Python, which is built in about a minute and needs no compiler (docs/install.md).
+# 0 gives an image with pure Python, which needs no compiler (docs/install.md).
 ARG KLAMM_COMPILE=1
 RUN [ "$KLAMM_COMPILE" = 0 ] || { \
       headers="$(python3 -c 'import sysconfig; print(sysconfig.get_path("include"))')"; \

@@ -4,9 +4,13 @@ from __future__ import annotations
 
 import ast
 import re
+import threading
 from pathlib import Path
+from types import FrameType
 
 import pytest
+from harness.kafka_listener import one_broker, run_as_a_broker_does
+from harness.kafka_produce import NEWEST, batch, produce
 from harness.repository import PACKAGES, ROOT
 
 PAGES = [
@@ -65,6 +69,34 @@ def test_each_step_of_the_failover_names_a_function_that_is_checked() -> None:
     steps = re.findall(r"^\d+\. .*(?:\n   .*)*", section, re.MULTILINE)
     assert steps
     assert [step for step in steps if not _named_functions(step)] == []
+
+
+def test_a_real_request_takes_the_steps_of_a_write_in_their_order(tmp_path: Path) -> None:
+    calls: list[tuple[str, str]] = []
+
+    def note(frame: FrameType, event: str, _: object) -> None:
+        if event == "call":
+            calls.append((frame.f_code.co_filename, frame.f_code.co_qualname))
+
+    async def write() -> None:
+        async with one_broker(tmp_path) as (broker, served), served.client() as client:
+            broker.log_manager.syncer.start()
+            await broker.create_topic("orders", [1], flush_messages="1")
+            threading.setprofile_all_threads(note)
+            try:
+                [outcome] = await produce(broker, client, {"orders": {0: batch()}}, NEWEST, -1)
+            finally:
+                threading.setprofile_all_threads(None)
+            assert not outcome.error_code
+
+    run_as_a_broker_does(write())
+    section = PAGES[0].read_text().split("### A producer writes a record\n")[1].split("In the SDK")[0]
+    steps = _named_functions(section)
+    assert len(steps) > 12
+    later = iter(calls)
+    for file, name in steps:
+        is_called = any(path.endswith(file) and f".{called}".endswith(f".{name}") for path, called in later)
+        assert is_called, f"{file}, {name}, is not called after the step before it"
 
 
 def test_the_source_map_has_a_row_for_each_folder_and_names_files_in_it() -> None:

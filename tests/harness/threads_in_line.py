@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import Executor, Future
-from contextlib import AbstractContextManager
+from contextlib import contextmanager
 from typing import Any, TypeVar
 from unittest.mock import patch
 
@@ -26,6 +26,11 @@ class _InLine(Executor):
         return future
 
 
-def threads_in_line() -> AbstractContextManager[Any]:
+@contextmanager
+def threads_in_line() -> Iterator[None]:
     """Inside this context, brokers open and close their logs without threads."""
-    return patch("klamm.broker.log.folder.manager.ThreadPoolExecutor", _InLine)
+    with (
+        patch("klamm.broker.log.folder.startup.ThreadPoolExecutor", _InLine),
+        patch("klamm.broker.log.folder.manager.ThreadPoolExecutor", _InLine),
+    ):
+        yield

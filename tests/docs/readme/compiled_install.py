@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from pathlib import Path
 
 import pytest
@@ -10,6 +11,7 @@ from harness.samples import sample
 
 pytestmark = pytest.mark.timeout(900)
 
+UV = Path(sys.executable).with_name("uv")
 WHERE_THE_CHECK_IS = "from klamm.proto.records import check; print(check.__file__)"
 FAILOVER = """
 from klamm.client import Producer
@@ -30,3 +32,13 @@ def test_the_compiled_install_gives_a_cluster_that_survives_a_failover(terminal:
     assert "Successfully installed" in output and version.endswith(" (compiled)\n")
     assert Path(terminal.python(WHERE_THE_CHECK_IS).strip()).suffix == ".so"
     terminal.python(FAILOVER)
+
+
+@pytest.mark.parametrize("installer", ["pip install --no-cache-dir", f"{UV} pip install --no-cache"], ids=["pip", "uv"])
+def test_a_plain_install_compiles_if_it_can(terminal: Terminal, installer: str) -> None:
+    install = sample("compiled-install").splitlines()[0].replace("KLAMM_COMPILE=1 pip install", installer)
+    for compiler, build in (("false", "pure Python"), ("cc", "compiled")):
+        terminal.enter_new_project()
+        terminal.run("rm -rf /path/to/klamm/compiled/v*/ /path/to/klamm/build")
+        terminal.run(f"CC={compiler} {install}")
+        assert terminal.run("klamm --version").endswith(f" ({build})\n")

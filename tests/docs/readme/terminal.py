@@ -53,6 +53,10 @@ class Terminal:
         }
         self._activation = "true"
 
+    def export(self, name: str, value: str) -> None:
+        """Sets a variable for all later commands."""
+        self._environment[name] = value
+
     def follow(self, *steps: Step) -> str:
         """Runs the steps in order and checks each one. Returns the output of the last."""
         output = ""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import shutil
 import signal
 
 import httpx
@@ -54,7 +55,7 @@ def test_after_an_install_from_a_clone_the_test_finds_the_duplicate_until_it_is_
     terminal.enter_new_project()
     assert sample("tutorial-install").strip() == steps.INSTALL.command
     terminal.follow(steps.INSTALL)
-    assert terminal.run("klamm --version").endswith(" (pure Python)\n")
+    assert terminal.run("klamm --version").endswith(" (compiled)\n" if shutil.which("gcc") else " (pure Python)\n")
     [package] = terminal.folder.glob(".venv/lib/*/site-packages/klamm")
     assert {path.name for path in package.iterdir()}.isdisjoint({"tests", "examples", "setup.py"})
     assert sorted(path.name for path in package.glob("docs/**/*.*")) == ["access.md", "rules.md"], "the console's pages"

@@ -22,6 +22,7 @@ IMPORT_THE_EXTRA = "python -c 'import klamm.console.app'"
 
 def release(terminal: Terminal) -> dict[str, str]:
     """Tags the clone, builds its wheel, and returns the addresses of the page with the real ones."""
+    terminal.export("KLAMM_COMPILE", "0")  # compiled_install.py covers the rest
     shutil.copy(page.ROOT / ".gitignore", terminal.clone)
     terminal.run("git init --quiet && git add . && git -c user.name=A -c user.email=a@example.com commit --quiet -m A")
     terminal.run("git tag v0.1.0")

@@ -99,9 +99,3 @@ def test_the_scripts_of_the_image_need_no_bash() -> None:
     for script in scripts:
         subprocess.run(["sh", "-n", str(script)], check=True)
         assert script.stat().st_mode & 0o111 or script.name == "bash-config", f"{script} cannot be run"
-
-
-def test_one_node_is_not_compiled_and_does_not_replace_the_compiled_image() -> None:
-    node = services("one-node.yaml")["klamm"]
-    assert node["build"]["args"]["KLAMM_COMPILE"] == "0"
-    assert node["image"] != services("three-nodes.yaml")["klamm-1"]["image"]
