@@ -100,7 +100,9 @@ class Terminal:
     def enter_new_project(self) -> None:
         """Changes to an empty folder with a new virtual environment, and activates that."""
         self.folder = self.home / "project"
+        shutil.rmtree(self.folder, ignore_errors=True)
         self.folder.mkdir()
+        self._activation = "true"
         self.run(f"{shlex.quote(str(SYSTEM_PYTHON))} -m venv .venv")
         self.run("source .venv/bin/activate")
 

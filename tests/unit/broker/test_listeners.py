@@ -266,7 +266,9 @@ def test_tokens_need_an_expected_audience_and_issuer(given: str, missing: set[st
     assert {claim for claim in ("audience", "issuer") if f"expected.{claim}" in security.closed[0]} == missing
 
 
-UNSIGNED = "org.apache.kafka.common.security.oauthbearer.unsecured.OAuthBearerUnsecuredValidatorCallbackHandler"
+UNSIGNED = (
+    "org.apache.kafka.common.security.oauthbearer.internals.unsecured.OAuthBearerUnsecuredValidatorCallbackHandler"
+)
 
 
 @pytest.mark.parametrize(

@@ -54,7 +54,7 @@ class OffsetMap:
 
     def __init__(self, start_offset: int, size_bytes: int, pause: Callable[[], None] = lambda: None) -> None:
         self.start_offset = start_offset
-        self.end_offset = start_offset
+        self._end_offset = start_offset
         self.unmarked: set[int] = set()  # producers with records here whose commit marker lies past end_offset
         self._size_bytes = max(size_bytes, BYTES_PER_KEY)
         self._free_bytes = self._size_bytes
@@ -67,6 +67,11 @@ class OffsetMap:
         self._page_number = -1  # of the last page that was used
         self._page = bytearray()
         self._pause = pause
+
+    @property
+    def end_offset(self) -> int:
+        """Until `end_at` is called, this is the start, so no record counts as replaced."""
+        return self._end_offset
 
     def __len__(self) -> int:
         return self._key_count
@@ -164,19 +169,19 @@ class OffsetMap:
     def end_at(self, end_offset: int) -> None:
         """Notes that all records below `end_offset` were added, and no further one will be."""
         self._unmark_latest()
-        self.end_offset = end_offset
+        self._end_offset = end_offset
 
     def are_all_replaced(self, first_offset: int, end_offset: int) -> bool:
         """Returns True if each of these offsets is that of a mapped record, which a later one replaces."""
         offset = first_offset
         while offset < end_offset and self._is_marked(offset):
             offset += 1
-        return offset == end_offset <= self.end_offset
+        return offset == end_offset <= self._end_offset
 
     def is_replaced(self, key: bytes, offset: int) -> bool:
         """Returns True if the map has a later record with the key of this one. Ask only after `end_at`."""
         if offset >= self.start_offset:
-            return offset < self.end_offset and self._is_marked(offset)
+            return offset < self._end_offset and self._is_marked(offset)
         buckets = self._buckets
         if not buckets:
             return _in_dict(key) in self._latest

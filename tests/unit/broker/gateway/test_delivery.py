@@ -48,7 +48,7 @@ class Client:
         self.may_arrive = asyncio.Event()
         self.may_arrive.set()
         self._it = it
-        leases, handlers = Leases(it.share_manager, it.forwarder), it.forwarder.service.handlers
+        leases, handlers = Leases(it.share_manager, it.forwarder), it.forwarder.service._handlers
         handlers.update(open_session=leases.open_session, close_session=leases.close_session)
         handlers.update(take=self._slowed(leases.take), read=self._slowed(handlers["read"]))
 

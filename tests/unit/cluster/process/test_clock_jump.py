@@ -12,6 +12,7 @@ from harness.record_batches import record_batch
 from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.partition_log import PartitionLog
+from klamm.broker.log.views.timestamps import max_timestamp, offset_for_timestamp
 from klamm.controller.decisions.state import ControllerState, apply
 from klamm.proto.command_pb2 import (
     BecomeControllerCommand,
@@ -75,9 +76,9 @@ def test_a_clock_set_back_an_hour_changes_no_order_and_loses_nothing(tmp_path: P
         assert await manager.apply_retention() == 0
         # A search by time finds the first offset at or after it, whatever the later records say.
         for offset, timestamp in (placed[3], placed[11]):
-            assert log.offset_for_timestamp(timestamp) == (timestamp, offset)
-        assert log.offset_for_timestamp(placed[0][1] - HOUR_MS) == (placed[0][1], 0)
-        assert log.max_timestamp() == (placed[11][1], 11)
+            assert offset_for_timestamp(log, timestamp) == (timestamp, offset)
+        assert offset_for_timestamp(log, placed[0][1] - HOUR_MS) == (placed[0][1], 0)
+        assert max_timestamp(log) == (placed[11][1], 11)
         await manager.shutdown(clean=clean)
 
         clock.jump(-HOUR_MS)

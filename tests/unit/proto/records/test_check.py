@@ -25,9 +25,9 @@ class Found(NamedTuple):
     in_order: bool
 
 
-def check(data: bytes, count: int, position: int = 0, step: int = 1_000, end: int | None = None) -> Found:
+def check(data: bytes, count: int, position: int = 0, step: int = 1_000) -> Found:
     """What `RecordCheck` finds."""
-    checked = RecordCheck(data, count, position, end)
+    checked = RecordCheck(data, count, position)
     while not checked.read_on(step):
         pass
     return Found(checked.oldest, checked.newest, checked.all_have_keys, checked.in_order)
@@ -140,17 +140,13 @@ def test_what_a_producer_writes_is_read_as_it_is(rows: list[Row], step: int) -> 
 
 
 @pytest.mark.job("slow")
-@given(ROWS, ROWS, st.integers(1, 50))
-def test_records_end_where_their_batch_ends_whatever_follows(rows: list[Row], more: list[Row], step: int) -> None:
-    records, others = encoded(rows), b"".join(encoded(more))
-    data, count = b"".join(records), len(records)
-    whole, end = b"header" + data + others, 6 + len(data)
-    assert check(whole, count, 6, step, end) == check(data, count)
-    for wrong in (end - 1, end + 1):
+@given(ROWS, st.integers(1, 50))
+def test_records_may_follow_a_header(rows: list[Row], step: int) -> None:
+    data, count = b"".join(encoded(rows)), len(rows)
+    assert check(b"header" + data, count, 6, step) == check(data, count)
+    for wrong in (data[:-1], data + b"\0"):
         with pytest.raises(InvalidRecordError):
-            check(whole, count, 6, step, wrong)
-    with pytest.raises(InvalidRecordError):
-        check(b"header" + data + records[-1], count + 1, 6, step, end)
+            check(b"header" + wrong, count, 6, step)
 
 
 @pytest.mark.job("slow")

@@ -48,7 +48,7 @@ def rules(
     offsets = OffsetMap(records[0][1] if records else 0, 1 << 20)
     for key, offset in records:
         assert offsets.put(key, offset)
-    offsets.end_offset = end_offset
+    offsets.end_at(end_offset)
     return CleaningRules(offsets, now_ms, RETENTION_MS, producers, {}, lambda: None)
 
 
