@@ -236,9 +236,13 @@ class PartitionLog:
             raise RecordListTooLargeError(
                 f"the record batch has {size} bytes, but segment.bytes is {self.config.segment_bytes}"
             )
-        base_offset = self.offsets.end
-        if self._writer.write_batch(batch, header, leader_epoch, self.config, now_ms, log_append_time, rolling):
-            self._sync_if_due()
+        base_offset, config = self.offsets.end, self.config
+        rolled = True  # perhaps, if the write fails
+        try:
+            rolled = self._writer.write_batch(batch, header, leader_epoch, config, now_ms, log_append_time, rolling)
+        finally:
+            if rolled:
+                self._sync_if_due()
         self.disk.note_written(size)
         return AppendedBatch(base_offset, Offset(self.offsets.end - 1), False, now_ms if log_append_time else None)
 
@@ -318,11 +322,13 @@ class PartitionLog:
                 cleaned_by_epoch = LeaderEpoch(last.partition_leader_epoch)
             gap = Gap(Offset(max(cleaned_by, last.next_offset)), cleaned_by_epoch)
         may_wait = rolling is Rolling.WHEN_PREPARED and not restarts  # a restart has changed the log already
+        rolled = True
         try:
-            if self._writer.write_run(records, headers, gap, self.config, now_ms, rolling, may_wait=may_wait):
-                self._sync_if_due()
+            rolled = self._writer.write_run(records, headers, gap, self.config, now_ms, rolling, may_wait=may_wait)
             self.disk.note_written(len(records))
         finally:
+            if rolled:
+                self._sync_if_due()
             # Restore the log start, which may lie inside the first batch. If the append failed, it must not pass the
             # log end.
             self.offsets.move_start(min(log_start_offset, self.offsets.end))
@@ -508,9 +514,8 @@ class PartitionLog:
     def stored_start_offset(self) -> Offset:
         """The log start that may be acknowledged. It is behind `log_start_offset` while a sync is owed."""
         synced = self.unsynced.synced_start
-        return (
-            min(synced, self.offsets.start) if synced is not None and self.unsynced.owes_start else self.offsets.start
-        )
+        start = self.offsets.start
+        return min(synced, start) if synced is not None and self.unsynced.owes_start else start
 
     # -- sync
 

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from random import Random
+from unittest.mock import patch
 
 import pytest
 from harness.fake_file_system import FakeFileSystem
@@ -159,3 +161,19 @@ def test_a_snapshot_has_the_changes_made_while_it_was_drafted(monkeypatch: pytes
     assert steps > 5
     drafted = states.encode()
     assert drafted == states.encode()
+
+
+@pytest.mark.parametrize("is_leader", [True, False])
+def test_a_closed_segment_is_synced_even_if_the_append_after_the_roll_fails(is_leader: bool) -> None:
+    disk = FakeFileSystem()
+    log = new_log(disk)
+    add(log, Rolling.AT_ONCE)
+    batch = record_batch([bytes(250)], timestamps=1_000)
+    set_offset_and_epoch(batch, 1, 0)
+    disk.fail_next("pwrite", errno.ENOSPC, path_end="1.log")
+    with patch.object(PartitionLog, "sync") as sync, pytest.raises(KafkaStorageError):
+        if is_leader:
+            add(log, Rolling.AT_ONCE)
+        else:
+            log.append_as_follower(batch, now_ms=NOW_MS)
+    assert log.segment_count == 2 and sync.called
