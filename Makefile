@@ -104,7 +104,7 @@ $(WHEEL_TOOLS)/.made: Makefile | $(BIN)/python
 	@$(INSTALL) $(WHEEL_TOOLS) $(WHEEL_PACKAGES)
 	@touch $@
 
-# Each wheel is built from the sdist: in this folder, setuptools would reuse what earlier builds have left in build/.
+# Each wheel is built from the sdist, which shows that this is complete.
 wheels: $(WHEEL_TOOLS)/.made  ## build and try the sdist, the pure wheel and the compiled wheels in dist/; without Docker, or with LOCAL=1, compile only for this Python
 	@rm -rf dist build/wheels
 	KLAMM_COMPILE=0 $(WHEEL_TOOLS)/bin/python -m build --quiet --outdir dist .

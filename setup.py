@@ -4,6 +4,7 @@ import runpy
 import shutil
 import sys
 import sysconfig
+import tempfile
 from pathlib import Path
 from typing import Any
 
@@ -14,12 +15,15 @@ from setuptools_scm import get_version
 
 def main() -> None:
     """Runs the build that pip or uv has asked for."""
-    setup(
-        script_name="setup.py",  # setuptools leaves the script with this name out of the package
-        packages=packages(),
-        **metadata(),
-        **compile_options(),
-    )
+    # A wheel gets all that is in the build folder. Files of an earlier build there could hide today's modules.
+    with tempfile.TemporaryDirectory() as build_folder:
+        setup(
+            script_name="setup.py",  # setuptools leaves the script with this name out of the package
+            packages=packages(),
+            options={"build": {"build_base": build_folder}},
+            **metadata(),
+            **compile_options(),
+        )
 
 
 def stamp_version() -> str:

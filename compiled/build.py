@@ -33,8 +33,11 @@ class CannotCompile(Exception):
     output = ""  # of the program that has failed
 
 
-def build() -> Path | None:
-    """Returns the folder with the libraries, or None if the source must run interpreted."""
+def build(*, tries_again: bool = True) -> Path | None:
+    """Returns the folder with the libraries, or None if the source must run interpreted.
+
+    :param tries_again: False: do not repeat a slow attempt that has failed for this source, unless KLAMM_COMPILE is 1
+    """
     mode = os.environ.get("KLAMM_COMPILE", "")
     if mode not in ("", "0", "1"):
         raise SystemExit(f"KLAMM_COMPILE is {mode!r}; set it to 1 to insist on compiling, or to 0 to skip that")
@@ -43,30 +46,37 @@ def build() -> Path | None:
     folder = Path(_FINDER["library_folder"]())
     if not _FINDER["has_libraries"](folder):
         try:
-            _compile(folder)
+            _compile(folder, tries_again or mode == "1")
         except CannotCompile as error:
             if mode == "1":
                 raise SystemExit(f"{error.output}KLAMM_COMPILE is 1, but {error}") from None
-            print(f"Klamm runs as pure Python, because {error}; KLAMM_COMPILE=1 shows more", file=sys.stderr)
+            print(
+                f"Klamm runs as pure Python, because {error}; KLAMM_COMPILE=1 tries again, and shows more",
+                file=sys.stderr,
+            )
             return None
     return folder
 
 
-def _compile(folder: Path) -> None:
+def _compile(folder: Path, tries_again: bool) -> None:
     compiler = shlex.split(os.environ.get("CC") or sysconfig.get_config_var("CC") or "cc")[0]
     if not shutil.which(compiler):
         raise CannotCompile(f"there is no C compiler ({compiler})")
     if not Path(sysconfig.get_path("include"), "Python.h").exists():
         raise CannotCompile("Python's headers are not installed")
-    print("Compiling the loops over records", flush=True)
+    failure = folder / f"failure.{sys.implementation.cache_tag}"
+    if failure.exists() and not tries_again:
+        raise CannotCompile(failure.read_text(encoding="utf-8"))
+    print("Compiling the loops over records, once; KLAMM_COMPILE=0 skips that", flush=True)
     try:
+        folder.mkdir(exist_ok=True)
         with tempfile.TemporaryDirectory() as work:
-            command = [__file__, folder.name]
-            if _has_mypyc():
-                _run("mypyc has failed", [sys.executable, "-P", *command], work)
-            else:
-                _run("mypyc has failed", [_python_with_mypyc(Path(work, "tools")), "-I", *command], work)
-            folder.mkdir(exist_ok=True)
+            try:
+                python = [sys.executable, "-P"] if _has_mypyc() else [_python_with_mypyc(Path(work, "tools")), "-I"]
+                _run("mypyc has failed", [*python, str(ROOT / "compiled/build.py"), folder.name], work)
+            except CannotCompile as error:
+                failure.write_text(str(error), encoding="utf-8")
+                raise
             # The shared library comes last, because it tells that all are there.
             for library in sorted(Path(work, "libraries").rglob("*.so"), key=lambda path: "__mypyc" in path.name):
                 Path(shutil.copy(library, folder / f"{os.getpid()}.part")).replace(folder / library.name)
@@ -138,4 +148,7 @@ if __name__ == "__main__":
     if len(sys.argv) > 1:
         _run_mypyc(sys.argv[1])
     else:
-        build()
+        try:
+            build(tries_again=False)  # each start of a local cluster comes here
+        except KeyboardInterrupt:
+            sys.exit(130)

@@ -24,6 +24,7 @@ class RecordCursor:
         self._data: Final = data
         self._header: Final = header
         self._base_offset: Final[i64] = header.base_offset
+        self._base_timestamp: Final[i64] = header.base_timestamp
         self._left: i64 = header.record_count
         self._position: i64 = start
         self._end: i64 = end
@@ -50,7 +51,7 @@ class RecordCursor:
         if not self.advance_to_key():
             return False
         header = self._header
-        self.timestamp = header.base_timestamp + self.timestamp_delta()
+        self.timestamp = self._base_timestamp + self.timestamp_delta()
         if header.attributes & LOG_APPEND_TIME_FLAG:
             self.timestamp = header.max_timestamp
         self.value = self._bytes()

@@ -96,6 +96,12 @@ def test_what_is_missing_is_an_error_only_for_who_insists(clone: Path, variables
     assert ended.returncode == 1 and reason.removeprefix("because ") in ended.stderr
 
 
+@pytest.mark.job("compiled")
+def test_the_next_start_does_not_repeat_a_slow_attempt(clone: Path) -> None:
+    first, second = (build(clone, CC="false", PIP_NO_INDEX="1") for _ in range(2))
+    assert "Compiling" in first.stdout and second.stdout == "" and second.stderr == first.stderr
+
+
 def test_nothing_is_tried_if_that_is_unwanted_or_done(clone: Path) -> None:
     assert build(clone, CC="no-such-compiler", KLAMM_COMPILE="0").stderr == ""
     pretend_to_build(clone)

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import sys
+import sysconfig
+from importlib.machinery import EXTENSION_SUFFIXES
 from pathlib import Path
 
 import pytest
@@ -27,6 +29,9 @@ with LocalCluster(brokers=3, controllers=3) as cluster:
 
 
 def test_the_compiled_install_gives_a_cluster_that_survives_a_failover(terminal: Terminal) -> None:
+    earlier = terminal.clone / f"build/lib.{sysconfig.get_platform()}-{sys.implementation.cache_tag}/klamm/proto"
+    earlier.mkdir(parents=True)
+    (earlier / f"errors{EXTENSION_SUFFIXES[0]}").write_text("An earlier build has left this, and it cannot be loaded.")
     terminal.enter_new_project()
     output, version = map(terminal.run, sample("compiled-install").splitlines())
     assert "Successfully installed" in output and version.endswith(" (compiled)\n")
@@ -39,6 +44,6 @@ def test_a_plain_install_compiles_if_it_can(terminal: Terminal, installer: str) 
     install = sample("compiled-install").splitlines()[0].replace("KLAMM_COMPILE=1 pip install", installer)
     for compiler, build in (("false", "pure Python"), ("cc", "compiled")):
         terminal.enter_new_project()
-        terminal.run("rm -rf /path/to/klamm/compiled/v*/ /path/to/klamm/build")
+        terminal.run("rm -rf /path/to/klamm/compiled/v*/")
         terminal.run(f"CC={compiler} {install}")
         assert terminal.run("klamm --version").endswith(f" ({build})\n")
