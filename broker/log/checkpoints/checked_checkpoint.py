@@ -23,7 +23,7 @@ class LogFacts(NamedTuple):
     """What Kafka's files do not say of a log."""
 
     topic_id: TopicId
-    missing_up_to: Offset  # see `PartitionLog.missing_up_to`
+    missing_up_to: Offset  # see `CheckpointedLog`
     latest_epoch: EpochEntry | None
     state_version: StateVersion
 

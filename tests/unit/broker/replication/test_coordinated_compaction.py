@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from typing import Any
 from unittest.mock import patch
 
 import pytest
@@ -12,6 +13,7 @@ from harness.three_replicas import cut_off, led, partition, replica
 from klamm.broker.log.errors import LogCorruptError
 from klamm.broker.log.formats.state_file import STATE_FILE
 from klamm.broker.log.log_table import UNREPLICATED
+from klamm.broker.log.upkeep.compaction.cleaning import CleanedBytes, Cleaning
 from klamm.broker.replication.rules.removals import Front, may_join
 from klamm.broker.replication.streams import leader_session
 from klamm.proto.identifiers import Offset
@@ -172,6 +174,8 @@ def test_a_damaged_ending_is_not_replaced_by_the_gap_of_a_peer(form: str, number
     async def test(story: Story) -> None:
         await with_one_behind(story, number)
         damage(story, number, story.ending_offset)
+        await asyncio.sleep(0)  # the replica hears of it in the next iteration
+        assert story.reported(number)
         await story.cluster.until(lambda: not story.reported(number))
         await story.check(number)
 
@@ -192,12 +196,19 @@ def test_a_repair_does_not_bring_back_what_a_removed_ending_stood_for(form: str)
 
 
 @pytest.mark.rules("41")
-def test_a_compaction_is_dropped_if_a_replica_has_fallen_behind_since_it_began() -> None:
+def test_a_compaction_is_dropped_if_a_replica_has_fallen_behind_since_it_began(monkeypatch: pytest.MonkeyPatch) -> None:
     disk = CleanedDisk()
     append_keyed(disk.log, (b"key", None))
-    answers = iter([0, 1, 0, 1, 1])  # asked when a compaction begins, and before it removes anything
-    disk.manager.logs.attach_replicas(lambda _: UNREPLICATED._replace(removable_below=next(answers)), None)
-    for expected in (True, False, True):
+    answers: list[int] = []  # when a compaction begins, and before it removes anything
+    disk.manager.logs.attach_replicas(lambda _: UNREPLICATED._replace(removable_below=answers[0]), None)
+    clean = Cleaning.clean
+
+    def clean_meanwhile(*arguments: Any) -> CleanedBytes:
+        answers[0] = answers[1]
+        return clean(*arguments)
+
+    monkeypatch.setattr(Cleaning, "clean", clean_meanwhile)
+    for answers[:], expected in (([0, 0], True), ([1, 0], False), ([1, 1], True)):
         for index in range(20):
             append_keyed(disk.log, (b"other", b"%d" % index * 20))
         assert disk.log.state.removed_below == 0

@@ -98,9 +98,11 @@ def test_others_have_their_turn_while_many_logs_are_made_later(monkeypatch: pyte
         for number in range(100):
             cluster.brokers[BrokerId(1)].disk.fail_next("make_folder", errno.ENOSPC, path_end=f"t-{number}")
         cluster.create_topic("t", [[1]] * 100)
-        await cluster.until(lambda: len(found._replicas_to_retry) == 100)
+        await cluster.until(lambda: len(manager(cluster, 1).assignment._replicas_to_retry) == 100)
         monkeypatch.setattr(scheduler, "TIME_SLICE_SECONDS", 0)  # every step ends its time slice
-        trying = asyncio.ensure_future(found._retry_replicas(found.clock.monotonic_ms() + 60_000))
+        trying = asyncio.ensure_future(
+            manager(cluster, 1).assignment._retry_replicas(found.clock.monotonic_ms() + 60_000)
+        )
         for _ in range(3):
             await asyncio.sleep(0)
         assert 0 < len(found.by_key) < 100
@@ -138,15 +140,16 @@ def test_others_have_their_turn_while_a_setting_of_all_topics_changes(monkeypatc
 @pytest.mark.job("slow")
 def test_a_log_that_cannot_be_made_is_reported_once_however_long_no_controller_is_there() -> None:
     async def test(cluster: ReplicaWorld) -> None:
-        found = manager(cluster, 1).partitions
         for _ in range(10):
             cluster.brokers[BrokerId(1)].disk.fail_next("make_folder", errno.ENOSPC, path_end="t-0")
         cluster.create_topic("t", [[1, 2]])
-        await cluster.until(lambda: found._replicas_to_retry)
+        await cluster.until(lambda: manager(cluster, 1).assignment._replicas_to_retry)
         cluster.cut(1, 0, break_streams=True)
         tries: set[int] = set()
-        await cluster.until(lambda: tries.update(found._replicas_to_retry.values()) or len(tries) > 3)
-        assert len(found._failure_sender._wanted) <= 1
+        await cluster.until(
+            lambda: tries.update(manager(cluster, 1).assignment._replicas_to_retry.values()) or len(tries) > 3
+        )
+        assert len(manager(cluster, 1)._host.failures.sender._wanted) <= 1
         cluster.reconnect_all()
         await cluster.until(lambda: len(cluster.partition("t", 0).isr) == 2)
 

@@ -12,6 +12,7 @@ from unittest.mock import AsyncMock, patch
 import pytest
 from harness.kafka_listener import soon
 from harness.share_leader import GROUP, ShareLeader, with_share_leader
+from klamm.broker.log.views.integrity import unrepairable_ranges
 from klamm.broker.monitoring.share_metrics import share_families
 from klamm.broker.replication.partition import Partition
 from klamm.broker.shares import leased_state
@@ -269,6 +270,10 @@ async def test_a_damaged_batch_is_an_error_and_is_not_skipped(it: ShareLeader) -
     member = it.member("a")
     assert await ranges(take(member)) == [(0, 0, 1)]
     await say(it, member, 0, 0, ACCEPT)
+    assert await take(member) == [Acquisition(it.partition(), ErrorCode.KAFKA_STORAGE_ERROR)]  # this read finds it
+    await soon(lambda: unrepairable_ranges(it.broker.replica_manager.partitions.get("t", 0).log))
+    member.close()
+    member = it.member("b")
     assert await take(member) == [Acquisition(it.partition(), ErrorCode.CORRUPT_MESSAGE)]
     again = take(member)
     await waits(again)  # or the client would ask without a pause

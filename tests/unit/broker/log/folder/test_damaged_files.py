@@ -28,6 +28,7 @@ from klamm.broker.log.segments.segment_summary import read_summary
 from klamm.broker.log.segments.segment_swap import SegmentSwap
 from klamm.broker.log.upkeep.log_retention import delete_expired_segments
 from klamm.broker.log.upkeep.scrub import check_small_files, scrub_log
+from klamm.broker.log.views.integrity import missing_up_to
 from klamm.broker.log.views.timestamps import offset_for_timestamp
 from klamm.cluster.process.file_system import RealFileSystem
 from klamm.proto.identifiers import BrokerEpoch, BrokerId, Offset, TopicIdPartition, TopicPartition
@@ -684,7 +685,7 @@ def test_an_old_checkpoint_of_high_watermarks_hides_no_loss() -> None:
     disk, path, size = with_unsynced_batches("rebooted", committed=6)
     disk.overwrite(path, disk.contents()[path][: 3 * size])
     disk.overwrite("/data/replication-offset-checkpoint", b"0\n1\nt 0 1\n")
-    assert opened(disk).logs[KEY].missing_up_to == 6
+    assert missing_up_to(opened(disk).logs[KEY]) == 6
 
 
 @pytest.mark.rules("40")

@@ -19,7 +19,6 @@ from harness.fake_clock import FakeClock
 from harness.fake_file_system import FakeFileSystem, Killed
 from harness.log_builder import append, content, offsets
 from klamm.broker.log.errors import LogDirectoryError
-from klamm.broker.log.folder import manager as manager_module
 from klamm.broker.log.folder.config import LogManagerConfig
 from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.log.log_config import LogConfig
@@ -144,7 +143,7 @@ def test_a_clean_start_uses_threads_only_while_files_come_from_a_slow_disk(
         place[1].advance(wait_ms)
         return CONFIG
 
-    monkeypatch.setattr(manager_module, "_blocks_read", lambda: blocks_per_log * len(threads))
+    monkeypatch.setattr("klamm.broker.log.folder.startup._blocks_read", lambda: blocks_per_log * len(threads))
     assert len(opened(place, log_config_of=noting).logs) == 120
     assert sum(thread is not threading.current_thread() for thread in threads) == in_threads
 
@@ -232,10 +231,8 @@ def test_the_high_watermark_survives(place: Place) -> None:
 def test_a_second_process_is_kept_out(tmp_path: Path) -> None:
     manager = LogManager.open(tmp_path, node_id=BrokerId(1), clock=FakeClock())
     code = f"""
-from klamm.broker.log import log_retention
 from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.log.errors import LogDirectoryError
-from klamm.cluster.process.file_system import FileStatus
 from klamm.cluster.process.system_clock import SystemClock
 try:
     LogManager.open({str(tmp_path)!r}, node_id=1, clock=SystemClock())

@@ -24,6 +24,7 @@ def test_a_range_is_put_together_from_peers_that_are_damaged_themselves() -> Non
         replicas.damage(3, 4)
         assert await replicas.offsets() == [0, 1, 2]
         assert (await replicas.fetch(3)).error is ErrorCode.KAFKA_STORAGE_ERROR
+        await asyncio.sleep(0)  # the replica hears of it in the next iteration
         assert replicas.problems(1) == [ProblemKind.DAMAGED]
         assert await replicas.offsets(6) == [6, 7, 8, 9]
         await replicas.world.until(lambda: all(replicas.file(number) == intact for number in (1, 2, 3)))
