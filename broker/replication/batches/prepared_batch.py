@@ -22,8 +22,8 @@ IN_LINE_RECORDS_MAX: Final = 1_000
 """Checking this many records takes a millisecond or two."""
 IN_LINE_BYTES_MAX: Final = 64 * 1024
 """Uncompressed size. The slowest codec needs a millisecond or two to compress this much."""
-IN_LINE_DECOMPRESSED_BYTES_MAX: Final = 512 * 1024
-"""Decompression takes less time."""
+IN_LINE_DECOMPRESSED_BYTES_MAX: Final = 1024 * 1024
+"""Decompression takes less time. This is enough for the largest batches that producers make by default."""
 TIMESTAMP_MAX: Final = 2**63 - 1
 
 READ_MAX: Final = IN_LINE_RECORDS_MAX * (10 if is_compiled() else 1)

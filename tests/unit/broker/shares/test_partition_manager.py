@@ -271,7 +271,9 @@ async def test_a_damaged_batch_is_an_error_and_is_not_skipped(it: ShareLeader) -
     assert await ranges(take(member)) == [(0, 0, 1)]
     await say(it, member, 0, 0, ACCEPT)
     assert await take(member) == [Acquisition(it.partition(), ErrorCode.KAFKA_STORAGE_ERROR)]  # this read finds it
-    await soon(lambda: unrepairable_ranges(it.broker.replica_manager.partitions.get("t", 0).log))
+    replica = it.broker.replica_manager.partitions.get("t", 0)
+    it.broker.replica_manager.repairs.damage_found(replica)  # this broker runs no background work that would tell
+    await soon(lambda: unrepairable_ranges(replica.log))
     member.close()
     member = it.member("b")
     assert await take(member) == [Acquisition(it.partition(), ErrorCode.CORRUPT_MESSAGE)]
