@@ -21,6 +21,7 @@ from ...proto.identifiers import (
     RECORD_BATCH_BYTES_MAX,
     USUAL_BATCH_BYTES_MAX,
     LeaderEpoch,
+    Offset,
     TopicPartition,
 )
 from ...proto.records.batch import HEADER_SIZE, RETRY_FLAG, TRANSACTIONAL_FLAG, Buffer, parse_header
@@ -302,6 +303,14 @@ class ClientPartitions:
             leader_only=leader_only,
             requester=self.requester,
         )
+
+    def sure_ends(
+        self, topic: str, asked: Iterable[tuple[int, int]], committed_only: bool, read_committed: bool
+    ) -> list[tuple[Offset, LeaderEpoch]] | None:
+        """See `ReplicaManager.sure_ends`. A refusal is left to `list_offsets`."""
+        if not self._client.may(Operation.DESCRIBE, ResourceType.TOPIC, topic, audited=False):
+            return None
+        return self._replicas.sure_ends(topic, asked, committed_only, read_committed)
 
     async def epoch_end_offset(
         self, topic_partition: TopicPartition, leader_epoch: int, current_leader_epoch: LeaderEpoch | None

@@ -99,6 +99,16 @@ def needs_search(timestamp: int) -> bool:
     return timestamp >= 0 or timestamp == MAX_TIMESTAMP
 
 
+def end_of(partition: Partition, committed_only: bool, read_committed: bool) -> tuple[Offset, bool]:
+    """Returns the end that a client may see, and True if it lies in the epoch in which this replica leads."""
+    if committed_only:
+        end_offset = partition.last_stable_offset if read_committed else partition.high_watermark
+    else:
+        end_offset = partition.log.log_end_offset
+    leader = partition.leader
+    return end_offset, leader is not None and end_offset >= leader.state.leader_epoch_start_offset
+
+
 def known_offset(
     partition: Partition | ErrorCode, timestamp: int, committed_only: bool, read_committed: bool
 ) -> ListOffsetOutcome:
@@ -122,15 +132,10 @@ def _list_offset(
     """
     if timestamp < LATEST_TIMESTAMP and (boundary := _boundary(partition, timestamp)) is not None:
         return boundary
-    high_watermark = partition.high_watermark
-    if committed_only:
-        end_offset = partition.last_stable_offset if read_committed else high_watermark
-    else:
-        end_offset = partition.log.log_end_offset
-    leader = partition.leader
-    if timestamp == LATEST_TIMESTAMP and leader is not None and end_offset >= leader.state.leader_epoch_start_offset:
-        # Monitoring asks this of every partition. The log has the same epoch, but in memory that is seldom cached.
+    end_offset, is_sure = end_of(partition, committed_only, read_committed)
+    if timestamp == LATEST_TIMESTAMP and is_sure:
         return ListOffsetOutcome(ErrorCode.NONE, "", None, end_offset, partition.leader_epoch)
+    leader, high_watermark = partition.leader, partition.high_watermark
     unsure = committed_only and leader is not None and high_watermark < leader.state.leader_epoch_start_offset
     if timestamp == LATEST_TIMESTAMP:
         return _not_available(partition) if unsure else _outcome(partition, None, end_offset)

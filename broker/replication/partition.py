@@ -106,11 +106,11 @@ class Partition:
         self.log: Final = log
         self.config = config
         self.traffic: Final = traffic or TopicTraffic()
-        self._state = ReplicaState(log, high_watermark)
+        self.state: Final = ReplicaState(log, high_watermark)
 
         # The role.
         self.leader: LeaderReplica | None = None  # None unless this broker leads
-        self.follower = FollowerReplica(self._state, host.clock)  # it does nothing while this broker leads
+        self.follower = FollowerReplica(self.state, host.clock)  # it does nothing while this broker leads
         self.leader_id: BrokerId | None = None
         self.closed: ErrorCode | None = None  # the error that requests get after `close`
 
@@ -130,20 +130,20 @@ class Partition:
 
     @property
     def leader_epoch(self) -> LeaderEpoch | None:
-        return self._state.leader_epoch
+        return self.state.leader_epoch
 
     @property
     def epoch_state(self) -> EpochState:
-        return self._state.epoch_state
+        return self.state.epoch_state
 
     @property
     def failure(self) -> KafkaStorageError | None:
         """Why a leader is suspended, or a follower could not append."""
-        return self._state.failure
+        return self.state.failure
 
     @property
     def is_half_emptied(self) -> bool:
-        return self._state.is_half_emptied
+        return self.state.is_half_emptied
 
     @property
     def guard(self) -> ReplicaGuard:
@@ -299,7 +299,7 @@ class Partition:
 
     def _begin_epoch(self, image: PartitionImage, *, leads: bool) -> None:
         self.leader_id = image.leader
-        self._state.begin_epoch(image.leader_epoch)
+        self.state.begin_epoch(image.leader_epoch)
         self.compaction.begin_epoch(leads=leads)
 
     def _resign(self, error: ErrorCode) -> None:
@@ -307,11 +307,11 @@ class Partition:
         leader = self.leader
         self.leader = None
         if leader is not None:
-            self._state.set_high_watermark(leader.state.high_watermark)
+            self.state.set_high_watermark(leader.state.high_watermark)
             leader.resign(error)
             leader.end()
         self.follower.resign()
-        self.follower = FollowerReplica(self._state, self.host.clock)
+        self.follower = FollowerReplica(self.state, self.host.clock)
 
     def _is_older(self, image: PartitionImage) -> bool:
         return self.leader_epoch is not None and image.leader_epoch < self.leader_epoch
@@ -351,7 +351,7 @@ class Partition:
     @property
     def high_watermark(self) -> Offset:
         """The end of the committed records, as far as this replica knows."""
-        return self._state.high_watermark if self.leader is None else self.leader.state.high_watermark
+        return self.state.high_watermark if self.leader is None else self.leader.state.high_watermark
 
     @property
     def last_stable_offset(self) -> Offset:
@@ -452,7 +452,7 @@ class Partition:
         self._start_over(end_offset)
 
     def _start_over(self, offset: Offset) -> None:
-        self._state.start_over(offset)
+        self.state.start_over(offset)
         self.compaction.stop_recopying()
 
     def _finish_emptying(self) -> None:
@@ -467,7 +467,7 @@ class Partition:
             self.suspend(KafkaStorageError(f"{self}: the log is half emptied, and this replica may still be elected"))
         elif not self.epoch_state.may_fetch and not is_needed:
             self._start_over(Offset(0))  # its log start offset may come from a log that diverged from the leader's
-            self._state.stop_emptying()
+            self.state.stop_emptying()
 
     # --- failures of the log ---------------------------------------------------------------------------------
 
@@ -497,12 +497,12 @@ class Partition:
             try:
                 self.log.assign_epoch(leader.leader_epoch, self.log.log_end_offset)
             except KafkaStorageError as error:
-                self._state.set_failure(error)
+                self.state.set_failure(error)
                 return False
-            self._state.set_failure(None)
+            self.state.set_failure(None)
             leader.carry_out(leader.state.started(now_ms))
-        self._state.set_failure(None)
-        self._state.stop_emptying()
+        self.state.set_failure(None)
+        self.state.stop_emptying()
         self.epoch_state.ignore_failures_until(now_ms + _IGNORE_FAILURES_MS)
         if leader is not None:
             self.host.unsettled(leader)
@@ -510,7 +510,7 @@ class Partition:
 
     def go_offline(self) -> None:
         """Handles a failure of the log directory. The controllers are told even if the log had failed before."""
-        self._state.set_failure(None)
+        self.state.set_failure(None)
         self.epoch_state.ignore_failures_until(0)
         self._suspend_if_log_failed()
 
@@ -530,7 +530,7 @@ class Partition:
         if self.host.clock.monotonic_ms() < self.epoch_state.ignore_failures_until_ms:
             return
         was_suspended = self.failure is not None and self.leader is not None
-        self._state.set_failure(error)
+        self.state.set_failure(error)
         if was_suspended:
             return
         level = logging.DEBUG if isinstance(error, DiskFullError) else logging.ERROR  # a full disk is logged once

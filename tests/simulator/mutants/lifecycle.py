@@ -100,7 +100,7 @@ MUTANTS: Final = (
             rewrite(
                 Partitions,
                 "leading",
-                ("if current_leader_epoch is not None and partition.leader_epoch is not None:", "if False:"),
+                ("if current_leader_epoch is not None and state.leader_epoch is not None:", "if False:"),
             ),
         ),
         prefer=("kills", "network"),

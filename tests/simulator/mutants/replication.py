@@ -56,7 +56,7 @@ MUTANTS: Final = (
                 "_begin_following",
                 (
                     "self._resign(ErrorCode.NOT_LEADER_OR_FOLLOWER)",
-                    "self._resign(ErrorCode.NOT_LEADER_OR_FOLLOWER); self._state.truncate_to(self.high_watermark)",
+                    "self._resign(ErrorCode.NOT_LEADER_OR_FOLLOWER); self.state.truncate_to(self.high_watermark)",
                 ),
             ),
         ),
@@ -168,7 +168,7 @@ MUTANTS: Final = (
                 "_begin_leadership",
                 (
                     "self._begin_epoch(image, leads=True)",
-                    "self._begin_epoch(image, leads=True); self._state.high_watermark = self.log.log_end_offset",
+                    "self._begin_epoch(image, leads=True); self.state.high_watermark = self.log.log_end_offset",
                 ),
             ),
         ),

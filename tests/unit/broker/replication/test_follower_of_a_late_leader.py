@@ -26,7 +26,7 @@ def follower(own_end: int = OWN_END) -> tuple[CleanedDisk, Partition]:
     disk.high_watermark = COMMITTED
     disk.checkpoint()
     partition = follower_of(disk, 1)
-    partition._state.set_high_watermark(Offset(COMMITTED))
+    partition.state.set_high_watermark(Offset(COMMITTED))
     disk.manager.logs.high_watermarks.attach_replicas(lambda _: partition.high_watermark)
     return disk, partition
 

@@ -296,7 +296,7 @@ def test_followers_of_a_leader_with_a_short_log_keep_theirs_and_one_of_them_lead
         await write(cluster, 1, 5)
         short = partition(cluster, 2)  # nothing tells it that it has lost records
         cluster.cut(1, 2, break_streams=True)
-        short._state.truncate_to(Offset(1))
+        short.state.truncate_to(Offset(1))
         await stop(cluster, 1)
         await cluster.until(lambda: led(cluster, 3))
         cluster.reconnect_all()

@@ -188,7 +188,7 @@ def test_after_a_wait_only_the_partitions_that_have_changed_are_read_again(tmp_p
         client.send("fetch", NEWEST, **fetch_fields(broker, at_the_end, wait_ms=60_000))
         await soon(lambda: replicas["t"].fetches.fetches)
         replicas["trimmed"].leader.advance_log_start_to(Offset(1))
-        replicas["failed"]._state.set_failure(KafkaStorageError("the disk is broken"))
+        replicas["failed"].state.set_failure(KafkaStorageError("the disk is broken"))
         records = await fill(broker, "t", 0, b"new")
         _, response = await client.receive()
         idle, trimmed, failed, written = partitions_of(response)

@@ -118,7 +118,7 @@ def test_clients_that_do_not_know_of_failed_disks_look_for_another_leader(tmp_pa
         await broker.create_topic("t", [1])
         replica = broker.replica_manager.partitions.get("t", 0)
         assert replica is not None
-        replica._state.set_failure(KafkaStorageError("the disk failed"))
+        replica.state.set_failure(KafkaStorageError("the disk failed"))
         for version in VERSIONS:
             [outcome] = await produce(broker, client, {"t": {0: batch()}}, version)
             assert outcome.error_code is (
