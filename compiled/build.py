@@ -17,7 +17,7 @@ import sysconfig
 import tempfile
 from importlib import metadata
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 ROOT: Final = Path(__file__).resolve().parent.parent
 LOCK: Final = ROOT / "deploy/image/compile-requirements.txt"
@@ -73,7 +73,7 @@ def _compile(folder: Path, tries_again: bool) -> None:
         with tempfile.TemporaryDirectory() as work:
             try:
                 python = [sys.executable, "-P"] if _has_mypyc() else [_python_with_mypyc(Path(work, "tools")), "-I"]
-                _run("mypyc has failed", [*python, str(ROOT / "compiled/build.py"), folder.name], work)
+                _run("mypyc has failed", [*python, str(ROOT / "compiled/build.py"), folder.name], cwd=work)
             except CannotCompile as error:
                 failure.write_text(str(error), encoding="utf-8")
                 raise
@@ -99,17 +99,17 @@ def _python_with_mypyc(environment: Path) -> str:
     _run(failure, [sys.executable, "-Im", "venv", *["--without-pip"] * has_pip, str(environment)])
     pip = [sys.executable if has_pip else python, "-Im", "pip", "--python", python, "--disable-pip-version-check"]
     options = "install --no-input --no-compile --only-binary :all: --require-hashes --retries 1 --requirement"
-    _run(failure, [*pip, *options.split(), str(LOCK)], seconds=_FETCH_SECONDS_MAX)
+    # An installer's PYTHONPATH has its own setuptools, which pip would take for installed.
+    variables = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"}
+    _run(failure, [*pip, *options.split(), str(LOCK)], env=variables, timeout=_FETCH_SECONDS_MAX)
     return python
 
 
-def _run(failure: str, command: list[str], folder: str | None = None, seconds: float | None = None) -> None:
+def _run(failure: str, command: list[str], **options: Any) -> None:
     try:
-        ended = subprocess.run(
-            command, cwd=folder, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=seconds, check=False
-        )
-    except subprocess.TimeoutExpired:
-        raise CannotCompile(f"{failure} within {seconds} s") from None
+        ended = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, check=False, **options)
+    except subprocess.TimeoutExpired as expired:
+        raise CannotCompile(f"{failure} within {expired.timeout:.0f} s") from None
     if ended.returncode:
         error = CannotCompile(failure)
         error.output = ended.stdout.decode(errors="replace")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import itertools
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
@@ -86,9 +87,11 @@ def test_kafka_does_not_run_the_rows_that_only_klamm_can() -> None:
 
 def test_a_side_starts_no_cluster_for_rows_that_it_does_not_run() -> None:
     events = []
-    side = FakeSide(KLAMM, rows=("b",), events=events)
-    Driver([make_row("a", 1), make_row("b", 3)], [side], 1.0, {}, lambda _: None).run(1, None)
-    assert events == ["klamm3", "b", "closed"]
+    side = FakeSide(KAFKA, events=events)
+    Driver([copy.replace(make_row("a", 1), klamm_only=True), make_row("b", 3)], [side], 1.0, {}, lambda _: None).run(
+        1, None
+    )
+    assert events == [f"{KAFKA}3", "b", "closed"]
 
 
 @pytest.mark.parametrize("error", [KeyboardInterrupt(), OSError("once")])
