@@ -58,7 +58,7 @@ async def flush(replicas: Replicas) -> None:
 
 
 async def truncate(replicas: Replicas, offset: int = 4) -> None:
-    replicas[2]._truncate_to(Offset(offset))
+    replicas[2].state.truncate_to(Offset(offset))
     replicas[2].fetch_again()
 
 
