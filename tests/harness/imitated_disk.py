@@ -58,9 +58,8 @@ class _Disk:
 
     def syncing(self, sync: Callable[[Any], None]) -> Callable[[Any], None]:
         def imitated(descriptor: Any) -> None:
+            self._wait_in_queue()
             _wait_while(SYNCS_HANG)
-            if os.path.exists(SYNCS_ARE_SLOW):
-                self._wait_in_queue()
             sync(descriptor)
 
         return imitated
@@ -74,7 +73,9 @@ class _Disk:
         return imitated
 
     def _wait_in_queue(self) -> None:
-        with self._lock:
+        with self._lock:  # also while it looks for the file, or dozens of later calls could overtake this one
+            if not os.path.exists(SYNCS_ARE_SLOW):
+                return
             now_s = time.monotonic()
             end_s = self._busy_until_s = max(self._busy_until_s, now_s) + SLOW_SYNC_S
         time.sleep(end_s - now_s)
