@@ -142,7 +142,8 @@ def test_what_a_producer_writes_is_read_as_it_is(rows: list[Row], step: int) -> 
 @pytest.mark.job("slow")
 @given(ROWS, st.integers(1, 50))
 def test_records_may_follow_a_header(rows: list[Row], step: int) -> None:
-    data, count = b"".join(encoded(rows)), len(rows)
+    records = encoded(rows)
+    data, count = b"".join(records), len(records)
     assert check(b"header" + data, count, 6, step) == check(data, count)
     for wrong in (data[:-1], data + b"\0"):
         with pytest.raises(InvalidRecordError):
