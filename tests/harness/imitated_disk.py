@@ -55,6 +55,7 @@ class _Disk:
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._busy_until_s = 0.0
+        self._places: dict[int, float] = {}  # by thread
 
     def syncing(self, sync: Callable[[Any], None]) -> Callable[[Any], None]:
         def imitated(descriptor: Any) -> None:
@@ -72,13 +73,28 @@ class _Disk:
 
         return imitated
 
+    def beginning(self, begin: Callable[..., int]) -> Callable[..., int]:
+        """Gives a sync its place when the broker begins to time it. Under load, dozens could overtake it later."""
+
+        def imitated(*arguments: Any) -> int:
+            with self._lock:
+                if threading.current_thread().name == "sync":
+                    self._places[threading.get_ident()] = self._take_place()
+                return begin(*arguments)
+
+        return imitated
+
+    def _take_place(self) -> float:
+        """Returns when a sync that arrives now ends."""
+        if not os.path.exists(SYNCS_ARE_SLOW):
+            return 0.0
+        self._busy_until_s = max(self._busy_until_s, time.monotonic()) + SLOW_SYNC_S
+        return self._busy_until_s
+
     def _wait_in_queue(self) -> None:
-        with self._lock:  # also while it looks for the file, or dozens of later calls could overtake this one
-            if not os.path.exists(SYNCS_ARE_SLOW):
-                return
-            now_s = time.monotonic()
-            end_s = self._busy_until_s = max(self._busy_until_s, now_s) + SLOW_SYNC_S
-        time.sleep(end_s - now_s)
+        with self._lock:
+            end_s = self._places.pop(threading.get_ident(), None) or self._take_place()
+        time.sleep(max(end_s - time.monotonic(), 0))
 
 
 def _wait_while(fault: str) -> None:
@@ -89,5 +105,8 @@ def _wait_while(fault: str) -> None:
 if __name__ == "__main__":
     disk = _Disk()
     os.fsync, os.fdatasync, os.pread = disk.syncing(os.fsync), disk.syncing(os.fdatasync), disk.reading(os.pread)
+    from klamm.broker.log.storage.disk_calls import DiskCalls
+
+    DiskCalls.begin = disk.beginning(DiskCalls.begin)  # type: ignore[method-assign]
     del sys.argv[0]
     runpy.run_module(sys.argv[0], run_name="__main__", alter_sys=True)
