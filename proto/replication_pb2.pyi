@@ -207,7 +207,7 @@ class ReplicaPartitionData(_message.Message):
     cleaned_by_epoch: _builtins.int
     """leader epoch of the last of these records; set where cleaned_by is"""
     explained_to: _builtins.int
-    """Why the log starts at log_start_offset (broker/log/log_state.py). Absent if that is 0."""
+    """Why the log starts at log_start_offset (broker/log/storage/log_state.py). Absent if that is 0."""
     due_ms: _builtins.int
     gap_end_offset: _builtins.int
     """with diverging_epoch: from its end up to here, compaction has left no record"""

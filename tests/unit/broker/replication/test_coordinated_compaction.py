@@ -107,7 +107,7 @@ def test_an_old_copy_that_counts_as_in_sync_leaves_the_isr_before_it_is_emptied(
 
         start_over(Offset(0))
         append_keyed(follower.log, (b"key", b"old"))
-        follower._state.set_high_watermark(Offset(1))
+        follower.state.set_high_watermark(Offset(1))
         follower.compaction.begin_epoch(leads=False)
         follower.fetch_again()
         with patch.object(follower.log, "truncate_fully_and_start_at", watched):
