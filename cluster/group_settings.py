@@ -19,6 +19,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, fields
 from typing import Any, Final, NamedTuple, cast
 
+from ..proto.queues import ATTEMPTS_DEFAULT, BACKOFF_MAX_MS_DEFAULT, BACKOFF_MS_DEFAULT
 from .config_key import BOOLEAN, ConfigKey, Value, ValueType, choice, config_key, integer, long, text_of
 
 GROUPS_WITH_SETTINGS_MAX: Final = 20_000
@@ -48,7 +49,13 @@ QUEUE_TOPICS: Final = "share.queue.topics"
 STALL_WARNING: Final = "stall.warning.ms"
 SHARE_START: Final = "share.auto.offset.reset"
 SHARE_ISOLATION: Final = "share.isolation.level"
-KAFKA_SHARE_DEFAULTS: Final = {SHARE_START: "latest", SHARE_ISOLATION: "read_uncommitted"}
+KAFKA_SHARE_DEFAULTS: Final = {
+    SHARE_START: "latest",
+    SHARE_ISOLATION: "read_uncommitted",
+    "share.delivery.count.limit": "5",
+    "share.retry.backoff.ms": "0",
+}
+DROPS_FAILED_JOBS: Final = "group.share.drop.failed.records"
 DESCRIBE_KAFKA_DEFAULTS: Final = "group.share.describe.kafka.defaults"
 AUTHOR_KEYS: Final = {
     name: f"{name}.author" for name in (DEAD_LETTER_TOPIC, DEAD_LETTER_COPY, QUEUE_TOPICS, SHARE_START)
@@ -241,7 +248,8 @@ class GroupSettings:
         DEAD_LETTER_TOPIC_NAME,
         default="",
         has_broker_default=False,
-        doc="The topic for records that a share group rejects or cannot deliver. If it is empty, there is none.",
+        doc="The topic for records that a share group rejects or cannot deliver. An empty name discards them. "
+        "If the group has no such setting, they wait until it has one, which brokers without ACLs give it themselves.",
     )
     errors_deadletterqueue_topic_name_author: Author
     errors_deadletterqueue_topic_name_prefix: str  # the broker's: no group has its own
@@ -266,7 +274,7 @@ class GroupSettings:
     share_delivery_count_limit: int = _group_setting(
         "share.delivery.count.limit",
         integer(minimum=1),
-        default=5,
+        default=ATTEMPTS_DEFAULT,
         lowest=Limit("group.share.min.delivery.count.limit", 1),
         highest=Limit("group.share.max.delivery.count.limit", 100),
         doc="The most times that a share group delivers one record.",
@@ -315,7 +323,7 @@ class GroupSettings:
     share_retry_backoff_max_ms: int = _group_setting(
         "share.retry.backoff.max.ms",
         integer(minimum=0, maximum=7 * _DAY_MS),
-        default=300_000,
+        default=BACKOFF_MAX_MS_DEFAULT,
         is_klamm_only=True,
         doc="The longest pause before a share group delivers a record again.",
     )
@@ -323,7 +331,7 @@ class GroupSettings:
     share_retry_backoff_ms: int = _group_setting(
         "share.retry.backoff.ms",
         integer(minimum=0, maximum=7 * _DAY_MS),
-        default=0,
+        default=BACKOFF_MS_DEFAULT,
         is_klamm_only=True,
         doc="The pause before a share group delivers a record for the second time. It doubles with each further "
         "attempt. Each pause is up to a fifth shorter, so that records that failed together do not return together.",
@@ -392,6 +400,7 @@ class GroupSettings:
         doc="How often members report the offsets of their tasks.",
     )
     assignment_intervals: Mapping[str, AssignmentInterval]  # by protocol
+    needs_dead_letter_topic: bool  # nobody has named one or chosen to discard, so failed records wait
     is_share_start_chosen: bool  # the group has its own `share.auto.offset.reset`
 
     @classmethod
@@ -411,6 +420,7 @@ class GroupSettings:
         intervals = {protocol: _assignment_interval_of(protocol, overrides, broker) for protocol in _PROTOCOLS}
         values |= {f"{protocol}.assignment.interval.ms": intervals[protocol].small_group_ms for protocol in _PROTOCOLS}
         values["assignment.intervals"] = intervals
+        values["needs.dead.letter.topic"] = DEAD_LETTER_TOPIC not in overrides and not broker.get(DROPS_FAILED_JOBS)
         values["is.share.start.chosen"] = SHARE_START in overrides
         return cls(**{name.replace(".", "_"): value for name, value in values.items()})
 
@@ -505,7 +515,8 @@ def _value(name: str, overrides: Mapping[str, str], broker: BrokerValues) -> Any
 
 def _within_limits(name: str, overrides: Mapping[str, str], broker: BrokerValues) -> Any:
     value = _value(name, overrides, broker)
-    return _nearest_allowed(name, value, broker) if name in overrides else value
+    is_of_broker = name not in overrides and broker.get(GROUP_CONFIG_KEYS[name].broker_synonym) is not None
+    return value if is_of_broker else _nearest_allowed(name, value, broker)
 
 
 def _nearest_allowed(name: str, value: Any, broker: BrokerValues) -> Any:

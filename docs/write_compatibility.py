@@ -106,6 +106,12 @@ _DEFAULTS: Final = {
         "0 up to 50 members, then 1000",
         "a new member of a small share group gets partitions at once",
     ),
+    "group.share.delivery.count.limit": (
+        "5",
+        "20",
+        "a job gets 20 attempts with growing pauses, and then [becomes a dead letter](../use/queues.md#defaults), "
+        "where Kafka retries at once and drops it",
+    ),
     "group.share.min.delivery.count.limit": ("2", "", "a share group may give each record a single attempt"),
     "group.share.max.delivery.count.limit": ("10", "", "a share group may give each record up to 100 attempts"),
     "group.share.min.record.lock.duration.ms": ("15000", "", "a share group may have locks of 5 s"),

@@ -101,3 +101,7 @@ def topic_id_of(data: bytes) -> TopicId:
 def optional_topic_id(data: bytes) -> TopicId | None:
     """Returns the topic id in a message, where it has 16 bytes; None if the message has none."""
     return UUID(bytes=data) if len(data) == 16 else None
+
+
+OWN_KAFKA_CLIENT_ID: Final = "klamm-cli"
+"""The client id of Klamm's tools at Kafka's port. A fetch gives them batches as they are stored, also retries."""

@@ -15,7 +15,6 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, 
 from functools import partial
 from typing import Any, Final, NamedTuple
 
-from ...cluster.group_settings import DEAD_LETTER_TOPIC
 from ...cluster.image import MetadataImage, TopicImage
 from ...cluster.memory_scale import MEMORY_SCALE
 from ...cluster.security.acls import Operation, ResourceType
@@ -30,16 +29,12 @@ from ...proto.forwarding_pb2 import ForwardedAcknowledgement, ForwardedPartition
 from ...proto.identifiers import MAX_TOPIC_NAME_LENGTH, BrokerId
 from ...proto.kafka_types import STRING_BYTES_MAX
 from ...proto.records_pb2 import (
-    REJECT,
-    RELEASE,
-    Acknowledgement,
     Job,
     Joined,
     Subscription,
     TakeJobsRequest,
     TakeJobsResponse,
 )
-from ...proto.suggested_command import klamm_command
 from ...transport.background import start_awaited
 from ...transport.cancellation import end_tasks
 from ..groups.coordinator import GroupCoordinator
@@ -55,10 +50,6 @@ from .outbox import RESULTS_MAX, Outbox
 TOPICS_MAX: Final = 1_000
 _KEPT_BYTES_MAX: Final = 256 * 1024
 """gRPC keeps a stream's last response until the next one. So a larger one is followed by an empty one."""
-_DROPS_FAILED_JOBS: Final = (
-    "the queue has no dead letter topic, so a job is dropped when it is rejected or has used all its attempts. "
-    "To keep such jobs, run `{command}`"
-)
 
 
 class _Unwritten(NamedTuple):
@@ -93,7 +84,6 @@ class JobStream:
         self._tasks: set[asyncio.Task[None]] = set()
         self._is_ending = False
         self._is_released = False
-        self._has_warned_of_drops = False
         self._shares = shares
         self._failure: BaseException | None = None
         self._allowed_in = -1  # the generation of the authorizer
@@ -271,21 +261,11 @@ class JobStream:
             raise InvalidRequestError(f"take must be 0 or more, and a request may have {RESULTS_MAX} acknowledgements")
         self._check_permissions()
         if request.acknowledgements:
-            self._warn_of_drops(request.acknowledgements)
             self._held.acknowledge(request.acknowledgements)
         if request.stop:
             self.outbox.stop()
         elif not self._is_ending:
             self.outbox.add_credit(request.take)
-
-    def _warn_of_drops(self, acknowledgements: Iterable[Acknowledgement]) -> None:
-        """Warns the client at its first failed job. An empty name counts as a setting, because a user has chosen it."""
-        if self._has_warned_of_drops or DEAD_LETTER_TOPIC in self._forwarder.image().group_overrides(self.group_id):
-            return
-        if any(acknowledgement.outcome in (RELEASE, REJECT) for acknowledgement in acknowledgements):
-            self._has_warned_of_drops = True
-            command = klamm_command("queues setup", self.group_id)
-            self.outbox.add_warning(_DROPS_FAILED_JOBS.format(command=command))
 
     def deliver(self, source: JobSource, jobs: Sequence[Job]) -> None:
         """Sends as many as the client wants now, and returns the others to their leader."""

@@ -10,7 +10,13 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
-from ...cluster.group_settings import DEAD_LETTER_AUTO_CREATE, DEAD_LETTER_PREFIX, DESCRIBE_KAFKA_DEFAULTS
+from ...cluster.group_settings import (
+    DEAD_LETTER_AUTO_CREATE,
+    DEAD_LETTER_PREFIX,
+    DEAD_LETTER_TOPIC,
+    DESCRIBE_KAFKA_DEFAULTS,
+    DROPS_FAILED_JOBS,
+)
 from ...cluster.settings.node_config import parse_bool, parse_int
 from ...cluster.settings.setting import setting
 from .group_defaults import default_of, limit_of
@@ -41,7 +47,8 @@ class ShareGroupConfig:
     record_lock_duration_ms: int = default_of("share.record.lock.duration.ms")
     min_record_lock_duration_ms: int = limit_of("share.record.lock.duration.ms", is_upper=False)
     max_record_lock_duration_ms: int = limit_of("share.record.lock.duration.ms", is_upper=True)
-    delivery_count_limit: int = default_of("share.delivery.count.limit")
+    # Optional, so that a broker with a lower limit than the default still starts.
+    delivery_count_limit: int | None = default_of("share.delivery.count.limit", is_optional=True)
     min_delivery_count_limit: int = limit_of("share.delivery.count.limit", is_upper=False)
     max_delivery_count_limit: int = limit_of("share.delivery.count.limit", is_upper=True)
     partition_max_record_locks: int = default_of("share.partition.max.record.locks")
@@ -56,8 +63,16 @@ class ShareGroupConfig:
         DESCRIBE_KAFKA_DEFAULTS,
         False,
         parse_bool,
-        "For test clusters that stand in for Kafka. If the two settings above are `latest` and `read_uncommitted`, "
-        "groups show them as built-in defaults, so the SDK's workers replace them and behave as in production.",
+        "For test clusters that stand in for Kafka. Where the start, the isolation level, the attempts or the first "
+        "pause of share groups have Kafka's values, groups show those as built-in defaults. So the SDK's workers "
+        "replace them, and behave as in production.",
+    )
+    drops_failed_jobs: bool = setting(
+        DROPS_FAILED_JOBS,
+        False,
+        parse_bool,
+        f"Whether a share group without the setting `{DEAD_LETTER_TOPIC}` drops a record that is rejected or out of "
+        "attempts, as in Kafka. Test clusters do.",
     )
     max_size: int = setting(
         "group.share.max.size",

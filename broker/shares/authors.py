@@ -28,6 +28,11 @@ class Authors:
         self._authorizer = authorizer
         self._quotas = quotas
 
+    @property
+    def are_checked(self) -> bool:
+        """True if the cluster has ACLs."""
+        return self._authorizer.enabled
+
     def may(self, author: Author, operation: Operation, topic: str) -> bool:
         client = ClientIdentity(author.principal, author.host)
         return not author.principal or self._authorizer.allows(client, operation, ResourceType.TOPIC, topic)

@@ -89,7 +89,7 @@ class ShareContext:
         ones.
         """
         self.dropped += count
-        message = "jobs_dropped group=%r partition=%s count=%d: the group has no dead-letter topic"
+        message = "jobs_dropped group=%r partition=%s count=%d: the group discards failed jobs"
         self._log.warning(message, group_id, partition, count)
 
     def count_response(self, size_bytes: int) -> None:

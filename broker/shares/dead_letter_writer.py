@@ -3,6 +3,9 @@
 Kafka gives up after five attempts, and archives the record without a dead letter. Here it stays ARCHIVING until that
 is written, and the reason is shown in the log, in the group's progress and among the cluster's problems.
 
+A queue that nobody has set up has no dead-letter topic. Without ACLs, the broker sets one up; with them, the records
+wait for a user to do that.
+
 The broker writes in its own name, so it checks the permissions of the users who have asked for that, at each write. The
 one who has named the topic needs Write on it. For a copy, that user and the one who has turned copies on need Read on
 the source.
@@ -15,21 +18,26 @@ import logging
 import uuid
 from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
 from ...cluster.dead_letter_topic import dead_letter_problem
+from ...cluster.group_settings import DEAD_LETTER_COPY, DEAD_LETTER_TOPIC, Author
 from ...cluster.image import TopicImage
+from ...cluster.records import CONFIG_RESOURCE_GROUP
 from ...cluster.security.acls import Operation, ResourceType
 from ...cluster.topic_config import DEAD_LETTER_ENABLE, TopicConfig
-from ...proto.command_pb2 import Command, CreatableTopic, CreateTopicsCommand
+from ...proto.command_pb2 import ALTER_CONFIG_SET, AlterableConfig, Command, CreatableTopic, CreateTopicsCommand
 from ...proto.errors import (
     ErrorCode,
     KafkaError,
+    KafkaTimeoutError,
     MessageSizeTooLargeError,
     RecordListTooLargeError,
     error_for,
 )
 from ...proto.identifiers import NONE_ID, TopicIdPartition
+from ...proto.queues import dead_letter_topic_of, dead_letter_topic_settings
 from ...proto.records.codec import build_batch, new_builder
 from ...proto.records_pb2 import Record
 from ...proto.refusals import refusal_text
@@ -41,7 +49,7 @@ from .share_reader import read_copies
 
 if TYPE_CHECKING:
     from ...cluster.clock import Clock
-    from ...cluster.group_settings import Author, GroupSettings
+    from ...cluster.group_settings import GroupSettings
     from ..coordination.state_topic import Submit
     from ..peers.forwarder import Forwarder
     from ..replication.partition import Partition
@@ -51,6 +59,7 @@ if TYPE_CHECKING:
 logger = logging.getLogger(__name__)
 
 RETRY_SECONDS: Final = 1.0
+_METADATA_SECONDS: Final = 0.02
 _TIMEOUT_MS: Final = 5_000
 _BATCH_BYTES: Final = 128 * 1024
 """A larger record is written alone."""
@@ -114,6 +123,8 @@ class DeadLetterWriter:
         """Writes what it can. Returns why some dead letters must wait; "" if none does."""
         name = self._topic_name
         image = self._forwarder.image()
+        if not name:
+            return await self._set_up()
         if name == self._origin.topic:
             self._skip_dead_letters(core)
             return ""
@@ -140,6 +151,54 @@ class DeadLetterWriter:
             "that topic's max.message.bytes, or give the group errors.deadletterqueue.copy.record.enable=false"
         )
 
+    async def _set_up(self) -> str:
+        """Gives a dead-letter topic to a queue that nobody has set up. Returns why its records must wait, or ""."""
+        group_id, source, _ = self._origin
+        command = klamm_command("queues setup", group_id, options=["--topic", source])
+        advice = f"The queue has no dead-letter topic. To give it one, run `{command}`"
+        if self._authors.are_checked:  # there is no user in whose name the broker could write
+            return advice
+        settings = self._settings()
+        name = dead_letter_topic_of(group_id, settings.errors_deadletterqueue_topic_name_prefix or "dlq.")
+        nobody = Author("", "")
+        try:
+            if name not in self._forwarder.image().topics:
+                await self._create_topic(name, nobody)
+                await self._until(lambda: name in self._forwarder.image().topics)
+            named = replace(settings, errors_deadletterqueue_topic_name=name)
+            if problem := dead_letter_problem(named, self._forwarder.image()):
+                return f"{problem}. {advice}"
+            if self._settings().needs_dead_letter_topic:  # unless somebody has chosen in the meantime
+                await self._name_topic(name)
+                await self._until(lambda: not self._settings().needs_dead_letter_topic)
+        except KafkaError as error:
+            return f"Setting up {name!r} has failed: {error}. {advice}"
+        return ""
+
+    async def _name_topic(self, name: str) -> None:
+        group_id = self._origin.group_id
+        values = {DEAD_LETTER_TOPIC: name}
+        if DEAD_LETTER_COPY not in self._forwarder.image().group_overrides(group_id):
+            values[DEAD_LETTER_COPY] = "true"
+        command = Command(request_id=uuid.uuid4().bytes)
+        command.incremental_alter_configs.resources.add(
+            resource_type=CONFIG_RESOURCE_GROUP,
+            resource_name=group_id,
+            configs=[AlterableConfig(name=key, operation=ALTER_CONFIG_SET, value=text) for key, text in values.items()],
+        )
+        response = await self._submit(command, self._timeout_ms)
+        outcome = response if response.error_code else response.incremental_alter_configs.resources[0]
+        if outcome.error_code:
+            raise error_for(outcome.error_code, outcome.error_message)
+
+    async def _until(self, has_arrived: Callable[[], bool]) -> None:
+        """Waits until this broker's metadata has what the controllers have just decided."""
+        deadline_ms = self._clock.monotonic_ms() + self._timeout_ms
+        while not has_arrived():
+            if self._clock.monotonic_ms() >= deadline_ms:
+                raise KafkaTimeoutError("this broker's metadata is behind")
+            await asyncio.sleep(_METADATA_SECONDS)
+
     def _skip_dead_letters(self, core: SharePartition) -> None:
         """Archives records without dead letters, for a group that reads its own dead-letter topic.
 
@@ -154,6 +213,9 @@ class DeadLetterWriter:
         topic = CreatableTopic(name=name, num_partitions=NONE_ID, replication_factor=NONE_ID)
         topic.configs[DEAD_LETTER_ENABLE] = "true"
         topic.configs["cleanup.policy"] = "delete"  # whatever the cluster's default is
+        if not self._topic_name:  # as the setup of a queue would make it
+            topic.num_partitions, topic.replication_factor = 1, self._partition.replication_factor
+            topic.configs.update(dead_letter_topic_settings(self._partition.config.max_message_bytes))
         command = Command(request_id=uuid.uuid4().bytes, create_topics=CreateTopicsCommand(topics=[topic]))
         command.principal, command.client_host = author  # the controllers check the permission to create it
         response = await self._submit(command, self._timeout_ms)

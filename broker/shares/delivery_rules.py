@@ -33,5 +33,5 @@ def rules_of(settings: GroupSettings) -> DeliveryRules:
         settings.share_partition_max_record_locks,
         settings.share_retry_backoff_ms,
         settings.share_retry_backoff_max_ms,
-        has_dead_letters=bool(settings.errors_deadletterqueue_topic_name),
+        has_dead_letters=bool(settings.errors_deadletterqueue_topic_name) or settings.needs_dead_letter_topic,
     )

@@ -25,11 +25,10 @@ from kio.serial.errors import SerialError
 from kio.static.primitive import i8
 
 from ...proto.errors import NodeNotReadyError
-from ...proto.identifiers import GRPC_LISTENER, GRPC_LISTENERS
+from ...proto.identifiers import GRPC_LISTENER, GRPC_LISTENERS, OWN_KAFKA_CLIENT_ID
 from ..config import LOOPBACK_HOSTS, parse_bootstrap_servers
 from ..structs import BrokerAddress
 
-_CLIENT_ID: Final = "klamm-cli"
 _SECONDS_MAX: Final = 2.0
 _RESPONSE_BYTES_MAX: Final = 1 << 20
 _BROKER_RESOURCE: Final = 4
@@ -141,7 +140,7 @@ def kafka_call[Response](
         request_api_key=request.__api_key__,
         request_api_version=request.__version__,
         correlation_id=0,
-        client_id=_CLIENT_ID,
+        client_id=OWN_KAFKA_CLIENT_ID,
     )
     body = io.BytesIO()
     for part in (header, request):

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from operator import attrgetter
 from typing import Final
 
@@ -264,3 +264,9 @@ def set_max_timestamp(buffer: bytearray | memoryview, timestamp_ms: int, positio
     _TIMESTAMP.pack_into(buffer, position + _MAX_TIMESTAMP_OFFSET, timestamp_ms)
     with memoryview(buffer) as view, view[position + _CRC_START : position + size_bytes] as signed:
         _CRC.pack_into(buffer, position + _CRC_OFFSET, crc32c(signed))
+
+
+def empty_batch(header: RecordBatchHeader) -> bytes:
+    """Returns the batch without records, but with offsets and producer (DefaultRecordBatch.writeEmptyHeader)."""
+    kept = LOG_APPEND_TIME_FLAG | TRANSACTIONAL_FLAG | CONTROL_FLAG
+    return signed_batch(replace(header, attributes=header.attributes & kept, base_timestamp=-1, record_count=0), b"")

@@ -17,6 +17,7 @@ from klamm.broker.coordination.replica_log import ReplicaStateLogs
 from klamm.broker.groups.coordinator import GroupCoordinator
 from klamm.broker.groups.group_config import GroupConfig
 from klamm.broker.groups.share.state_service import StateService
+from klamm.broker.groups.share_config import ShareGroupConfig
 from klamm.broker.kafka.context import BrokerContext
 from klamm.broker.kafka.listener import KafkaListener
 from klamm.broker.kafka.route import Routes, plain_routes
@@ -150,7 +151,10 @@ class OneBroker:
         )
         self.groups = GroupCoordinator(
             broker_id=BrokerId(1),
-            config=GroupConfig(offsets_topic_replication_factor=1),
+            config=GroupConfig(
+                offsets_topic_replication_factor=1,
+                share=ShareGroupConfig(delivery_count_limit=5, retry_backoff_ms=0, drops_failed_jobs=True),
+            ),
             logs=ReplicaStateLogs(self.replica_manager, clock),
             submit=lambda command, timeout_ms: self.context.admin.submit(command, timeout_ms),
             clock=clock,

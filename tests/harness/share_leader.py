@@ -22,7 +22,7 @@ from klamm.broker.shares.partition_manager import SharePartitionManager
 from klamm.broker.shares.share_member import ShareMember
 from klamm.broker.shares.state_updates import updated
 from klamm.broker.shares.stored_state import LoadedState, Snapshot, StateWrite
-from klamm.cluster.group_settings import Author, GroupSettings
+from klamm.cluster.group_settings import DEAD_LETTER_TOPIC, Author, GroupSettings
 from klamm.cluster.security.acls import AccessControlEntry, Operation, PatternType, Permission, ResourceType
 from klamm.cluster.security.authorization import Authorization
 from klamm.cluster.security.command_permissions import missing_permission
@@ -31,6 +31,8 @@ from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import BrokerId, LeaderEpoch, ProducerId, TopicIdPartition
 
 GROUP = "g"
+KAFKA_RETRIES = {"share.delivery.count.limit": "5", "share.retry.backoff.ms": "0", DEAD_LETTER_TOPIC: ""}
+"""Few attempts, no pauses and no dead letters, unless a test asks for them."""
 ADMIN = Author("User:admin", "10.0.0.9")
 
 
@@ -91,7 +93,9 @@ class ShareLeader:
     def __init__(self, broker: OneBroker, sessions_max: int) -> None:
         self.broker = broker
         self.store = MemoryStore()
-        self.settings = replace(GroupSettings.resolve({}, {}), share_queue_topics="t", share_queue_topics_author=ADMIN)
+        self.settings = replace(
+            GroupSettings.resolve(KAFKA_RETRIES, {}), share_queue_topics="t", share_queue_topics_author=ADMIN
+        )
         self.unseen_settings: dict[str, Any] = {}  # the controllers have them, and the broker lags
         self._skipped_ms = 0
         self._producer_ids = itertools.count(1)

@@ -9,6 +9,8 @@ from harness.consumer_groups import FakeTopics, GroupUnderTest, assigned
 from harness.streams_groups import StreamsGroupUnderTest, all_topics, heartbeat_request, join_request
 from klamm.broker.groups.group_config import GroupConfig
 from klamm.broker.groups.group_request import GroupState
+from klamm.broker.groups.share_config import ShareGroupConfig
+from klamm.client.queue_settings import COPY_RECORD, DEFAULTS
 from klamm.cluster.group_settings import AUTHOR_KEYS, GROUP_CONFIG_KEYS, LIMITS, SMALL_GROUP_MEMBERS_MAX, GroupSettings
 from klamm.cluster.records import CONFIG_RESOURCE_GROUP, config_record
 from klamm.cluster.settings.kafka_names import KAFKA_BROKER_SETTINGS
@@ -108,10 +110,24 @@ def test_the_start_and_the_isolation_come_from_the_group_then_the_broker_then_th
 def test_keys_fields_and_the_brokers_defaults_agree() -> None:
     of_brokers = ["errors.deadletterqueue.auto.create.topics.enable", "errors.deadletterqueue.topic.name.prefix"]
     names = sorted([*GROUP_CONFIG_KEYS, *of_brokers, *AUTHOR_KEYS.values()])
-    expected = [*(name.replace(".", "_") for name in names), "assignment_intervals", "is_share_start_chosen"]
+    expected = [*(name.replace(".", "_") for name in names), "assignment_intervals"]
+    expected += ["needs_dead_letter_topic", "is_share_start_chosen"]
     assert [each.name for each in fields(GroupSettings)] == expected
     broker = values_of(GroupConfig())
     assert GroupSettings.resolve({}, broker) == GroupSettings.resolve({}, {})
     for limit in filter(None, (each for pair in LIMITS.values() for each in pair)):
         assert limit.name in KAFKA_BROKER_SETTINGS
         assert limit.of(broker) == limit.default
+
+
+def test_a_queue_that_nobody_has_set_up_keeps_its_jobs() -> None:
+    settings = GroupSettings.resolve({}, values_of(GroupConfig()))
+    assert {key: settings.text(key) for key in DEFAULTS if key != COPY_RECORD}.items() <= DEFAULTS.items()
+    assert settings.needs_dead_letter_topic
+    assert not GroupSettings.resolve({"errors.deadletterqueue.topic.name": ""}, {}).needs_dead_letter_topic
+    assert not GroupSettings.resolve({}, {"group.share.drop.failed.records": True}).needs_dead_letter_topic
+
+
+def test_the_default_attempts_give_way_to_a_lower_limit() -> None:
+    config = GroupConfig(share=ShareGroupConfig(max_delivery_count_limit=10))
+    assert GroupSettings.resolve({}, values_of(config)).share_delivery_count_limit == 10

@@ -297,3 +297,22 @@ async def test_dead_letters_are_compressed_and_count_against_the_quota_of_their_
     assert user == "admin"
     assert leader.broker.replica_manager.partitions.by_name["dlq.t", 0].log.size_bytes == charged_bytes < 1_000
     assert [dead_letter.value for dead_letter in await dead_letters(leader)] == [bytes(100_000)]
+
+
+@with_share_leader()
+async def test_with_acls_a_failed_job_waits_for_the_setup_and_others_go_on(leader: ShareLeader) -> None:
+    leader.configure(needs_dead_letter_topic=True)
+    await leader.fill(1)
+    member = await reject_all(leader)
+    progress = await until(leader, lambda progress: progress.problem)
+    assert progress.archiving == 1 and f"queues setup {GROUP} --topic t" in progress.problem
+    (problem,) = leader.broker.replica_manager.partitions.problems.current()
+    assert problem.kind == ProblemKind.DEAD_LETTERS_WAIT and "queues setup" in problem.message
+    assert set(leader.broker.cluster.image.topics) == {"t"}
+    await leader.fill(1)
+    (got,) = await member.acquire(LIMITS)
+    assert [each.first_offset for each in got.ranges] == [1]
+
+    await prepare(leader, **FIT)
+    await until(leader, lambda progress: not progress.archiving)
+    assert [record.value for record in await dead_letters(leader)] == [b"0"]
