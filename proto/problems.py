@@ -254,7 +254,7 @@ _NOTICES: Final = {
     ProblemKind.COMPACTION_WAITS: Urgency(
         INFO,
         "internals/durability.md#compaction-waits-for-every-replica",
-        "Start the broker that it names, or move its replica.",
+        "Start the broker that it names or move its replica, or delete the group that it names if that is unused.",
     ),
     ProblemKind.DEAD_LETTERS_WAIT: Urgency(
         WARNING, "use/queues.md#see-what-is-waiting", "Remove the cause that it names, such as a missing permission."

@@ -131,7 +131,7 @@ class _ProblemKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ProblemKi
     UPGRADE_NOT_FINALIZED: _ProblemKind.ValueType  # 52
     """the active controller supports a newer metadata.version than the cluster has"""
     COMPACTION_WAITS: _ProblemKind.ValueType  # 55
-    """tombstones and markers are kept past their time, for a replica that is behind"""
+    """tombstones and markers are kept past their time, for a replica or a group that is behind"""
     DEAD_LETTERS_WAIT: _ProblemKind.ValueType  # 57
     """a share group keeps rejected or undeliverable records, because their dead letters cannot be written"""
     JOBS_EXPIRE: _ProblemKind.ValueType  # 58
@@ -272,7 +272,7 @@ SYNCS_OFF: ProblemKind.ValueType  # 51
 UPGRADE_NOT_FINALIZED: ProblemKind.ValueType  # 52
 """the active controller supports a newer metadata.version than the cluster has"""
 COMPACTION_WAITS: ProblemKind.ValueType  # 55
-"""tombstones and markers are kept past their time, for a replica that is behind"""
+"""tombstones and markers are kept past their time, for a replica or a group that is behind"""
 DEAD_LETTERS_WAIT: ProblemKind.ValueType  # 57
 """a share group keeps rejected or undeliverable records, because their dead letters cannot be written"""
 JOBS_EXPIRE: ProblemKind.ValueType  # 58

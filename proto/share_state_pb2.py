@@ -25,7 +25,7 @@ _sym_db = _symbol_database.Default()
 from klamm.proto import share_offsets_pb2 as klamm_dot_proto_dot_share__offsets__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1dklamm/proto/share_state.proto\x12\x08klamm.v1\x1a\x1fklamm/proto/share_offsets.proto\"\xf3\x01\n\x11ShareStateRequest\x12.\n\x04kind\x18\x01 \x01(\x0e\x32 .klamm.v1.ShareStateRequest.Kind\x12\x10\n\x08group_id\x18\x02 \x01(\t\x12\x33\n\npartitions\x18\x03 \x03(\x0b\x32\x1f.klamm.v1.SharePartitionRequest\"g\n\x04Kind\x12\x0b\n\x07UNKNOWN\x10\x00\x12\x08\n\x04LOAD\x10\x01\x12\t\n\x05WRITE\x10\x02\x12\t\n\x05\x43HECK\x10\x03\x12\t\n\x05START\x10\x04\x12\x0c\n\x08PROGRESS\x10\x05\x12\t\n\x05\x46\x45NCE\x10\x06\x12\x0e\n\nUNFINISHED\x10\x07\"\xcd\x01\n\x15SharePartitionRequest\x12\x10\n\x08topic_id\x18\x01 \x01(\x0c\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x14\n\x0cleader_epoch\x18\x03 \x01(\x05\x12\x13\n\x0bstate_epoch\x18\x04 \x01(\x03\x12\x10\n\x08sequence\x18\x05 \x01(\x03\x12\x10\n\x08snapshot\x18\x06 \x01(\x0c\x12\x11\n\ttimestamp\x18\x07 \x01(\x03\x12\x16\n\x0eread_committed\x18\x08 \x01(\x08\x12\x15\n\rbase_sequence\x18\t \x01(\x03\"k\n\x12ShareStateResponse\x12\x34\n\npartitions\x18\x01 \x03(\x0b\x32 .klamm.v1.SharePartitionResponse\x12\x0f\n\x07problem\x18\x02 \x01(\t\x12\x0e\n\x06shards\x18\x03 \x03(\x05\"\xba\x01\n\x16SharePartitionResponse\x12\x12\n\nerror_code\x18\x01 \x01(\x05\x12\x13\n\x0bstate_epoch\x18\x02 \x01(\x03\x12\x10\n\x08snapshot\x18\x03 \x01(\x0c\x12\x14\n\x0cstart_offset\x18\x04 \x01(\x03\x12)\n\x08progress\x18\x05 \x01(\x0b\x32\x17.klamm.v1.ShareProgress\x12\x14\n\x0cleader_epoch\x18\x06 \x01(\x05\x12\x0e\n\x06starts\x18\x07 \x03(\x0c\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1dklamm/proto/share_state.proto\x12\x08klamm.v1\x1a\x1fklamm/proto/share_offsets.proto\"\x80\x02\n\x11ShareStateRequest\x12.\n\x04kind\x18\x01 \x01(\x0e\x32 .klamm.v1.ShareStateRequest.Kind\x12\x10\n\x08group_id\x18\x02 \x01(\t\x12\x33\n\npartitions\x18\x03 \x03(\x0b\x32\x1f.klamm.v1.SharePartitionRequest\"t\n\x04Kind\x12\x0b\n\x07UNKNOWN\x10\x00\x12\x08\n\x04LOAD\x10\x01\x12\t\n\x05WRITE\x10\x02\x12\t\n\x05\x43HECK\x10\x03\x12\t\n\x05START\x10\x04\x12\x0c\n\x08PROGRESS\x10\x05\x12\t\n\x05\x46\x45NCE\x10\x06\x12\x0e\n\nUNFINISHED\x10\x07\x12\x0b\n\x07SLOWEST\x10\x08\"\xcd\x01\n\x15SharePartitionRequest\x12\x10\n\x08topic_id\x18\x01 \x01(\x0c\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x14\n\x0cleader_epoch\x18\x03 \x01(\x05\x12\x13\n\x0bstate_epoch\x18\x04 \x01(\x03\x12\x10\n\x08sequence\x18\x05 \x01(\x03\x12\x10\n\x08snapshot\x18\x06 \x01(\x0c\x12\x11\n\ttimestamp\x18\x07 \x01(\x03\x12\x16\n\x0eread_committed\x18\x08 \x01(\x08\x12\x15\n\rbase_sequence\x18\t \x01(\x03\"k\n\x12ShareStateResponse\x12\x34\n\npartitions\x18\x01 \x03(\x0b\x32 .klamm.v1.SharePartitionResponse\x12\x0f\n\x07problem\x18\x02 \x01(\t\x12\x0e\n\x06shards\x18\x03 \x03(\x05\"\xde\x01\n\x16SharePartitionResponse\x12\x12\n\nerror_code\x18\x01 \x01(\x05\x12\x13\n\x0bstate_epoch\x18\x02 \x01(\x03\x12\x10\n\x08snapshot\x18\x03 \x01(\x0c\x12\x14\n\x0cstart_offset\x18\x04 \x01(\x03\x12)\n\x08progress\x18\x05 \x01(\x0b\x32\x17.klamm.v1.ShareProgress\x12\x14\n\x0cleader_epoch\x18\x06 \x01(\x05\x12\x0e\n\x06starts\x18\x07 \x03(\x0c\x12\x15\n\x08group_id\x18\x08 \x01(\tH\x00\x88\x01\x01\x42\x0b\n\t_group_idb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -33,13 +33,13 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'klamm.proto.share_state_pb2
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_SHARESTATEREQUEST']._serialized_start=77
-  _globals['_SHARESTATEREQUEST']._serialized_end=320
+  _globals['_SHARESTATEREQUEST']._serialized_end=333
   _globals['_SHARESTATEREQUEST_KIND']._serialized_start=217
-  _globals['_SHARESTATEREQUEST_KIND']._serialized_end=320
-  _globals['_SHAREPARTITIONREQUEST']._serialized_start=323
-  _globals['_SHAREPARTITIONREQUEST']._serialized_end=528
-  _globals['_SHARESTATERESPONSE']._serialized_start=530
-  _globals['_SHARESTATERESPONSE']._serialized_end=637
-  _globals['_SHAREPARTITIONRESPONSE']._serialized_start=640
-  _globals['_SHAREPARTITIONRESPONSE']._serialized_end=826
+  _globals['_SHARESTATEREQUEST_KIND']._serialized_end=333
+  _globals['_SHAREPARTITIONREQUEST']._serialized_start=336
+  _globals['_SHAREPARTITIONREQUEST']._serialized_end=541
+  _globals['_SHARESTATERESPONSE']._serialized_start=543
+  _globals['_SHARESTATERESPONSE']._serialized_end=650
+  _globals['_SHAREPARTITIONRESPONSE']._serialized_start=653
+  _globals['_SHAREPARTITIONRESPONSE']._serialized_end=875
 # @@protoc_insertion_point(module_scope)

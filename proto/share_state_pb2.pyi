@@ -53,6 +53,10 @@ class ShareStateRequest(_message.Message):
         """To every coordinator, without a group:
         the response has shards, and starts for each partition
         """
+        SLOWEST: ShareStateRequest._Kind.ValueType  # 8
+        """Of consumer groups, with the timestamp of the oldest commit that counts. The response has shards, and group_id
+        and start_offset for each partition in which a group has an offset.
+        """
 
     class Kind(_Kind, metaclass=_KindEnumTypeWrapper): ...
     UNKNOWN: ShareStateRequest.Kind.ValueType  # 0
@@ -75,6 +79,10 @@ class ShareStateRequest(_message.Message):
     UNFINISHED: ShareStateRequest.Kind.ValueType  # 7
     """To every coordinator, without a group:
     the response has shards, and starts for each partition
+    """
+    SLOWEST: ShareStateRequest.Kind.ValueType  # 8
+    """Of consumer groups, with the timestamp of the oldest commit that counts. The response has shards, and group_id
+    and start_offset for each partition in which a group has an offset.
     """
 
     KIND_FIELD_NUMBER: _builtins.int
@@ -161,7 +169,7 @@ class ShareStateResponse(_message.Message):
 
     @_builtins.property
     def shards(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
-        """the partitions of __consumer_offsets whose groups the answer to UNFINISHED covers"""
+        """the partitions of __consumer_offsets whose groups UNFINISHED or SLOWEST covers"""
 
     def __init__(
         self,
@@ -189,11 +197,13 @@ class SharePartitionResponse(_message.Message):
     PROGRESS_FIELD_NUMBER: _builtins.int
     LEADER_EPOCH_FIELD_NUMBER: _builtins.int
     STARTS_FIELD_NUMBER: _builtins.int
+    GROUP_ID_FIELD_NUMBER: _builtins.int
     error_code: _builtins.int
     state_epoch: _builtins.int
     snapshot: _builtins.bytes
     start_offset: _builtins.int
     leader_epoch: _builtins.int
+    group_id: _builtins.str
     @_builtins.property
     def progress(self) -> _share_offsets_pb2.ShareProgress: ...
     @_builtins.property
@@ -210,11 +220,14 @@ class SharePartitionResponse(_message.Message):
         progress: _share_offsets_pb2.ShareProgress | None = ...,
         leader_epoch: _builtins.int = ...,
         starts: _abc.Iterable[_builtins.bytes] | None = ...,
+        group_id: _builtins.str | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["progress", b"progress"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_group_id", b"_group_id", "group_id", b"group_id", "progress", b"progress"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["error_code", b"error_code", "leader_epoch", b"leader_epoch", "progress", b"progress", "snapshot", b"snapshot", "start_offset", b"start_offset", "starts", b"starts", "state_epoch", b"state_epoch"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_group_id", b"_group_id", "error_code", b"error_code", "group_id", b"group_id", "leader_epoch", b"leader_epoch", "progress", b"progress", "snapshot", b"snapshot", "start_offset", b"start_offset", "starts", b"starts", "state_epoch", b"state_epoch"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__group_id: _TypeAlias = _typing.Literal["group_id"]  # noqa: Y015
+    _WhichOneofArgType__group_id: _TypeAlias = _typing.Literal["_group_id", b"_group_id"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__group_id) -> _WhichOneofReturnType__group_id | None: ...
 
 Global___SharePartitionResponse: _TypeAlias = SharePartitionResponse  # noqa: Y015

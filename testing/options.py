@@ -16,12 +16,16 @@ TEST_SETTINGS: Final[Mapping[str, object]] = {
     "log.flush.interval.messages": 2**63 - 1,  # no syncs: only a power failure would show the difference
     "log.retention.hours": 168,  # in hours, so that a test's own retention in any unit takes precedence
     "offsets.retention.minutes": 10_080,
+    "log.cleaner.tombstone.hold.ms": 0,
     "group.share.auto.offset.reset": "latest",
     "group.share.isolation.level": "read_uncommitted",
-    "group.share.describe.kafka.defaults": "true",  # the SDK's workers never run on Kafka, so they replace these two
+    "group.share.delivery.count.limit": 5,
+    "group.share.retry.backoff.ms": 0,
+    "group.share.drop.failed.records": "true",
+    "group.share.describe.kafka.defaults": "true",  # the SDK's workers never run on Kafka, so they replace Kafka's
 }
-"""A test cluster stands in for Kafka, so records and offsets expire after Kafka's week, and share groups have Kafka's
-start and isolation level. The rest makes tests faster."""
+"""A test cluster stands in for Kafka, so records and offsets expire after Kafka's week, no group holds tombstones,
+and share groups have Kafka's start, isolation level and retries. The rest makes tests faster."""
 _NAME: Final = re.compile(r"[A-Za-z0-9_.-]+")
 _MARK_ARGUMENTS: Final = ("brokers", "controllers", "settings", "secure", "bucket", "isolated")
 

@@ -25,7 +25,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
-from ...proto.identifiers import Offset, ProducerId, TopicId, TopicPartition
+from ...proto.identifiers import Offset, ProducerId, TopicId, TopicIdPartition, TopicPartition
 from ..coordination.waiting_commits import WaitingCommits
 from .records import OffsetKey, OffsetValue
 
@@ -192,6 +192,15 @@ class CommittedOffsets:
     def committed(self, group_id: str) -> OffsetsOfGroup:
         """Returns the offsets that no failover can lose. The caller must not change the mapping."""
         return self._committed.get(group_id, {})
+
+    def groups_in(self, partition: TopicIdPartition) -> list[tuple[str, TopicPartition]]:
+        """Returns the groups that have committed offsets in this partition's topic, each with the partition's name."""
+        return [
+            (group_id, TopicPartition(topic, partition.partition))
+            for (topic, topic_id), counts in self._counts.items()
+            if topic_id == partition.topic_id
+            for group_id in counts
+        ]
 
     def latest(self, group_id: str) -> OffsetsOfGroup:
         """Returns all offsets that are in the log, without those that wait for their transactions; a copy."""

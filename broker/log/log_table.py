@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, ItemsView, Iterable, Iterator, Mapping, ValuesView
+from collections.abc import Awaitable, Callable, ItemsView, Iterable, Iterator, Mapping, ValuesView
 from typing import Final, NamedTuple
 
 from ...proto.identifiers import Offset, TopicIdPartition, TopicPartition
@@ -25,6 +25,8 @@ UNREPLICATED: Final = ReplicaLimits(is_leader=True, removable_below=NO_LIMIT)
 """For the logs of a directory that no broker serves."""
 
 LimitsOf = Callable[[TopicIdPartition], ReplicaLimits]
+PassedBelow = Callable[[TopicIdPartition, int], Awaitable[int]]
+"""Returns the lowest offset of the groups that have committed within so many milliseconds; 0 if that is not known."""
 OnEvent = Callable[[TopicIdPartition, LogEvent], None]
 
 
@@ -42,11 +44,15 @@ class LogTable(Mapping[TopicIdPartition, PartitionLog]):
         self.high_watermarks: Final = high_watermarks
         self._limits_of: LimitsOf | None = None
         self._on_event: OnEvent | None = None
+        self._passed_below: PassedBelow | None = None
 
-    def attach_replicas(self, limits_of: LimitsOf | None, on_event: OnEvent | None) -> None:
+    def attach_replicas(
+        self, limits_of: LimitsOf | None, on_event: OnEvent | None, passed_below: PassedBelow | None = None
+    ) -> None:
         """Connects the logs to their replicas."""
         self._limits_of = limits_of
         self._on_event = on_event
+        self._passed_below = passed_below
 
     def __getitem__(self, key: TopicIdPartition) -> PartitionLog:
         return self._logs[key]
@@ -93,6 +99,10 @@ class LogTable(Mapping[TopicIdPartition, PartitionLog]):
     def limits(self, log: PartitionLog) -> ReplicaLimits:
         """Returns what the replica of this log allows now."""
         return UNREPLICATED if self._limits_of is None else self._limits_of(key_of_log(log))
+
+    async def passed_below(self, log: PartitionLog, hold_ms: int) -> int:
+        """Returns the offset below which the groups have read the tombstones of this log; see `PassedBelow`."""
+        return NO_LIMIT if self._passed_below is None else await self._passed_below(key_of_log(log), hold_ms)
 
     def report(self, log: PartitionLog, event: LogEvent) -> None:
         """Tells the replica of this log what has happened to it."""

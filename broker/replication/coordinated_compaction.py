@@ -19,12 +19,13 @@ from __future__ import annotations
 import asyncio
 import logging
 from enum import Enum, auto
-from typing import Final, Protocol
+from typing import Final, NamedTuple, Protocol
 
 from ...proto.errors import ErrorCode, KafkaStorageError
 from ...proto.identifiers import BrokerId, Offset
 from ...proto.records.batch import parse_header
 from ...proto.replication_pb2 import ReplicaPartitionData
+from ...proto.suggested_command import klamm_command
 from ..log.partition_log import PartitionLog
 from ..log.views.compaction import compaction_marks, limit_removal_marks, take_removal_marks
 from ..log.views.integrity import clear_doubt, has_stale_segments, is_damaged
@@ -49,6 +50,13 @@ class RecopyReason(Enum):
     UNFIT_REPAIR = auto()  # its leader's records do not fit into its damaged range
     PRESUMED_ID = auto()  # unless its last batch is the leader's; see `Doubt` in `log/formats/state_file.py`
     STALE_SEGMENTS = auto()  # old files were copied over it
+
+
+class SlowestGroup(NamedTuple):
+    """The consumer group with the lowest offset in a partition, which keeps the tombstones from there on."""
+
+    offset: int
+    group_id: str
 
 
 class CompactionHost(Protocol):
@@ -89,12 +97,14 @@ class CoordinatedCompaction:
         "_clean_below",
         "_held_at",
         "_held_count",
+        "_kept_below",
         "_partition",
         "_reads",
         "_removable_below",
         "_withheld_below",
         "copied_by",
         "recopy_reason",
+        "slowest_group",
     )
 
     def __init__(self, partition: CompactedReplica) -> None:
@@ -106,6 +116,8 @@ class CoordinatedCompaction:
         self._clean_below: dict[BrokerId, int] = {}  # as the leader: by the followers' last words
         self._reads: dict[BrokerId, asyncio.Task[None]] = {}  # as the leader: for each follower that is recopying
         self._withheld_below = 0  # as the leader: by its last compaction
+        self._kept_below = 0  # the same, but also while no replica is the reason
+        self.slowest_group: SlowestGroup | None = None  # as the leader: kept only while it may hold tombstones
         self._held_at = self._held_count = 0  # where its last compactions were held back, and how many of them
 
     def begin_epoch(self, *, leads: bool) -> None:
@@ -115,8 +127,10 @@ class CoordinatedCompaction:
         self.copied_by.clear()
         while self._reads:
             self._reads.popitem()[1].cancel()
-        if self._withheld_below:
+        if self._withheld_below or self._kept_below:
+            self._kept_below = 0
             self._end_waiting()
+        self.slowest_group = None
         if self.recopy_reason is RecopyReason.MISSED_REMOVALS or (leads and self.recopy_reason is not None):
             self.stop_recopying()
 
@@ -183,6 +197,18 @@ class CoordinatedCompaction:
         followers = [] if leader is None else sorted(leader.state.followers)
         return [broker_id for broker_id in followers if self._clean_below.get(broker_id, 0) < self._withheld_below]
 
+    @property
+    def is_held(self) -> bool:
+        """True if the last compaction has kept tombstones, and the reason may still last."""
+        return self._kept_below > 0
+
+    def note_slowest_group(self, group: SlowestGroup | None) -> None:
+        """Takes what the coordinators have said, during a compaction or while there is a notice."""
+        if self._partition.leader is not None:
+            self.slowest_group = group
+            if self._kept_below and not self._withheld_below:
+                self._show_slowest_group()
+
     def log_compacted(self, withheld_below: int) -> None:
         """Tells the leader of a follower's progress. A leader reports the replicas that hold its compaction back."""
         partition = self._partition
@@ -191,7 +217,7 @@ class CoordinatedCompaction:
             if partition.high_watermark == partition.log.log_end_offset:  # otherwise a position follows anyway
                 partition.fetch_again()
             return
-        self._withheld_below = withheld_below
+        self._withheld_below = self._kept_below = withheld_below
         laggards = self._laggards()
         held_at = self.removable_below()
         if not laggards:
@@ -207,7 +233,21 @@ class CoordinatedCompaction:
 
     def _end_waiting(self) -> None:
         self._withheld_below = self._held_count = 0
-        self._partition.host.problems.clear(ProblemKind.COMPACTION_WAITS, *self._partition.log.topic_partition)
+        self._show_slowest_group()
+        if not self._kept_below:
+            self.slowest_group = None
+
+    def _show_slowest_group(self) -> None:
+        """Reports the group for which the last compaction has kept tombstones, or ends the notice."""
+        group, problems = self.slowest_group, self._partition.host.problems
+        topic, number = self._partition.log.topic_partition
+        if group is None or group.offset >= self._kept_below:
+            self._kept_below = 0
+            problems.clear(ProblemKind.COMPACTION_WAITS, topic, number)
+            return
+        message = _HELD.format(group=group.group_id[:100], command=klamm_command("groups delete", group.group_id))
+        kind = ProblemKind.COMPACTION_WAITS
+        problems.report(kind, message, topic, number, group_id=group.group_id, first_offset=group.offset)
 
     # --- the follower ----------------------------------------------------------------------------------------
 
@@ -328,6 +368,10 @@ _WAITS: Final = (
     "Compaction keeps tombstones and transaction markers whose time is over, so the log grows. It waits for {brokers} "
     "to copy and compact them. Start such a broker, check that its log.cleaner.enable is true, or move the replica to "
     "another broker."
+)
+_HELD: Final = (
+    "Compaction keeps tombstones whose time is over, because the group {group!r} has not read them. If nobody uses "
+    "that group any more, delete it with `{command}`."
 )
 _OUTDATED: Final = (
     "Its log may have records whose tombstones or transaction markers its leader no longer has. It sets the log aside "

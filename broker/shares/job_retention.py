@@ -16,15 +16,21 @@ from typing import TYPE_CHECKING, Final
 
 from ...cluster.confirmed_clock import confirmed_wall_ms
 from ...cluster.process.time_slice import TimeSlice
-from ...cluster.topic_names import OFFSETS_TOPIC
-from ...proto.errors import KafkaStorageError, NetworkError
-from ...proto.identifiers import BrokerId, Offset
-from ...proto.share_state_pb2 import ShareStateRequest, ShareStateResponse
+from ...proto.errors import KafkaStorageError
+from ...proto.identifiers import Offset
+from ...proto.share_state_pb2 import ShareStateRequest
 from ...transport.background import keep_running
 from ..log.errors import CorruptFileError
 from ..log.upkeep import log_retention
 from .snapshot_codec import decode_snapshot
-from .state_requests import AskBroker, partition_of, partition_request, requests_for
+from .state_requests import (
+    AskBroker,
+    ask_coordinators,
+    coordinator_shards,
+    partition_of,
+    partition_request,
+    requests_for,
+)
 
 if TYPE_CHECKING:
     from ...cluster.clock import Clock
@@ -37,7 +43,6 @@ logger = logging.getLogger(__name__)
 _FULL_DISK_PAUSE_MS: Final = 5_000
 _FIRST_LOOK_MS: Final = 30_000
 """The first round comes soon, as that of the ordinary retention does."""
-_ANSWER_MS: Final = 5_000
 
 
 class JobRetention:
@@ -125,8 +130,7 @@ class JobRetention:
 
     def shards(self) -> Sequence[PartitionImage]:
         """Returns the partitions of the coordinators' topic. Without that topic, there is no queue."""
-        topic = self._image().topics.get(OFFSETS_TOPIC)
-        return () if topic is None else topic.partitions
+        return coordinator_shards(self._image())
 
     async def finished_below(self, partitions: Sequence[Partition]) -> dict[Partition, Offset]:
         """Returns the offset below which all queues have finished their jobs, for each partition where it is known."""
@@ -136,7 +140,7 @@ class JobRetention:
         }
         finished = {}
         for request in requests_for(ShareStateRequest.UNFINISHED, "", map(partition_request, led)):
-            if (responses := await self._ask_coordinators(request)) is None:
+            if (responses := await ask_coordinators(self._ask, self._image(), request)) is None:
                 return {}
             for index, asked in enumerate(request.partitions):
                 partition, leader, end = led[partition_of(asked)]
@@ -144,25 +148,6 @@ class JobRetention:
                     starts = (start for response in responses for start in response.partitions[index].starts)
                     finished[partition] = Offset(min([end, *(_first_unfinished(partition, start) for start in starts)]))
         return finished
-
-    async def _ask_coordinators(self, request: ShareStateRequest) -> list[ShareStateResponse] | None:
-        """Returns the responses, or None unless they cover all groups."""
-
-        async def ask(broker_id: BrokerId) -> ShareStateResponse | None:
-            try:
-                response = await self._ask(broker_id, request, _ANSWER_MS)
-            except NetworkError:
-                return None
-            return response if len(response.partitions) == len(request.partitions) else None
-
-        shards = self.shards()
-        coordinators = sorted({shard.leader for shard in shards if shard.leader is not None})
-        responses = [response for response in await asyncio.gather(*map(ask, coordinators)) if response is not None]
-        missing = {shard.partition for shard in shards}.difference(*(response.shards for response in responses))
-        if missing:
-            logger.info("job_retention_waits: %d partitions of %s have not answered", len(missing), OFFSETS_TOPIC)
-            return None
-        return responses
 
 
 def _is_led(partition: Partition) -> bool:

@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
+import logging
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Any, Final
 
+from ...cluster.image import MetadataImage, PartitionImage
+from ...cluster.topic_names import OFFSETS_TOPIC
 from ...proto.errors import KafkaError, NetworkError
 from ...proto.forwarding_pb2 import ForwardedRequest
 from ...proto.identifiers import BrokerId, TopicId, TopicIdPartition
@@ -24,6 +28,9 @@ AskBroker = Callable[[BrokerId, ShareStateRequest, int], Awaitable[ShareStateRes
 :raises NetworkError: it is unknown whether the request has arrived.
 """
 
+logger = logging.getLogger(__name__)
+
+_ANSWER_MS: Final = 5_000
 _REQUEST_BYTES: Final = 2 * 1024 * 1024
 _PARTITION_BYTES: Final = 256
 """An upper bound on a partition's size without its snapshot. It also limits the partitions in one request."""
@@ -77,6 +84,37 @@ async def answers_of(
     if len(response.partitions) != len(request.partitions):
         raise NetworkError(response.problem or "the response is about other partitions")
     return response.partitions
+
+
+def coordinator_shards(image: MetadataImage) -> Sequence[PartitionImage]:
+    """Returns the partitions of the coordinators' topic. Without that topic, there is no group."""
+    topic = image.topics.get(OFFSETS_TOPIC)
+    return () if topic is None else topic.partitions
+
+
+async def ask_coordinators(
+    ask_broker: AskBroker, image: MetadataImage, request: ShareStateRequest
+) -> list[ShareStateResponse] | None:
+    """Returns the responses of all group coordinators, or None unless they cover all groups."""
+
+    async def response_of(broker_id: BrokerId) -> ShareStateResponse | None:
+        try:
+            response = await ask_broker(broker_id, request, _ANSWER_MS)
+        except NetworkError:
+            return None
+        return response if len(response.partitions) == len(request.partitions) else None
+
+    shards = coordinator_shards(image)
+    coordinators = sorted({shard.leader for shard in shards if shard.leader is not None})
+    responses = [each for each in await asyncio.gather(*map(response_of, coordinators)) if each is not None]
+    missing = {shard.partition for shard in shards}.difference(*(response.shards for response in responses))
+    if missing:
+        kind = ShareStateRequest.Kind.Name(request.kind)
+        logger.info(
+            "groups_not_known kind=%s: %d partitions of %s have not answered", kind, len(missing), OFFSETS_TOPIC
+        )
+        return None
+    return responses
 
 
 def progress_message(progress: Progress) -> ShareProgress:

@@ -204,8 +204,8 @@ _STORIES: Final = {
     ),
     "compaction_waits": _Story(
         "info",
-        "compaction on {who} waits for another replica",
-        "The record that says that a key was deleted must stay until every replica has seen it.",
+        "compaction on {who} waits for a replica or a group",
+        "The record that says that a key was deleted must stay until every replica and every group has seen it.",
         "waiting",
     ),
     "dead_letters_wait": _Story(

@@ -18,6 +18,7 @@ from ...shares.leader_answers import LeaderAnswers
 from ...shares.snapshot_codec import check_snapshot
 from ...shares.state_requests import partition_of
 from ..coordinator import GroupCoordinator
+from .slowest_groups import slowest_groups
 from .unfinished_jobs import unfinished_jobs
 
 _Answer = Callable[[str, SharePartitionRequest], Awaitable[SharePartitionResponse]]
@@ -55,6 +56,8 @@ class StateService:
             return ShareStateResponse(partitions=[SharePartitionResponse(error_code=error) for error in errors])
         if request.kind == ShareStateRequest.UNFINISHED:
             return await unfinished_jobs(self._groups.shards(), [partition_of(asked) for asked in request.partitions])
+        if request.kind == ShareStateRequest.SLOWEST:
+            return await slowest_groups(self._groups.shards(), request.partitions)
         answer = self._answers.get(request.kind)
         if answer is None:
             return ShareStateResponse(problem="this broker does not know such a request")

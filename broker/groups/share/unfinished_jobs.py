@@ -39,13 +39,8 @@ async def unfinished_jobs(shards: Iterable[GroupShard], partitions: Sequence[Top
                     lowest = starts[partition]
                     lowest[epochs] = min(start.start_offset, lowest.get(epochs, start.start_offset))
             await time_slice.pause()
-    are_confirmed = await asyncio.gather(*map(_is_confirmed, serving))
-    return ShareStateResponse(
-        partitions=[_response(starts[partition]) for partition in partitions],
-        shards=[
-            shard.log.partition for shard, is_confirmed in zip(serving, are_confirmed, strict=True) if is_confirmed
-        ],
-    )
+    responses = [_response(starts[partition]) for partition in partitions]
+    return ShareStateResponse(partitions=responses, shards=await confirmed_shards(serving))
 
 
 def _start_of(shard: GroupShard, group: ShareGroup, partition: TopicIdPartition) -> Snapshot:
@@ -59,6 +54,12 @@ def _start_of(shard: GroupShard, group: ShareGroup, partition: TopicIdPartition)
     if stored.is_at_latest and shard.context.factory.settings.of(group.group_id).rewinds_unused_partitions:
         return Snapshot(0)
     return decode_snapshot(state)
+
+
+async def confirmed_shards(shards: Sequence[GroupShard]) -> list[int]:
+    """Returns the numbers of the shards on whose state records may be deleted. Call this after reading that state."""
+    are_confirmed = await asyncio.gather(*map(_is_confirmed, shards))
+    return [shard.log.partition for shard, is_confirmed in zip(shards, are_confirmed, strict=True) if is_confirmed]
 
 
 async def _is_confirmed(shard: GroupShard) -> bool:

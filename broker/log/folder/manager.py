@@ -33,7 +33,7 @@ from ..formats.text_files import (
     write_clean_shutdown,
 )
 from ..log_config import UNKNOWN_CONFIG, LogConfig
-from ..log_table import LimitsOf, LogTable, OnEvent
+from ..log_table import LimitsOf, LogTable, OnEvent, PassedBelow
 from ..partition_log import PartitionLog
 from ..recovery.loader import LogPlace
 from ..recovery.log_files import placeholder_id
@@ -499,15 +499,16 @@ class LogManager:
         *,
         limits_of: LimitsOf | None = None,
         on_event: OnEvent | None = None,
+        passed_below: PassedBelow | None = None,
         on_fatal: Callable[[Exception], None] | None = None,
     ) -> None:
         """Starts the background work on the running event loop: flushes, checkpoints, retention, file removal.
 
-        The first three connect it to the replicas; see `HighWatermarks` and `LogTable`. `on_fatal` is called if a bug
+        The first four connect it to the replicas; see `HighWatermarks` and `LogTable`. `on_fatal` is called if a bug
         has ended the background work; the process must end then.
         """
         self.logs.high_watermarks.attach_replicas(high_watermark_of)
-        self.logs.attach_replicas(limits_of, on_event)
+        self.logs.attach_replicas(limits_of, on_event, passed_below)
         self._events.deliver_to(None if on_event is None else self._report)
         self.disk.measure()
         self.syncer.start()

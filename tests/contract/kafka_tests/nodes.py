@@ -37,8 +37,12 @@ BASE_SETTINGS: Final = {
     "log.flush.interval.messages": "9223372036854775807",
     "log.retention.hours": "168",
     "offsets.retention.minutes": "10080",
+    "log.cleaner.tombstone.hold.ms": "0",
     "group.share.auto.offset.reset": "latest",
     "group.share.isolation.level": "read_uncommitted",
+    "group.share.delivery.count.limit": "5",
+    "group.share.retry.backoff.ms": "0",
+    "group.share.drop.failed.records": "true",
     "group.share.describe.kafka.defaults": "true",
 }
 

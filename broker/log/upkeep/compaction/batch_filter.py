@@ -7,9 +7,9 @@ producer instead of one, because that many are needed to detect duplicates (rule
 
 A record stays while there is no later one with its key. A tombstone (a record without a value) also stays until
 delete.retention.ms after the batch was first cleaned. This delete horizon is written into the batch in place of the
-base timestamp, with a flag that says so. It stays longer if some replica is not compacted past it (rule 41). A batch
-without records stays, empty, if the state of a producer depends on it. `transaction_filter.py` says what happens to
-transactions.
+base timestamp, with a flag that says so. It stays longer if some replica is not compacted past it, or some group has
+not read it (rule 41). A batch without records stays, empty, if the state of a producer depends on it.
+`transaction_filter.py` says what happens to transactions.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ from .....proto.records.batch import (
     HEADER_SIZE,
     LOG_APPEND_TIME_FLAG,
     RecordBatchHeader,
+    empty_batch,
     signed_batch,
 )
 from .....proto.records.codec import compress
@@ -30,7 +31,6 @@ from .....proto.records.compression import records_of
 from .....proto.records.cursor import RecordCursor
 from .offset_map import OffsetMap
 
-_KEPT_FLAGS: Final = 0x38  # timestamp type, transactional, control
 _INT64_MAX: Final = 2**63 - 1
 _STEP_BYTES: Final = 64 << 10
 """Compiled code keeps the interpreter lock, and one batch can have millions of records. So it pauses between steps."""
@@ -48,6 +48,11 @@ class CleaningRules(NamedTuple):
     is_time_confirmed: bool = True  # False: `now_ms` is in doubt, so no delete horizon is set, and none has passed
     removable_below: int = _INT64_MAX  # all replicas are compacted up to here
     expired_below: int = 0  # a test has aged the batches below this offset past their delete horizon
+    passed_below: int | None = _INT64_MAX  # all groups have read the tombstones below it; None: not asked yet
+
+
+class TombstonesDue(Exception):
+    """A tombstone would go, but the rules do not say how far the groups are. Ask them, and try again."""
 
 
 class Cleaned(NamedTuple):
@@ -58,7 +63,7 @@ class Cleaned(NamedTuple):
     records_kept: int
     records_invalid: int  # dropped because they had no key
     is_expired: bool = False  # a tombstone or a marker has gone because its time was over
-    is_withheld: bool = False  # one whose time is over stays for other replicas
+    is_withheld: bool = False  # one whose time is over stays for other replicas or for groups
 
 
 class _Choice:
@@ -151,6 +156,12 @@ def _is_due(header: RecordBatchHeader, rules: CleaningRules) -> bool:
     return rules.is_time_confirmed and has_horizon and rules.now_ms >= header.base_timestamp
 
 
+def _is_passed(offset: int, rules: CleaningRules) -> bool:
+    if rules.passed_below is None:
+        raise TombstonesDue
+    return offset < rules.passed_below
+
+
 def _choose(records: bytes, header: RecordBatchHeader, rules: CleaningRules) -> _Choice:
     tombstones_go = _is_due(header, rules) and header.next_offset <= rules.removable_below
     offsets = rules.offsets
@@ -171,7 +182,7 @@ def _choose(records: bytes, header: RecordBatchHeader, rules: CleaningRules) -> 
             if offsets.is_replaced(key, offset):
                 continue
             if cursor.is_tombstone():
-                if tombstones_go:
+                if tombstones_go and _is_passed(offset, rules):
                     kept.is_expired = True
                     continue
                 kept.has_tombstones = True
@@ -220,10 +231,3 @@ def _next_step(cursor: RecordCursor, pause: Callable[[], None]) -> int:
 
 def _batch_of(header: RecordBatchHeader, records: bytes) -> bytes:
     return signed_batch(header, compress(records, header.compression) if header.compression else records)
-
-
-def empty_batch(header: RecordBatchHeader) -> bytes:
-    """Returns the batch without records, but with offsets and producer (DefaultRecordBatch.writeEmptyHeader)."""
-    return signed_batch(
-        replace(header, attributes=header.attributes & _KEPT_FLAGS, base_timestamp=-1, record_count=0), b""
-    )

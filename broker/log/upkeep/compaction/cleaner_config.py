@@ -55,3 +55,10 @@ class LogCleanerConfig:
         _parse_rate,
         "The limit on the bytes that compaction reads and writes in a second, taken together.",
     )
+    tombstone_hold_ms: int = setting(
+        "log.cleaner.tombstone.hold.ms",
+        30 * 86_400_000,
+        parse_int(minimum=0),
+        "For how long after its last commit a consumer group keeps the tombstones that it has not read. With 0, they "
+        "go after `delete.retention.ms`, as in Kafka. Test clusters have 0.",
+    )

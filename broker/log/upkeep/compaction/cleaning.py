@@ -19,7 +19,13 @@ from typing import Final, NamedTuple
 
 from .....cluster.process.file_system import FileSystem, sync_file
 from .....proto.errors import CorruptRecordError
-from .....proto.records.batch import TRANSACTIONAL_FLAG, RecordBatchHeader, check_stored_batch, parse_header
+from .....proto.records.batch import (
+    TRANSACTIONAL_FLAG,
+    RecordBatchHeader,
+    check_stored_batch,
+    empty_batch,
+    parse_header,
+)
 from ...errors import CorruptFileError
 from ...formats.epoch_cache import EpochCache
 from ...formats.file_names import CLEANED_SUFFIX
@@ -31,7 +37,7 @@ from ...segments.descriptor_pool import DescriptorPool
 from ...segments.segment import Segment
 from ...segments.segment_scan import DamagedRange, SegmentScan
 from ...storage.compaction_progress import NO_LIMIT
-from .batch_filter import CleaningRules, empty_batch, filter_batch, map_batch
+from .batch_filter import CleaningRules, filter_batch, map_batch
 from .offset_map import OffsetMap
 from .transaction_filter import AbortedRecords, TransactionFilter
 
@@ -88,7 +94,7 @@ class CleanedBytes(NamedTuple):
     records_kept: int
     records_invalid: int
     removed_below: int = 0  # the end of the last tombstone or marker that has gone because its time was over
-    withheld_below: int = 0  # that of the last one whose time is over, and that stays for other replicas
+    withheld_below: int = 0  # that of the last one whose time is over, and that stays for replicas or groups
 
 
 def _other_threads_s() -> float:
@@ -274,11 +280,13 @@ class Cleaning:
         needs: ProducerNeeds,
         transactions: TransactionFilter,
         room_bytes: int = NO_LIMIT,
+        passed_below: int | None = NO_LIMIT,
     ) -> CleanedBytes:
         """Writes the remaining records of these segments into a new, synced segment with temporary names.
 
         `transactions` is the same object for all segments of the log, beginning with the first.
 
+        :raises TombstonesDue: `passed_below` is None, and is needed. `transactions` is then of no further use.
         :raises OutOfRoom: the new segment would be larger than `room_bytes`.
         :raises OSError: the disk failed.
         :raises KafkaError: records cannot be read.
@@ -292,6 +300,7 @@ class Cleaning:
             self._is_time_confirmed,
             self._removable_below,
             self._expired_below,
+            passed_below,
         )
         pool = DescriptorPool(1)  # the pool of the log belongs to the event loop
         base_offset = sources[0].base_offset

@@ -19,6 +19,7 @@ import asyncio
 import logging
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
 from heapq import heappop, heappush
 from importlib import import_module
 from itertools import pairwise
@@ -38,6 +39,7 @@ from ...formats.epoch_cache import EpochCache
 from ...log_table import LogTable
 from ...partition_log import PartitionLog
 from ...segments.segment import Segment
+from ...storage.compaction_progress import NO_LIMIT
 from ...storage.log_events import LogCompacted
 from ..scrub import check_identities, confirm_damage
 from .cleanable import Cleanable, SegmentFacts, find_cleanable, group_segments
@@ -299,6 +301,7 @@ class LogCleaner:
         """
         # Imported when first needed, and in a thread: loading the record codec would block the event loop too long.
         await asyncio.to_thread(import_module, ".cleaning", __package__)
+        from .batch_filter import TombstonesDue
         from .cleaning import Cleaning, CleaningAborted, DamageMet, OutOfRoom, Pace, ProducerNeeds, SourceFile
         from .transaction_filter import TransactionFilter
 
@@ -357,15 +360,22 @@ class LogCleaner:
             # A record of a transaction only replaces others because of its marker, which is below the high watermark.
             log.compaction.will_be_cleaned_by(Offset(max(end_offset, high_watermark if offsets.unmarked else 0)))
             lacked_room = None
+            passed_below = None if self._config.tombstone_hold_ms and not log.disk.is_full else NO_LIMIT
             for group in (
                 [[segment] for _, segment in wanted] if log.disk.is_full else group_segments(wanted, log.config)
             ):
                 needed = group
                 run = [of_segment[segment] for segment in group]
                 room = log.disk.spare_bytes
-                work = asyncio.to_thread(cleaning.clean, run, offsets, needs, transactions, room)
+                clean = partial(cleaning.clean, run, offsets, needs)
+                before = transactions.copy()
                 try:
-                    written = await to_the_end(work)
+                    try:
+                        written = await to_the_end(asyncio.to_thread(clean, transactions, room, passed_below))
+                    except TombstonesDue:
+                        transactions = before
+                        passed_below = await self._logs.passed_below(log, self._config.tombstone_hold_ms)
+                        written = await to_the_end(asyncio.to_thread(clean, transactions, room, passed_below))
                 except OutOfRoom:
                     lacked_room = room
                     if aborted:  # a later segment would lose the index by which this one's aborted records are known

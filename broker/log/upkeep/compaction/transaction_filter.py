@@ -88,6 +88,12 @@ class TransactionFilter:
         self._end_offset = end_offset
         self._with_batches: set[int] = set()  # producers with a batch since their last marker
 
+    def copy(self) -> TransactionFilter:
+        """Returns a filter that goes on from the same batch."""
+        other = TransactionFilter(self._end_offset)
+        other._with_batches = set(self._with_batches)
+        return other
+
     def filter(self, batch: bytes, header: RecordBatchHeader, rules: CleaningRules, aborted: AbortedRecords) -> Cleaned:
         """Returns the remaining part of a complete, checked batch.
 

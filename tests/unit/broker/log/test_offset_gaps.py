@@ -15,11 +15,10 @@ from klamm.broker.log.formats.state_file import NO_GAPS, STATE_FILE, read_state
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.producers.producer_state import ANY_PRODUCER, NO_PRODUCER
-from klamm.broker.log.upkeep.compaction.batch_filter import empty_batch
 from klamm.broker.log.views.timestamps import max_timestamp, offset_for_timestamp
 from klamm.proto.errors import CorruptRecordError, KafkaStorageError
 from klamm.proto.identifiers import LeaderEpoch, Offset
-from klamm.proto.records.batch import parse_header
+from klamm.proto.records.batch import empty_batch, parse_header
 
 STATE = f"{DIRECTORY}/{STATE_FILE}"
 

@@ -15,7 +15,13 @@ import pytest
 from harness.keyed_logs import Pair, keyed_batch
 from hypothesis import given
 from hypothesis import strategies as st
-from klamm.broker.log.upkeep.compaction.batch_filter import Cleaned, CleaningRules, empty_batch, filter_batch, map_batch
+from klamm.broker.log.upkeep.compaction.batch_filter import (
+    Cleaned,
+    CleaningRules,
+    TombstonesDue,
+    filter_batch,
+    map_batch,
+)
 from klamm.broker.log.upkeep.compaction.offset_map import BYTES_PER_KEY, OffsetMap
 from klamm.proto.errors import CorruptRecordError
 from klamm.proto.records.batch import (
@@ -24,6 +30,7 @@ from klamm.proto.records.batch import (
     DELETE_HORIZON_FLAG,
     RecordBatchHeader,
     check_batch,
+    empty_batch,
     parse_header,
     set_log_append_time,
 )
@@ -131,6 +138,21 @@ def test_a_tombstone_gets_a_horizon_and_goes_when_that_has_passed(compression: i
     last = cleaned(first, rules(latest, now_ms=NOW_MS + RETENTION_MS)).data
     assert content(last) == content(bytes(batch))[1:2]
     assert check_batch(last).base_timestamp == NOW_MS + RETENTION_MS
+
+
+@pytest.mark.rules("41")
+def test_a_tombstone_stays_until_the_groups_have_passed_it() -> None:
+    latest = {b"a": 5, b"b": 6, b"c": 8}
+    batch = keyed_batch([(b"a", None), (b"b", None), (b"c", b"old")], base_offset=5)
+    unasked = rules(latest, earlier=[(b"c", 7)])._replace(passed_below=None)
+    first = cleaned(batch, unasked).data  # nothing is due, and older values do not wait
+    assert content(first) == content(bytes(batch))[:2]
+    due = unasked._replace(now_ms=NOW_MS + RETENTION_MS)
+    with pytest.raises(TombstonesDue):
+        cleaned(first, due)
+    held = cleaned(first, due._replace(passed_below=6))
+    assert held.is_withheld and content(held.data) == content(first)[1:]
+    assert cleaned(held.data, due._replace(passed_below=7)).data == b""
 
 
 def test_a_tombstone_past_the_map_gets_no_horizon_yet() -> None:

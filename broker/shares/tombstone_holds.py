@@ -1,0 +1,66 @@
+"""Keeps tombstones until the consumer groups of their partition have read them (rule 41).
+
+A compaction asks when it meets a tombstone whose time is over. Each replica asks for itself, and keeps no answer.
+If a coordinator does not answer, all tombstones stay until the next compaction.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Final
+
+from ...cluster.clock import Clock
+from ...cluster.image import MetadataImage
+from ...cluster.topic_names import is_internal_topic
+from ...proto.identifiers import TopicIdPartition
+from ...proto.share_state_pb2 import ShareStateRequest
+from ..log.storage.compaction_progress import NO_LIMIT
+from ..replication.coordinated_compaction import SlowestGroup
+from ..replication.partitions import Partitions
+from .state_requests import AskBroker, ask_coordinators, partition_request
+
+_WATCH_SECONDS: Final = 30.0
+
+
+class TombstoneHolds:
+    """One per broker."""
+
+    def __init__(
+        self, partitions: Partitions, ask: AskBroker, image: Callable[[], MetadataImage], clock: Clock
+    ) -> None:
+        self._partitions = partitions
+        self._ask = ask
+        self._image = image
+        self._clock = clock
+        self._held: dict[TopicIdPartition, int] = {}  # the partitions that may have a notice, with `hold_ms`
+
+    async def passed_below(self, key: TopicIdPartition, hold_ms: int) -> int:
+        """See `PassedBelow`. It also tells the replica of that group, for its notice."""
+        partition = self._partitions.by_id(key)
+        if partition is None:
+            return 0
+        if is_internal_topic(partition.topic):
+            return NO_LIMIT
+        asked = partition_request(key, timestamp=max(self._clock.wall_ms() - hold_ms, 0))
+        request = ShareStateRequest(kind=ShareStateRequest.SLOWEST, partitions=[asked])
+        if (responses := await ask_coordinators(self._ask, self._image(), request)) is None:
+            return 0
+        answers = (response.partitions[0] for response in responses)
+        groups = [SlowestGroup(each.start_offset, each.group_id) for each in answers if each.HasField("group_id")]
+        slowest = min(groups, default=None)
+        if partition.closed is None:
+            partition.compaction.note_slowest_group(slowest)
+            self._held[key] = hold_ms
+        return NO_LIMIT if slowest is None else slowest.offset
+
+    async def watch(self) -> None:
+        """Ends the notices of groups that have caught up or are gone. The next compaction may be far away."""
+        while True:
+            await asyncio.sleep(_WATCH_SECONDS)
+            for key, hold_ms in tuple(self._held.items()):
+                partition = self._partitions.by_id(key)
+                if partition is None or partition.closed is not None or partition.compaction.slowest_group is None:
+                    del self._held[key]
+                elif partition.compaction.is_held:
+                    await self.passed_below(key, hold_ms)
