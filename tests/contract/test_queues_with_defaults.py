@@ -160,5 +160,5 @@ def test_a_promoted_standby_has_the_retries_that_are_due_and_those_that_pause() 
             retries = set()
             while len(retries) < 2:
                 with next(queue) as job:
-                    retries |= {job.value} if job.offset >= 2 else set()
+                    retries |= {job.value} if job.record.offset >= 2 else set()
         assert retries == {b"pauses", b"due"}
