@@ -19,6 +19,7 @@ from ..proto.delays import INBOX_SUFFIX, LADDER_SUFFIX
 from ..proto.errors import TopicAuthorizationFailedError
 from ..proto.identifiers import TopicPartition
 from ..proto.problems import retention_warnings
+from ..proto.suggested_command import klamm_command
 from . import dead_letters
 from .commands import command_group
 from .completion import complete_queue, complete_topic
@@ -154,8 +155,8 @@ def set_up(
     """Set up a queue, or change its settings.
 
     Missing topics are created. By default a new queue reads the topic of its own name from the earliest record, tries
-    each job 20 times, and copies its dead letters to the topic dlq.NAME. Jobs stay until they are done, and dead
-    letters do not expire.
+    each job 20 times, and copies its dead letters to the topic dlq.NAME. It sets no retention: jobs stay at least
+    until they are done, and dead letters do not expire.
     """
     settings = dict(parse_pairs(config or (), "--config")) | ({} if start is None else {START: start})
     with connected_admin(bootstrap_servers) as admin, _showing_warnings():
@@ -173,6 +174,7 @@ def set_up(
             upgrade=True,
         )
         values = queues.queue_settings(admin, queue)
+        growing = [] if as_json else queues.topics_without_retention(admin, queue)
         if delays:
             _require_delays(admin, queue, topics)
     if as_json:
@@ -180,6 +182,9 @@ def set_up(
     else:
         rows = [(name, shown_value(name, value) or None) for name, value in values.items()]
         print_table(("setting", "value"), rows, title=f"queue {queue}")
+    for topic in growing:
+        command = klamm_command("topics alter", topic, options=["--config", "retention.ms=14d"])
+        say(f"Finished jobs stay in {topic}. To delete those that are older than 14 days, run: {command}")
 
 
 @contextmanager

@@ -18,8 +18,8 @@ TAKES_DEAD_LETTERS: Final = "errors.deadletterqueue.group.enable"
 AUTHOR_SUFFIX: Final = ".author"
 """With this suffix, a setting's name is the key of the user who has set it."""
 
-JOB_RETENTION: Final = str(14 * 86_400_000)
-"""The `retention.ms` of a topic of jobs that the setup creates."""
+FORMER_JOB_RETENTION: Final = str(14 * 86_400_000)
+"""The setup has given this `retention.ms` to the topics of jobs that it created. Backups still have it."""
 FORMER_DEAD_LETTER_RETENTION: Final = str(30 * 86_400_000)
 """The setup has given this to dead-letter topics before it marked the topics of jobs."""
 

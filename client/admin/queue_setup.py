@@ -30,7 +30,6 @@ from ..queue_settings import (
     DEAD_LETTER_TOPIC,
     DEFAULTS,
     FORMER_DEAD_LETTER_RETENTION,
-    JOB_RETENTION,
     LOCK,
     TAKES_DEAD_LETTERS,
     TOPICS,
@@ -43,7 +42,6 @@ logger = logging.getLogger(__name__)
 
 _RETENTION: Final = "retention.ms"
 _NO_LIMIT: Final = "-1"
-_JOB_TOPIC: Final = {_RETENTION: JOB_RETENTION}
 _MARK: Final = {KEEPS_JOBS: "true"}
 _DEAD_LETTERS: Final = {_RETENTION: _NO_LIMIT, "cleanup.policy": "delete", TAKES_DEAD_LETTERS: "true"}
 _LIMITED: Final = frozenset({ATTEMPTS, LOCK})
@@ -100,9 +98,9 @@ class AsyncQueueAdmin(AsyncDelayAdmin):
     ) -> None:
         """Creates whatever a job queue lacks: its topics, a dead-letter topic, and the share group `name`.
 
-        It marks the topics, so that `retention.ms` deletes no unfinished job, unless they have
-        `klamm.keeps.jobs=false`. With a new mark, it also lets dead letters stay. Otherwise existing topics keep their
-        settings, and so does the group, except for those that an argument names.
+        It sets no retention. It marks the topics, so that `retention.ms` deletes no unfinished job, unless they have
+        `klamm.keeps.jobs=false`. With the queue's first mark, it also lets dead letters stay. Otherwise existing topics
+        keep their settings, and so does the group, except for those that an argument names.
 
         Many processes may call it at once. A user who may not see the group's settings only checks that the topics
         exist.
@@ -127,7 +125,7 @@ class AsyncQueueAdmin(AsyncDelayAdmin):
         :param dead_letter_topic: "" for none. Default: "dlq." and `name`
         :param delays: whether to set the topics up for delayed jobs (`ensure_delays`)
         :param settings: any other settings of the group
-        :param upgrade: whether to remove a dead-letter topic's retention of 30 days, or an inherited one, even if no
+        :param upgrade: whether to remove the retention that a dead-letter topic inherits from the brokers, even if no
             topic gets a new mark. `klamm queues setup` does so.
         :raises InvalidConfigurationError: a value is not allowed
         :raises GroupIdNotFoundError: the group is of another type
@@ -274,7 +272,7 @@ async def _ensure(
     if TOPICS not in given:
         await _list_topics(admin, name, own.get(TOPICS, ""), named_topics, begun)
     if partitions is not None:
-        await _keep_jobs(admin, name, topics, dead_letters, upgrade)
+        await _keep_jobs(admin, name, topics, begun.union(topics).difference(missing), dead_letters, upgrade)
     for topic in topics if delays else ():
         try:
             await admin.ensure_delays(topic)
@@ -288,16 +286,20 @@ async def _ensure(
 async def _create_job_topic(admin: AsyncQueueAdmin, name: str, partitions: int) -> None:
     """Creates the topic with its mark, because a later change would need a further permission."""
     try:
-        await create_topic(admin, NewTopic(name, partitions, topic_configs=_JOB_TOPIC | _MARK))
+        await create_topic(admin, NewTopic(name, partitions, topic_configs=_MARK))
     except InvalidConfigurationError:  # the cluster does not know the mark yet, which `_keep_jobs` reports
-        await create_topic(admin, NewTopic(name, partitions, topic_configs=_JOB_TOPIC))
+        await create_topic(admin, NewTopic(name, partitions))
 
 
-async def _keep_jobs(admin: AsyncQueueAdmin, name: str, topics: list[str], dead_letters: str, upgrade: bool) -> None:
+async def _keep_jobs(
+    admin: AsyncQueueAdmin, name: str, topics: list[str], older_topics: set[str], dead_letters: str, upgrade: bool
+) -> None:
     """Marks the topics that lack the mark, and logs a warning if it cannot. The queue works without the mark.
 
     Programs call this at every start, so without `upgrade` the dead-letter topic changes only along with a mark.
     A retention that somebody gives it later then stays.
+
+    :param older_topics: all topics of the queue that this call has not created
     """
     unmarked = []
     for topic in topics:
@@ -309,7 +311,8 @@ async def _keep_jobs(admin: AsyncQueueAdmin, name: str, topics: list[str], dead_
                 command = klamm_command("topics alter", topic, options=["--config", f"{KEEPS_JOBS}=true"])
                 logger.warning("jobs_not_kept topic=%r: its mark is turned off. To keep them, run `%s`", topic, command)
     if dead_letters and (unmarked or upgrade):
-        await _keep_dead_letters(admin, dead_letters)
+        is_former = bool(unmarked) and not await _has_mark(admin, older_topics.difference(unmarked))
+        await _keep_dead_letters(admin, dead_letters, is_former=is_former)
     for topic in unmarked:
         try:
             await admin.alter_configs([ConfigResource(ConfigResourceType.TOPIC, topic, _MARK)])
@@ -325,15 +328,28 @@ async def _keep_jobs(admin: AsyncQueueAdmin, name: str, topics: list[str], dead_
         )
 
 
-async def _keep_dead_letters(admin: AsyncQueueAdmin, topic: str) -> None:
-    """Removes the retention of a dead-letter topic, unless somebody has chosen one for it."""
+async def _has_mark(admin: AsyncQueueAdmin, topics: Collection[str]) -> bool:
+    """Returns True if the mark is set on one of these topics, to either value."""
+    for topic in topics:
+        with suppress(TopicAuthorizationFailedError):
+            mark = await _setting_of(admin, topic, KEEPS_JOBS)
+            if mark is not None and mark.source == "TOPIC":
+                return True
+    return False
+
+
+async def _keep_dead_letters(admin: AsyncQueueAdmin, topic: str, *, is_former: bool) -> None:
+    """Removes the retention of a dead-letter topic, unless somebody has chosen one for it.
+
+    :param is_former: the queue lacks the mark, so a retention of 30 days comes from the setup of that time
+    """
     try:
         retention = await _setting_of(admin, topic, _RETENTION)
     except TopicAuthorizationFailedError:  # it may have been created a moment ago, without that permission
         return
     if retention is None or retention.value == _NO_LIMIT:
         return
-    if retention.source == "TOPIC" and retention.value != FORMER_DEAD_LETTER_RETENTION:
+    if retention.source == "TOPIC" and not (is_former and retention.value == FORMER_DEAD_LETTER_RETENTION):
         return
     try:
         await admin.alter_configs([ConfigResource(ConfigResourceType.TOPIC, topic, {_RETENTION: _NO_LIMIT})])

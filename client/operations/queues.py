@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable
+from contextlib import suppress
 from itertools import zip_longest
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from ...proto.errors import GroupIdNotFoundError
+from ...proto.errors import GroupIdNotFoundError, TopicAuthorizationFailedError
 from ..queue_settings import DEAD_LETTER_TOPIC, DEFAULTS
 from ..structs import ConfigResource, ConfigResourceType, GroupDescription
 
@@ -63,6 +64,17 @@ def queue_settings(admin: Admin, group_id: str) -> dict[str, str]:
     [entries] = admin.describe_configs([group_resource(group_id)]).values()
     values = {entry.name: entry.value for entry in entries}
     return {name: values.get(name) or "" for name in MAIN_SETTINGS}
+
+
+def topics_without_retention(admin: Admin, group_id: str) -> list[str]:
+    """Returns the topics of a queue that keep finished jobs for ever, as far as the user may see their settings."""
+    topics = []
+    for topic in sorted({partition.topic for partition in admin.list_share_group_offsets(group_id)}):
+        with suppress(TopicAuthorizationFailedError):
+            [entries] = admin.describe_configs([ConfigResource(ConfigResourceType.TOPIC, topic)]).values()
+            if all(entry.value == "-1" for entry in entries if entry.name in ("retention.ms", "retention.bytes")):
+                topics.append(topic)
+    return topics
 
 
 def find_queue(admin: Admin, group_id: str) -> GroupDescription | None:

@@ -53,8 +53,8 @@ def test_producers_are_faster_than_a_group_and_a_queue() -> None:
 def test_jobs_grow_old_and_are_deleted() -> None:
     with Drill() as drill:
         drill.kit.queue("mails")
-        drill.kit.topic("mails", settings={"klamm.keeps.jobs": False})
-        eight_days_ago_ms = int((time.time() - 8 * 86_400) * 1000)  # the topic's retention is 14 days
+        drill.kit.topic("mails", settings={"klamm.keeps.jobs": False, "retention.ms": 14 * 86_400_000})
+        eight_days_ago_ms = int((time.time() - 8 * 86_400) * 1000)
         with drill.producer() as producer:
             for _ in range(3):
                 producer.send("mails", b"job", timestamp_ms=eight_days_ago_ms)

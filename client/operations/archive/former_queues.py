@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from ....proto.queues import KEEPS_JOBS
-from ...queue_settings import DEAD_LETTER_TOPIC, FORMER_DEAD_LETTER_RETENTION, JOB_RETENTION
+from ...queue_settings import DEAD_LETTER_TOPIC, FORMER_DEAD_LETTER_RETENTION, FORMER_JOB_RETENTION
 from .archive import Manifest
 
 
 def unmarked_job_topics(manifest: Manifest) -> set[str]:
     """Returns the topics of queues that have the setup's retention, but lack its mark."""
     read = {row[0] for rows in manifest.share_groups.values() for row in rows}
-    return (read & _with_retention(manifest, JOB_RETENTION)) - _with_mark(manifest)
+    return (read & _with_retention(manifest, FORMER_JOB_RETENTION)) - _with_mark(manifest)
 
 
 def expiring_dead_letter_topics(manifest: Manifest) -> set[str]:

@@ -30,7 +30,7 @@ def test_many_callers_make_one_queue_and_later_ones_change_nothing(klamm: Kit) -
         klamm.topic("mails").seed(["done", "open"])
         values = "earliest read_committed 20 30000 5000 3600000 true dlq.mails batch_optimized"
         assert list(queue_settings(admin, "mails").values()) == values.split()
-        assert (retention_days(admin, "mails"), retention_days(admin, "dlq.mails")) == (14, None)
+        assert (retention_days(admin, "mails"), retention_days(admin, "dlq.mails")) == (7, None)  # the kit's default
 
         with ShareConsumer("mails", group_id="mails", consumer_timeout_ms=WAIT_MS) as worker:
             next(worker).accept().get()

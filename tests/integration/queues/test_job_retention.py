@@ -112,12 +112,26 @@ def test_the_setup_upgrades_a_queue_and_keeps_a_chosen_retention(
 
         admin.alter_configs([ConfigResource("topic", "dlq.mails", {"retention.ms": str(30 * DAY_MS)})])
         admin.ensure_queue("mails")
+        klamm.topic("letters")
+        assert run_klamm("queues", "setup", "mails", "--topic", "letters", is_known=True).returncode == 0
         assert settings_of(admin, "dlq.mails")["retention.ms"] == str(30 * DAY_MS)
+        assert settings_of(admin, "mails")["retention.ms"] == str(14 * DAY_MS)
+
+
+def test_the_setup_sets_no_retention_and_prints_the_command_for_one(klamm: Kit) -> None:
+    klamm.topic("letters", settings={"retention.ms": -1})
+    done = run_klamm("queues", "setup", "mails", "--topic", "mails", "--topic", "letters", is_known=True)
+    with Admin() as admin:
+        [entries] = admin.describe_configs([ConfigResource("topic", "mails", {"retention.ms": None})]).values()
+    assert entries[0].source != "TOPIC"
+    output = " ".join((done.stdout + done.stderr).split())
+    assert "klamm topics alter letters --config retention.ms=14d" in output
+    assert "klamm topics alter mails" not in output  # it inherits the kit's retention
 
 
 def test_the_command_keeps_the_dead_letters_of_each_queue_of_a_topic(klamm: Kit) -> None:
     klamm.topic("mails", settings={"retention.ms": 14 * DAY_MS})
-    for queue, settings in {"mailers": {}, "auditors": {"retention.ms": 30 * DAY_MS}, "indexers": {}}.items():
+    for queue, settings in {"auditors": {"retention.ms": 30 * DAY_MS}, "mailers": {}, "indexers": {}}.items():
         klamm.topic(f"dlq.{queue}", settings=settings)
         done = run_klamm("queues", "setup", queue, "--topic", "mails", "--no-delays", is_known=True)
         assert done.stderr.count(f"dead_letters_kept topic='dlq.{queue}'") == 1
@@ -150,7 +164,6 @@ def test_a_cluster_that_refuses_the_mark_gets_a_queue_and_a_warning(
     with Admin() as admin:
         admin.ensure_queue("mails")
         assert list(admin.list_share_group_offsets("mails")) == [TopicPartition("mails", 0)]
-        assert settings_of(admin, "mails")["retention.ms"] == str(14 * DAY_MS)
     assert "klamm features upgrade" in caplog.text and "klamm queues setup mails --topic mails" in caplog.text
 
 
@@ -182,7 +195,8 @@ def test_a_restore_keeps_the_jobs_and_dead_letters_of_a_queue_without_the_mark(
 ) -> None:
     servers = klamm.grpc_bootstrap_servers
     klamm.queue("mails")
-    klamm.topic("clicks", settings={"retention.ms": 14 * DAY_MS})
+    for topic in ("mails", "clicks"):
+        klamm.topic(topic, settings={"retention.ms": 14 * DAY_MS})
     klamm.topic("mails").seed(["job"], timestamp=month_ago_ms())
     klamm.topic("dlq.mails", settings={"retention.ms": 30 * DAY_MS})
     asyncio.run(back_up(tmp_path, bootstrap_servers=servers))
