@@ -21,6 +21,7 @@ from ..client.operations.dead_letters import (
 )
 from ..client.operations.record_json import json_line
 from ..client.operations.units import timestamp_text
+from ..client.operations.wording import count_of
 from ..proto.escaping import printable
 from .completion import complete_queue
 from .terminal.output import (
@@ -153,7 +154,9 @@ def _print_result(result: SentBack, dead_letter_topic: str, *, execute: bool) ->
         more = [f"and {len(lost) - _LOST_SHOWN_MAX} more"] if lost[_LOST_SHOWN_MAX:] else []
         # Anybody may have written these headers, and a line break in them must not begin another item.
         say("\n  ".join((f"These {heading}:", *map(printable, lost[:_LOST_SHOWN_MAX]), *more)))
-    if result.has_unverified_copies and not execute:
+    if result.skipped_before:
+        say(f"This leaves out {count_of(result.skipped_before, 'dead letter')} that an earlier run has skipped.")
+    if (result.has_unverified_copies or result.skipped_before) and not execute:
         say(_TRUST_ADVICE)
     targets = targets_text(result.jobs_by_topic)
     if not result.jobs:
@@ -174,12 +177,13 @@ def _dead_letters_of(admin: Admin, servers: str | None, queue: str, topic: str |
 
 
 def _row(dead_letter: DeadLetter) -> tuple[object, ...]:
-    record, origin, is_sent_back = dead_letter
+    record, origin, is_sent_back, is_skipped = dead_letter
     place = origin.topic, origin.partition, origin.offset
     reason = origin.reason or None
     key, value = _beginning(record.key), _beginning(record.value)
     time = timestamp_text(record.timestamp)
-    return (time, *place, origin.delivery_count, reason, key, value, "yes" if is_sent_back else None)
+    sent_back = "yes" if is_sent_back else "no, skipped" if is_skipped else None
+    return (time, *place, origin.delivery_count, reason, key, value, sent_back)
 
 
 def _beginning(data: bytes | None) -> str | None:
@@ -191,4 +195,5 @@ def _beginning(data: bytes | None) -> str | None:
 
 def _document(dead_letter: DeadLetter) -> dict[str, Any]:
     record = json.loads(json_line(dead_letter.record))
-    return {**dead_letter.origin._asdict(), "is_sent_back": dead_letter.is_sent_back, "record": record}
+    state = {"is_sent_back": dead_letter.is_sent_back, "is_skipped": dead_letter.is_skipped}
+    return {**dead_letter.origin._asdict(), **state, "record": record}

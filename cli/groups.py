@@ -15,6 +15,7 @@ from ..client.operations.offset_reset import DEAD, SHARE, OffsetChange, OffsetRe
 from ..client.operations.partitions import is_in_scope
 from ..client.operations.units import parse_duration_ms, parse_iso_duration_ms
 from ..client.operations.wording import count_of
+from ..client.sent_back import owner_of, progress_group_text
 from ..client.structs import EARLIEST, LATEST, GroupDescription, MemberDescription
 from ..proto.errors import GroupIdNotFoundError
 from ..proto.suggested_command import klamm_command
@@ -85,8 +86,12 @@ def list_groups(
     if as_json:
         print_json([group._asdict() for group in groups])
     elif groups:
-        rows = [(group.group_id, group.state, group.type, group.protocol_type or None) for group in groups]
-        print_table(("group", "state", "type", "protocol type"), rows)
+        columns = ("group", "state", "type", "protocol type", "part of")
+        rows = [
+            (group.group_id, group.state, group.type, group.protocol_type or None, owner_of(group.group_id))
+            for group in groups
+        ]
+        print_table(*without_empty_columns(columns, rows, ("part of",)))
     elif empty_for_ms:
         print("No group has been empty for that long.")
     else:
@@ -123,6 +128,7 @@ def describe_groups(
         print("There are no groups.")
     for group in described:
         print_heading(f"group {group.group_id}", group.state, count_of(len(group.members), "member"))
+        _explain_progress_groups([group.group_id])
         if state:
             row = (group.coordinator, group.type, group.protocol_type or None, group.protocol or None)
             print_table(("coordinator", "type", "protocol type", "assignor"), [row])
@@ -243,6 +249,7 @@ def delete_offsets(
         chosen = [partition for partition in admin.list_consumer_group_offsets(group) if is_in_scope(partition, scope)]
         what = f"the offsets of group {group} for {count_of(len(chosen), 'partition')}"
         if chosen:
+            _explain_progress_groups([group])
             confirm(f"Delete {what}", bootstrap_servers, yes=yes)
             admin.delete_consumer_group_offsets(group, chosen)
     say(f"Deleted {what} on {cluster_at(bootstrap_servers)}.")
@@ -267,9 +274,15 @@ def delete_groups(
     what = f"group{'s' if len(groups) > 1 else ''} {', '.join(groups)}"
     with connected_admin(bootstrap_servers) as admin, suggesting(groups, lambda: _names(admin)):
         check_deletion("group", groups, lambda: _names(admin))
+        _explain_progress_groups(groups)
         confirm(f"Delete {what} with all offsets and settings", bootstrap_servers, yes=yes)
         admin.delete_consumer_groups(groups)
     say(f"Deleted {what} on {cluster_at(bootstrap_servers)}.")
+
+
+def _explain_progress_groups(groups: list[str]) -> None:
+    for text in filter(None, map(progress_group_text, groups)):
+        say(text)
 
 
 def _delete_empty_groups(empty_for_ms: int, bootstrap_servers: str | None, *, yes: bool) -> None:

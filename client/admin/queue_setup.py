@@ -35,6 +35,7 @@ from ..queue_settings import (
     TOPICS,
     dead_letter_topic_of,
 )
+from ..sent_back import Progress
 from ..structs import EARLIEST, LATEST, ConfigEntry, ConfigResource, ConfigResourceType, NewTopic
 from .delay_setup import COUNT_MS_MAX, AsyncDelayAdmin, create_topic, find_topic
 
@@ -77,8 +78,8 @@ class AsyncQueueAdmin(AsyncDelayAdmin):
         for partition in names:
             if not (first := firsts.get(partition)) or not (end := ends.get(partition)):
                 return None
-            start = max(first.offset, sent[partition].offset if partition in sent else 0)
-            count += max(0, end.offset - start)
+            progress = Progress.of(sent[partition]) if partition in sent else Progress()
+            count += progress.count_open(first.offset, end.offset)
         return count
 
     async def ensure_queue(

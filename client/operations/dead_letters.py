@@ -10,7 +10,7 @@ permissions of the operator, and its dead letter is therefore compared with the 
 from __future__ import annotations
 
 import itertools
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, field
@@ -24,6 +24,7 @@ from ...proto.errors import GroupAuthorizationFailedError, GroupIdNotFoundError,
 from ...proto.identifiers import TopicPartition
 from ...proto.suggested_command import klamm_command
 from ..queue_settings import DEAD_LETTER_TOPIC
+from ..sent_back import Progress
 from ..structs import ConsumerRecord
 from .queues import queue_settings
 from .reading import RecordLookup, partitions_of, read_records
@@ -67,6 +68,7 @@ class DeadLetter(NamedTuple):
     record: ConsumerRecord
     origin: Origin
     is_sent_back: bool = False
+    is_skipped: bool = False  # by an earlier run, so it was not sent back
 
     @property
     def has_copy(self) -> bool:
@@ -115,6 +117,7 @@ class SentBack(NamedTuple):
     lost: list[LostJobError]  # why the other dead letters were skipped
     dead_letters: Selection
     other_readers: Sequence[str] = ()  # the other groups and queues with offsets in those topics
+    skipped_before: int = 0  # how many were left out because an earlier run has skipped them
 
     @property
     def jobs(self) -> int:
@@ -168,15 +171,17 @@ class DeadLetters:
 
         Those that were sent back are left out unless `with_sent`. Queues can share a topic: `on_other` gets the rest.
         """
-        sent_until = self._sent_until()
+        progress = self._progress()
 
         def pass_on(record: ConsumerRecord) -> None:
             origin = origin_of(record.headers)
             if origin is None or origin.group != self._queue:
                 on_other(record)
             else:
-                is_sent_back = record.offset < sent_until.get(TopicPartition(self.topic, record.partition), 0)
-                on_dead_letter(DeadLetter(record, origin, is_sent_back))
+                done = progress[TopicPartition(self.topic, record.partition)]
+                is_sent_back = done.is_sent_back(record.offset)
+                if with_sent or not is_sent_back:
+                    on_dead_letter(DeadLetter(record, origin, is_sent_back, record.offset in done.skipped))
 
         with self._consumer() as consumer:
             partitions = partitions_of(consumer, [self.topic], ())
@@ -184,10 +189,9 @@ class DeadLetters:
             ends = consumer.end_offsets(partitions)
             consumer.assign(partitions)
             for partition in partitions:
-                consumer.seek(
-                    partition,
-                    min(ends[partition], max(firsts[partition], 0 if with_sent else sent_until.get(partition, 0))),
-                )
+                done = progress[partition]
+                first_open = min((offset for offset in done.skipped if offset >= firsts[partition]), default=done.end)
+                consumer.seek(partition, min(ends[partition], max(firsts[partition], 0 if with_sent else first_open)))
             read_records(consumer, ends, pass_on, on_poll_end=self._on_poll)
 
     def send_back(
@@ -204,6 +208,7 @@ class DeadLetters:
         """Writes the jobs to their topics again, or without `execute` only counts them.
 
         `job_of` explains `trust_copies`, and `Sender.send_all` explains `limit` and `skip_lost`.
+        Dead letters that an earlier run has skipped are left out, unless `trust_copies` or `again` can send them.
 
         :param force: send them even if other groups read these topics
         :raises OtherReadersError: other groups read these topics, and nothing was sent
@@ -239,10 +244,18 @@ class DeadLetters:
 
         chosen = self._new_selection(only)
         partitions = self._input_partitions()
+        skipped_before = 0
+
+        def stays_skipped(dead_letter: DeadLetter) -> bool:
+            is_read = TopicPartition(dead_letter.origin.topic, dead_letter.origin.partition) in partitions
+            return dead_letter.is_skipped and not again and not (trust_copies and dead_letter.has_copy and is_read)
 
         def read(add: Callable[[DeadLetter], None]) -> None:
             def add_if_chosen(dead_letter: DeadLetter) -> None:
-                if only is None or dead_letter.record.offset in only.offsets.get(dead_letter.record.partition, ()):
+                nonlocal skipped_before
+                if stays_skipped(dead_letter):
+                    skipped_before += 1
+                elif only is None or dead_letter.record.offset in only.offsets.get(dead_letter.record.partition, ()):
                     add(dead_letter)
 
             self.read(add_if_chosen, with_sent=again)
@@ -252,20 +265,25 @@ class DeadLetters:
             return job_of(dead_letter, partitions, originals.record_at, trust_copies=trust_copies)
 
         with ExitStack() as stack:
-            originals = RecordLookup(stack.enter_context(self._consumer()), self._on_poll)
+            consumer = stack.enter_context(self._consumer())
+            originals = RecordLookup(consumer, self._on_poll)
             producer = None
             if execute:
                 arguments: Any = {**self._settings, **FOR_ANY_RECORD, "transactional_id": PROGRESS_PREFIX + self._queue}
                 producer = stack.enter_context(Producer(**arguments))
                 producer.init_transactions()
-            sender = Sender(producer, self._queue, self._sent_until())
+            progress = self._progress()
+            for partition, first in consumer.beginning_offsets(partitions_of(consumer, [self.topic], ())).items():
+                # Those that were discarded must not take up the room for others.
+                progress[partition].skipped = {offset for offset in progress[partition].skipped if offset >= first}
+            sender = Sender(producer, self._queue, progress)
             try:
                 lost = sender.send_all(read, job, limit=limit, skip_lost=skip_lost or not execute)
             except KafkaError as error:
                 if execute:
                     error.args = (f"stopped after sending {targets_text(sender.sent)}: {error}",)
                 raise
-        return SentBack(sender.sent, lost, chosen)
+        return SentBack(sender.sent, lost, chosen, skipped_before=skipped_before)
 
     def plan_discard(self, limit: int | None = None) -> Selection:
         """Returns the first `limit` dead letters that were not sent back, or all. Changes nothing.
@@ -303,9 +321,9 @@ class DeadLetters:
             raise UnknownTopicIdError(f"the dead-letter topic of {self._queue} was replaced in the meantime")
         return Selection(topic.topic_id)
 
-    def _sent_until(self) -> dict[TopicPartition, int]:
+    def _progress(self) -> defaultdict[TopicPartition, Progress]:
         committed = self._admin.list_consumer_group_offsets(PROGRESS_PREFIX + self._queue)
-        return {name: entry.offset for name, entry in committed.items()}
+        return defaultdict(Progress, {name: Progress.of(entry) for name, entry in committed.items()})
 
     def _input_partitions(self) -> set[TopicPartition]:
         if self._is_service:
@@ -419,14 +437,14 @@ def _own_headers(record: ConsumerRecord) -> list[tuple[str, bytes | None]]:
 class Sender:
     """Writes jobs to the end of their partitions. The producer has the transactional id `PROGRESS_PREFIX` + group."""
 
-    def __init__(self, producer: Producer | None, group_id: str, sent_until: Mapping[TopicPartition, int]) -> None:
+    def __init__(self, producer: Producer | None, group_id: str, progress: Mapping[TopicPartition, Progress]) -> None:
         """Prepares to send jobs back.
 
-        Read `sent_until` after `init_transactions`, which ends an earlier run. Without a producer, it counts.
+        Read `progress` after `init_transactions`, which ends an earlier run. Without a producer, it counts.
         """
         self._producer = producer
         self._progress_group = PROGRESS_PREFIX + group_id
-        self._sent_until = dict(sent_until)
+        self._progress = defaultdict(Progress, progress)
         self._waiting: list[tuple[DeadLetter, ConsumerRecord | None]] = []
         self.sent = Counter[str]()
         """The number of jobs whose transactions are committed, by topic."""
@@ -468,11 +486,15 @@ class Sender:
     def _flush(self) -> None:
         waiting, self._waiting = self._waiting, []
         if waiting and self._producer is not None:
+            places = set()
+            for (record, *_), job in waiting:
+                place = TopicPartition(record.topic, record.partition)
+                self._progress[place].note(record.offset, is_sent=job is not None)
+                places.add(place)
+            offsets = {place: self._progress[place].to_commit() for place in places}
             with self._producer.transaction():
-                for (record, origin, _), job in waiting:
+                for (_, origin, *_), job in waiting:
                     if job is not None:
                         self._producer.send(origin.topic, job.value, job.key, job.headers, origin.partition)
-                    place = TopicPartition(record.topic, record.partition)
-                    self._sent_until[place] = max(record.offset + 1, self._sent_until.get(place, 0))
-                self._producer.send_offsets_to_transaction(self._sent_until, self._progress_group)
+                self._producer.send_offsets_to_transaction(offsets, self._progress_group)
         self.sent.update(dead_letter.origin.topic for dead_letter, job in waiting if job is not None)

@@ -31,6 +31,7 @@ from ...client.operations.dead_letters import (
     targets_text,
 )
 from ...client.operations.wording import count_of
+from ...client.sent_back import Progress
 from ...proto.dead_letter_headers import GROUP, PROGRESS_PREFIX
 from ...proto.errors import KafkaError, KafkaTimeoutError, TransactionalIdAuthorizationFailedError, UnknownTopicIdError
 from ..records.contents import ShownRecord
@@ -51,9 +52,16 @@ class NewestDeadLetters:
 
     topic: str
     records: list[ShownRecord] = field(default_factory=list)  # the newest first
-    sent_until: dict[int, int] = field(default_factory=dict)  # by partition
+    progress: dict[int, Progress] = field(default_factory=dict)  # by partition
     leaves_out_older: bool = False
     error: str = ""  # why the topic cannot be read
+
+    def state_of(self, record: ShownRecord) -> str:
+        """Returns "retried", "skipped", or "" if no retry has reached this dead letter."""
+        progress = self.progress.get(record.partition, Progress())
+        if record.offset in progress.skipped:
+            return "skipped"
+        return "retried" if progress.is_sent_back(record.offset) else ""
 
 
 async def newest_dead_letters(request: Request, group_id: str, topic: str) -> NewestDeadLetters:
@@ -69,8 +77,8 @@ async def newest_dead_letters(request: Request, group_id: str, topic: str) -> Ne
     except KafkaError as error:
         return NewestDeadLetters(topic, error=str(error))
     sent = await if_allowed(visit.admin().list_consumer_group_offsets(PROGRESS_PREFIX + group_id)) if records else None
-    sent_until = {name.partition: end.offset for name, end in (sent or {}).items() if name.topic == topic}
-    return NewestDeadLetters(topic, records[::-1], sent_until, scanned.limit is not None)
+    progress = {name.partition: Progress.of(end) for name, end in (sent or {}).items() if name.topic == topic}
+    return NewestDeadLetters(topic, records[::-1], progress, scanned.limit is not None)
 
 
 async def _with_dead_letters[Result](request: Request, work: Callable[[DeadLetters], Result]) -> Result:

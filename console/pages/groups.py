@@ -16,6 +16,7 @@ from ...client.operations.dead_letters import origin_of
 from ...client.operations.lag import LOG_RANGE, GroupProgress, PartitionLag, partition_lags
 from ...client.operations.offset_reset import DEAD, SHARE, OffsetReset
 from ...client.operations.offsets import OffsetsByTime, offsets_by_time_within
+from ...client.sent_back import owner_of, progress_group_text
 from ...client.structs import EARLIEST, LATEST
 from ...proto.errors import GroupIdNotFoundError, NonEmptyGroupError
 from ..site import (
@@ -40,9 +41,8 @@ async def listing(request: Request) -> Response:
     groups = await admin.list_consumer_groups()
     shown = rows_of(request, [group for group in groups if wanted.lower() in group.group_id.lower()])
     lags, _ = await lags_of(admin, shown.items, {topic.name: topic for topic in await admin.describe_topics()})
-    return render(
-        request, "groups.html", groups=shown, lags={name: lag.records for name, lag in lags.items()}, wanted=wanted
-    )
+    records = {name: lag.records for name, lag in lags.items()}
+    return render(request, "groups.html", groups=shown, lags=records, wanted=wanted, owner_of=owner_of)
 
 
 def parse_reset(query: Mapping[str, str]) -> OffsetReset | None:
@@ -117,6 +117,7 @@ async def group_page(request: Request) -> Response:
     return render(
         request,
         "group.html",
+        purpose=progress_group_text(group_id),
         group=group,
         group_id=group_id,
         rows=rows_of(request, lags),

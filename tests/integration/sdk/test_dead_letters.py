@@ -58,6 +58,38 @@ def test_a_dead_letter_whose_original_has_expired_is_sent_only_if_it_is_trusted(
     assert orders(klamm, 2) == [b"milk", b"tea"]
 
 
+def test_a_skipped_dead_letter_is_not_sent_back(klamm: Kit, tmp_path: Path) -> None:
+    def listed() -> list[int]:
+        output = run_shell("klamm queues dead-letters billing --topic orders.dead --json", tmp_path)
+        return [dead_letter["record"]["offset"] for dead_letter in json.loads(output)]
+
+    write_dead_letters((1, b"gold"), (0, b"tea"))
+    run_shell(f"{SEND_BACK} --execute --skip-lost", tmp_path)
+    assert listed() == [0]
+    paths = [f"/dead-letters/{action}/billing?topic=orders.dead" for action in ("discard", "retry")]
+    discard, retry, group = asyncio.run(console_pages(klamm, *paths, "/groups/billing?dead_letters=orders.dead"))
+    assert "Discard 1 dead letter" in discard and "orders-0 at 1" in discard
+    assert "Send the copies unchecked" in retry
+    assert group.count("<i>retried</i>") == group.count("<i>skipped</i>") == 1
+
+    write_dead_letters((1, b"milk"))
+    assert "1 job to orders" in run_shell(f"{SEND_BACK} --execute --limit 1", tmp_path)
+    assert listed() == [0]
+    run_shell(f"{SEND_BACK} --execute --trust-copies", tmp_path)
+    assert listed() == []
+    assert orders(klamm, 5) == [b"tea", b"milk", b"tea", b"milk", b"gold"]
+
+
+def test_the_group_of_sent_dead_letters_says_what_it_belongs_to(klamm: Kit, tmp_path: Path) -> None:
+    group = "klamm-sent-back.billing"
+    with Admin() as admin:
+        admin.alter_consumer_group_offsets(group, {TopicPartition("orders.dead", 0): 0})
+    listing, page = asyncio.run(console_pages(klamm, "/groups", f"/groups/{group}"))
+    assert "part of billing" in listing and "offered again" in page
+    assert "part of" in run_shell("klamm groups list", tmp_path)
+    assert "offered again" in " ".join(run_shell(f"klamm groups delete {group} --yes", tmp_path).split())
+
+
 @pytest.mark.parametrize("kind", ["group", "queue"])
 def test_nothing_is_sent_back_to_other_readers_unless_the_user_insists(klamm: Kit, tmp_path: Path, kind: str) -> None:
     write_dead_letters((0, b"tea"))

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import random
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
 from typing import Any, cast
 
 import pytest
-from klamm.client import ConsumerRecord, Producer, TopicPartition
+from klamm.client import ConsumerRecord, KafkaError, OffsetAndMetadata, Producer, TopicPartition
 from klamm.client.admin.share_structs import ShareOffsets, ShareRange, ShareRecordState, ShareSnapshot
 from klamm.client.operations.archive.share_groups import cut_off
 from klamm.client.operations.dead_letters import (
@@ -21,6 +22,7 @@ from klamm.client.operations.dead_letters import (
     origin_of,
 )
 from klamm.client.operations.queues import Backlog, attempts_text, backlog_of
+from klamm.client.sent_back import Progress
 from klamm.console.records.masks import Mask, mask_of_record
 
 DONE, OPEN = ShareRecordState.ACKNOWLEDGED, ShareRecordState.AVAILABLE
@@ -50,8 +52,8 @@ class FakeProducer:
     def send(self, topic: str, value: bytes, *_: Any) -> None:
         self.done.append(value)
 
-    def send_offsets_to_transaction(self, offsets: dict[TopicPartition, int], group: str) -> None:
-        self.done.append((group, *offsets.values()))
+    def send_offsets_to_transaction(self, offsets: dict[TopicPartition, OffsetAndMetadata], group: str) -> None:
+        self.done.append((group, *map(Progress.of, offsets.values())))
 
 
 def send(producer: FakeProducer, dead_letters: list[DeadLetter], until: int = 0, **options: Any) -> list[LostJobError]:
@@ -59,7 +61,7 @@ def send(producer: FakeProducer, dead_letters: list[DeadLetter], until: int = 0,
         for each in dead_letters:
             on_dead_letter(each)
 
-    sender = Sender(cast(Producer, producer), "g", {TopicPartition("dlq.g", 0): until})
+    sender = Sender(cast(Producer, producer), "g", {TopicPartition("dlq.g", 0): Progress(until)})
     job = partial(job_of, partitions=[TopicPartition("mails", 0)], originals=lambda *_: None, trust_copies=True)
     return sender.send_all(read, job, **{"limit": None, "skip_lost": False, **options})
 
@@ -112,14 +114,36 @@ def test_sending_stops_at_a_lost_job_and_keeps_what_it_has_done() -> None:
     dead_letters = [dead_letter(0), dead_letter(1, None), dead_letter(2)]
     with pytest.raises(LostJobError, match="mails-0 at offset 1: the dead letter has no copy"):
         send(producer := FakeProducer(), dead_letters)
-    assert producer.done == [b"job", ("klamm-sent-back.g", 1), "commit"]
+    assert producer.done == [b"job", ("klamm-sent-back.g", Progress(1)), "commit"]
     assert len(send(producer := FakeProducer(), dead_letters, skip_lost=True)) == 1
-    assert producer.done == [b"job", b"job", ("klamm-sent-back.g", 3), "commit"]
+    assert producer.done == [b"job", b"job", ("klamm-sent-back.g", Progress(3, {1})), "commit"]
 
 
 def test_sending_some_again_does_not_forget_that_later_ones_were_sent() -> None:
     send(producer := FakeProducer(), [dead_letter(0), dead_letter(1)], until=2, limit=1)
-    assert producer.done == [b"job", ("klamm-sent-back.g", 2), "commit"]
+    assert producer.done == [b"job", ("klamm-sent-back.g", Progress(2)), "commit"]
+
+
+def test_a_dead_letter_that_was_sent_back_is_not_skipped_later() -> None:
+    send(producer := FakeProducer(), [dead_letter(0, None)], until=2, skip_lost=True)
+    assert producer.done == [("klamm-sent-back.g", Progress(2)), "commit"]
+
+
+def test_skipped_dead_letters_count_until_they_are_deleted() -> None:
+    progress = Progress(5, {1, 3})
+    assert [progress.count_open(first, 7) for first in (0, 2, 6)] == [4, 3, 1]
+
+
+def test_the_progress_holds_long_runs_of_skipped_dead_letters_and_refuses_what_does_not_fit() -> None:
+    progress = Progress(40_000, set(range(0, 40_000, 2)))
+    assert Progress.of(progress.to_commit()) == progress
+    with pytest.raises(KafkaError, match="Discard"):
+        Progress(10**9, set(random.Random(1).sample(range(10**9), 2_000))).to_commit()
+
+
+@pytest.mark.parametrize("metadata", ["", "a note", "skipped:", "skipped:AAAA", "skipped:ä"])
+def test_other_metadata_names_no_skipped_dead_letter(metadata: str) -> None:
+    assert Progress.of(OffsetAndMetadata(3, metadata)) == Progress(3)
 
 
 def test_a_backlog_says_what_it_lacks() -> None:
