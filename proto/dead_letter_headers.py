@@ -29,7 +29,7 @@ _SEARCHED_LENGTH_MAX: Final = 20_000
 
 
 def dead_letter_reason(text: str) -> str:
-    """Returns the part of an error's text that a dead letter may have: its beginning, without the logins of URLs."""
+    """Returns the part of an error's text that a dead letter may have: its beginning, without logins and queries."""
     return text and hide_logins(text[:_SEARCHED_LENGTH_MAX])[:_REASON_LENGTH_MAX]
 
 

@@ -1,4 +1,4 @@
-"""Hides the logins of URLs in the text of an error. Many more people can read a dead letter than a worker's log."""
+"""Hides the logins and queries of URLs in an error's text. More people can read a dead letter than a worker's log."""
 
 import re
 from typing import Final
@@ -16,9 +16,12 @@ _USER_INFO: Final = re.compile(
     """,
     re.VERBOSE,
 )
+_QUERY: Final = re.compile(r"""(/[^\s/?]*\?)\S*[^\s'")\]>,.;:]""")
+"""A query can hold a token under any name. It needs no scheme before it, because urllib3 names only the path."""
 _PASSWORD_PARAMETER: Final = re.compile(r"([?&]password=)[^\s&]+", re.IGNORECASE)
 
 
 def hide_logins(text: str) -> str:
-    """Returns the text with `***` in place of each login. Shorten a text only afterwards, or its @ may be gone."""
-    return _PASSWORD_PARAMETER.sub(r"\1***", _USER_INFO.sub("://***@", text))
+    """Returns the text with `***` in place of each login and query. Shorten it only afterwards, or an @ may be gone."""
+    text = _QUERY.sub(r"\1***", _USER_INFO.sub("://***@", text))
+    return _PASSWORD_PARAMETER.sub(r"\1***", text)

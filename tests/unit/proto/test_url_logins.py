@@ -14,8 +14,17 @@ def test_a_login_is_hidden(login):
     assert hide_logins(text.format(login)) == text.format("***")
 
 
-def test_a_password_in_the_query_is_hidden():
-    assert hide_logins("postgres://db?user=ann&password=secret&ssl=1") == "postgres://db?user=ann&password=***&ssl=1"
+@pytest.mark.parametrize("query", ["user=ann&password=secret&ssl=1", "to=ann@example.org", "sig=a/b?c'd#e", "token"])
+@pytest.mark.parametrize(
+    "text",
+    [
+        "postgres://db?{}",
+        "Client error '403 Forbidden' for url 'https://example.org/v1/pay?{}'",
+        "Max retries exceeded with url: /v1/pay?{} (Caused by a timeout)",
+    ],
+)
+def test_a_query_is_hidden(text, query):
+    assert hide_logins(text.format(query)) == text.format("***")
 
 
 @pytest.mark.parametrize(
@@ -24,7 +33,7 @@ def test_a_password_in_the_query_is_hidden():
         "https://example.org/@ann",
         "http://example.org:8080/users/ann@example.org",
         "http://[::1]:8080/@ann",
-        "https://example.org?to=ann@example.org",
+        "is https://example.org/pay down? Yes",
         "http://example.org:8080 refuses ann@example.org",
     ],
 )
