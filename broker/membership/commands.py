@@ -17,6 +17,7 @@ from typing import Final
 from ...cluster.image import MetadataImage
 from ...cluster.topic_names import CLUSTER_METADATA_TOPIC, is_internal_topic, topic_name_error
 from ...proto.command_pb2 import Command, CommandResponse, CreatableTopic, CreateTopicsCommand
+from ...proto.delays import INBOX_SUFFIX
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import NONE_ID, BrokerId
 from ...transport.background import start_task
@@ -122,7 +123,7 @@ class AdminCommands:
         `sign` says in the command for whom this broker asks, because it counts towards the client's quota (KIP-599).
 
         Internal topics are left to their coordinators, which know how many partitions they need. The controllers' log
-        has the name of a topic, but is none.
+        has the name of a topic, but is none. An inbox created here would accept delayed records, and deliver none.
         """
         if not self.auto_create_topics:
             return
@@ -149,4 +150,4 @@ class AdminCommands:
 
 
 def _is_kept(name: str) -> bool:
-    return is_internal_topic(name) or name == CLUSTER_METADATA_TOPIC
+    return is_internal_topic(name) or name == CLUSTER_METADATA_TOPIC or name.endswith(INBOX_SUFFIX)

@@ -168,6 +168,13 @@ def test_nobody_waits_for_a_new_topic_while_there_is_no_controller() -> None:
     assert set(errors(asyncio.run(ask()))) == {KafkaErrorCode.unknown_topic_or_partition, NONE}
 
 
+def test_a_first_write_does_not_create_an_inbox_that_would_deliver_nothing() -> None:
+    handlers = handlers_of(1)
+    response = handlers.ask("metadata", topics=[{"name": "mails.delayed"}], allow_auto_topic_creation=True)
+    assert errors(response) == [KafkaErrorCode.unknown_topic_or_partition]
+    assert not handlers.controllers.commands
+
+
 def test_no_topic_comes_to_be_where_that_is_switched_off() -> None:
     handlers = handlers_of(1, auto_create_topics=False)
     response = handlers.ask("metadata", topics=[{"name": "new"}], allow_auto_topic_creation=True)
