@@ -95,10 +95,10 @@ class Connection:
             )
         return name
 
-    def admin(self) -> Admin:
-        """Returns a new admin client, which the caller must close."""
+    def admin(self, **arguments: Any) -> Admin:
+        """Returns a new admin client, which the caller must close. It takes `CommonArguments`."""
         self._guard_tests()
-        return Admin(**self._admin_arguments)
+        return Admin(**(self._admin_arguments | arguments))
 
     def ensure(self, queue: str) -> str:
         """Sets up a queue unless this connection has done so before, and returns the name of its topic."""

@@ -7,6 +7,7 @@ the task of an entry that has been renamed.
 
 import hashlib
 import inspect
+import json
 from annotationlib import Format
 from collections.abc import Mapping
 from datetime import UTC, datetime, timedelta
@@ -23,7 +24,7 @@ from .library_names import normalize_json
 
 TICK_PREFIX: Final = "tick-"
 TICK_AGE_MAX: Final = timedelta(hours=1)
-"""An older tick is left out. Otherwise a new entry, or one whose results were pruned, would run at once."""
+"""An older tick is left out, unless it is the latest one of its entry."""
 
 _KEYS: Final = frozenset({"task", "cron", "args", "kwargs"})
 
@@ -66,21 +67,38 @@ class Entry(NamedTuple):
 
         All these times are in UTC, because local ones compare wrongly in the hour that is repeated in autumn.
         """
-        oldest = now - TICK_AGE_MAX if since is None else max(since, now - TICK_AGE_MAX)
         local_now = now.astimezone(timezone.get_default_timezone())
         backwards = CronSim(self.cron, local_now.replace(microsecond=1), reverse=True)  # which includes this second
-        ticks = takewhile(lambda tick: tick > oldest, (tick.astimezone(UTC) for tick in backwards))
-        return sorted(set(ticks if since is not None else islice(ticks, 1)))
+        ticks = (tick.astimezone(UTC) for tick in backwards)
+        if since is None:
+            return list(islice(ticks, 1))
+        missed = takewhile(lambda tick: tick > since, ticks)
+        return sorted({*islice(missed, 1), *takewhile(lambda tick: tick > now - TICK_AGE_MAX, missed)})
+
+    @property
+    def digest(self) -> str:
+        """Identifies the entry by its name. That is hashed, because an id has at most 64 characters."""
+        return hashlib.sha256(f"{self.task.backend} {self.name}".encode()).hexdigest()[:32]
+
+    @property
+    def call_digest(self) -> str:
+        """Identifies what the entry calls, whatever its name is."""
+        call = [self.task.backend, self.task.module_path, self.args, sorted(self.kwargs.items())]
+        return hashlib.sha256(json.dumps(call).encode()).hexdigest()
 
     def result_id(self, tick: datetime) -> str:
-        """Returns the id of the task for a tick. The name is hashed, because an id has at most 64 characters."""
-        digest = hashlib.sha256(f"{self.task.backend} {self.name}".encode()).hexdigest()
-        return f"{TICK_PREFIX}{tick:%Y%m%dT%H%M%SZ}-{digest[:32]}"
+        """Returns the id of the task for a tick."""
+        return f"{TICK_PREFIX}{tick:%Y%m%dT%H%M%SZ}-{self.digest}"
 
 
 def entry_digest(tick_id: str) -> str:
     """Returns the end of a tick's id, which all ticks of its entry share. Their ids sort by time."""
     return tick_id.rpartition("-")[2]
+
+
+def tick_of(tick_id: str) -> datetime:
+    """Returns the time in a tick's id."""
+    return datetime.fromisoformat(tick_id.split("-")[1])
 
 
 def id_range(tick_id: str) -> tuple[str, str]:

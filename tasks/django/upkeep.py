@@ -13,10 +13,11 @@ from typing import TYPE_CHECKING, Final
 from django.db import connections
 from django.utils import timezone
 
+from ...client import Admin
 from . import sentry, traces
 from .backend import KlammBackend
 from .pools import release_pooled_connections
-from .schedule import Entry
+from .schedule import TICK_AGE_MAX, Entry
 
 if TYPE_CHECKING:
     from .results.models import StoredResult
@@ -24,6 +25,7 @@ if TYPE_CHECKING:
 logger = logging.getLogger(__name__)
 
 _INTERVAL_SECONDS: Final = 1
+_RESTORE_CHECK_SECONDS: Final = 10
 _SENDS_MAX: Final = 500
 """For each queue and pass, so that a large backlog does not hold up the other steps."""
 _WATCH_SECONDS: Final = 10
@@ -31,7 +33,7 @@ _WATCH_SECONDS: Final = 10
 
 
 class Upkeep:
-    """Enqueues recurring tasks, sends tasks that their senders have left behind, and ends lost attempts.
+    """Enqueues recurring tasks, sends tasks that were left behind or lost in a restore, and ends lost attempts.
 
     It sends only to the worker's own queues, because it may have no permission to write to others.
 
@@ -45,7 +47,10 @@ class Upkeep:
         results: type[StoredResult],
         queues: Collection[str],
         running_ids: Callable[[], set[str]],
+        admin: Admin,
     ) -> None:
+        self._admin = admin
+        self._next_restore_check_s = 0.0
         self._backend = backend
         self._results = results
         self._queues = queues
@@ -88,6 +93,10 @@ class Upkeep:
         """Takes each step once. An error is logged, and does not keep the other steps from running."""
         for entry in self._entries:
             self._try(f"enqueue {entry.name}", partial(self._enqueue_ticks, entry, datetime.now(UTC)))
+        if time.monotonic() >= self._next_restore_check_s:
+            for queue in self._queues:
+                self._try(f"look for a restore of {queue}", partial(self._resend_if_restored, queue))
+            self._next_restore_check_s = time.monotonic() + _RESTORE_CHECK_SECONDS
         for queue in self._queues:
             send = partial(self._results.send_overdue, self._backend.alias, queue, self._backend.send, _SENDS_MAX)
             self._try(f"send the stored tasks of {queue}", send)
@@ -99,9 +108,22 @@ class Upkeep:
             self._enqueue_ticks(entry, now)
 
     def _enqueue_ticks(self, entry: Entry, now: datetime) -> None:
-        for tick in entry.ticks(self._enqueued_until.get(entry.name), now):
+        since = self._enqueued_until.get(entry.name)
+        ticks = entry.ticks(since, now)
+        if since is None or since <= now - TICK_AGE_MAX:  # the results of such ticks may have been pruned
+            owed_after = self._results.ticks_owed_after(entry, self._backend.schedule(), now)
+            ticks = [tick for tick in ticks if tick > owed_after]
+        for tick in ticks:
             self._backend.enqueue_tick(entry, tick)
+            self._results.note_tick(entry, tick)
         self._enqueued_until[entry.name] = now
+
+    def _resend_if_restored(self, queue: str) -> None:
+        [topic] = self._admin.describe_topics([self._backend.connection.topic(queue)])
+        if topic.is_copy:  # its restore has not ended yet
+            return
+        if count := self._results.resend_if_restored(self._backend.alias, queue, topic):
+            logger.warning("tasks_sent_again queue=%s count=%d: its topic was restored or replaced", queue, count)
 
     def _confirm_attempts(self) -> None:
         running_ids = self._running_ids()

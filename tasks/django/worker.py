@@ -12,6 +12,7 @@ from django.tasks.exceptions import InvalidTaskBackend
 from django.utils import timezone
 
 from ...client import Job
+from ..connection import SEND_TIMEOUT_MS
 from . import traces
 from .attempt import Attempt
 from .backend import KlammBackend
@@ -74,7 +75,9 @@ class Worker:
         self.runner = Runner(backend)
         self.upkeep = None
         if backend.results is not None:
-            self.upkeep = Upkeep(backend, backend.results, sorted(names), self._running_ids)
+            # With the usual timeout, an outage would hold up the upkeep's other steps, and the end of the worker.
+            admin = stack.enter_context(backend.connection.admin(request_timeout_ms=SEND_TIMEOUT_MS))
+            self.upkeep = Upkeep(backend, backend.results, sorted(names), self._running_ids, admin)
         self._id = f"{socket.gethostname()}:{os.getpid()}"
         # The queue may allow more, because a site with few permissions cannot change its settings.
         queue_options = backend.options.get("queue_options") or {}

@@ -14,8 +14,10 @@ works the same on every database.
 
 A task can be sent twice, because its sender can die before it has noted the send. Each send therefore has its own id.
 The first job that a worker begins claims the row with that id, and the job of any other send is dropped.
+That also makes it safe to send all unfinished tasks again after a restore, without knowing whose jobs are lost.
 """
 
+import hashlib
 import json
 import logging
 import uuid
@@ -31,13 +33,15 @@ from django.tasks.base import TaskError
 from django.utils import timezone
 
 from ....client import KafkaError, MessageSizeTooLargeError
+from ....client.structs import TopicInfo
 from ....proto.delays import DELAY_MS_MAX
 from ..attempt import Attempt
 from ..errors import Cancelled, WorkerLost, summary, task_error
 from ..library_names import RETURN_VALUE, set_return_value, update
 from ..message import ID_LENGTH_MAX, Message, parse_time
-from ..schedule import TICK_AGE_MAX, TICK_PREFIX, entry_digest, id_range
+from ..schedule import TICK_AGE_MAX, TICK_PREFIX, Entry, entry_digest, id_range, tick_of
 from ..traces import TraceContext
+from .notes import KeptResult, KnownEntry, KnownQueue
 
 logger = logging.getLogger(__name__)
 
@@ -132,13 +136,14 @@ class StoredResult(models.Model):
     def prune(cls, days: float) -> int:
         """Deletes the results that have not changed for this long since they were due, and returns their number.
 
-        It deletes only tasks that have succeeded and were never retried by hand. Any other one may still have a job or
-        a dead letter, and only its result keeps that from running a task that has succeeded or was cancelled. The last
-        hour's runs of recurring tasks stay too, because they would be made again.
+        It deletes only tasks that have succeeded, and were neither retried by hand nor sent again after a restore. Any
+        other one may still have a job or a dead letter, and only its result keeps that from running a task that has
+        succeeded or was cancelled. The last hour's runs of recurring tasks stay too, because they would be made again.
         """
         now = timezone.now()
         old = cls.rows().filter(used_at__lt=now - timedelta(days=days), state=State.SUCCESSFUL)
         old = old.exclude(send_id__startswith=_AFTER_ERROR)
+        old = old.exclude(models.Exists(KeptResult.objects.filter(id=models.OuterRef("id"))))
         old = old.exclude(id__startswith=TICK_PREFIX, used_at__gt=now - TICK_AGE_MAX)
         deleted_count = 0
         while ids := list(old.order_by("used_at").values_list("id", flat=True)[:_PRUNE_BATCH_ROWS]):
@@ -176,6 +181,43 @@ class StoredResult(models.Model):
                     return None
             return cls.add(result, {})
 
+    @classmethod
+    def ticks_owed_after(cls, entry: Entry, schedule: Collection[Entry], now: datetime) -> datetime:
+        """Returns the time after which a missed tick of this entry must be made up."""
+        last_id = None
+        if not KnownEntry.objects.using(cls.database()).filter(id=entry.digest).exists():  # this search is slow
+            ticks = cls.rows().filter(id__startswith=TICK_PREFIX, id__endswith=entry.digest)
+            last_id = ticks.order_by("-id").values_list("id", flat=True).first()
+        return KnownEntry.register(cls.database(), entry, schedule, tick_of(last_id) if last_id else None, now)
+
+    @classmethod
+    def note_tick(cls, entry: Entry, tick: datetime) -> None:
+        """Notes that this tick has its task, so that it is not made up after its result is pruned."""
+        KnownEntry.advance(cls.database(), entry, tick)
+
+    @classmethod
+    def resend_if_restored(cls, backend_alias: str, queue: str, topic: TopicInfo) -> int:
+        """Makes the unfinished tasks of a queue overdue if its topic was restored or replaced. Returns their number.
+
+        A topic that is younger than the backup is not restored, but created again.
+        """
+        key = hashlib.sha256(f"{backend_alias} {queue}".encode()).hexdigest()
+        unrestored = f"{topic.topic_id}"
+        history = f"{unrestored} {topic.restores[-1].time_ms}" if topic.restores else unrestored
+        queues = KnownQueue.objects.using(cls.database())
+        known, _ = queues.get_or_create(id=key, defaults={"history": unrestored})
+        if known.history == history:
+            return 0
+        with transaction.atomic(using=cls.database()):
+            if not queues.filter(id=key, history=known.history).update(history=history):  # another worker has done it
+                return 0
+            unfinished = cls.rows().filter(backend=backend_alias, queue=queue, state__in=(State.READY, State.RUNNING))
+            count: int = unfinished.update(send_at=timezone.now())
+            kept = KeptResult.objects.using(cls.database())
+            ids = unfinished.exclude(id__in=kept.values("id")).values_list("id", flat=True)
+            kept.bulk_create([KeptResult(id=result_id) for result_id in ids], batch_size=_PRUNE_BATCH_ROWS)
+            return count
+
     def try_to_send(self, send: Send) -> None:
         """Sends this task. It is committed, so a failure only leaves it to a worker, and must not fail the request."""
         database = connections[self.database()]
@@ -188,14 +230,17 @@ class StoredResult(models.Model):
 
     @classmethod
     def send_overdue(cls, backend_alias: str, queue: str, send: Send, count_max: int) -> None:
-        """Sends the tasks of a queue that their senders have left behind.
+        """Sends the tasks of a queue that their senders have left behind, or whose jobs may be lost.
+
+        A running task waits until its attempt has failed. A sent task is no longer claimed by its earlier job.
 
         :raises KafkaError: one could not be sent
         """
-        overdue = cls.rows().filter(backend=backend_alias, queue=queue, send_at__lte=timezone.now())
+        overdue = cls.rows().filter(backend=backend_alias, queue=queue, state=State.READY, send_at__lte=timezone.now())
         for row in overdue.order_by("send_at")[:count_max]:
             send_at = timezone.now() + SEND_TIME
-            if overdue.filter(id=row.id, send_at=row.send_at).update(send_at=send_at):  # or another worker has it
+            unchanged = overdue.filter(id=row.id, send_at=row.send_at)  # or another worker has it
+            if unchanged.update(send_at=send_at, send_id=""):
                 row.send_at = send_at
                 row._send(send)
 
@@ -227,7 +272,10 @@ class StoredResult(models.Model):
     @classmethod
     def finish(cls, result: TaskResult, send_id: str) -> None:
         """Stores the result of an attempt."""
-        cls._runnable(result.id, result.task.queue_name, send_id).update(lost_at=None, **_columns(result))
+        columns = _columns(result) | {"lost_at": None}
+        if result.is_finished:
+            columns["send_at"] = None  # a restore may have set it during the attempt
+        cls._runnable(result.id, result.task.queue_name, send_id).update(**columns)
 
     @classmethod
     def fail_without_run(cls, attempt: Attempt, message: Message, error: Exception, *, is_final: bool) -> None:

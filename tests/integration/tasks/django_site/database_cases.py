@@ -1,5 +1,6 @@
 """Commits, the outbox, recurring tasks and the admin. test_django.py runs this file on SQLite and on PostgreSQL."""
 
+import asyncio
 import logging
 import sys
 import threading
@@ -22,6 +23,8 @@ from django.tasks import default_task_backend
 from django.test.utils import CaptureQueriesContext
 from django.utils import timezone
 from klamm.client import ConfigResource, KafkaError, KafkaTimeoutError, MessageSizeTooLargeError
+from klamm.client.operations.archive.backup import back_up
+from klamm.client.operations.archive.restore import restore
 from klamm.tasks.connection import Connection
 from klamm.tasks.django import Cancelled, KlammBackend, WorkerLost, run_due_tasks, upkeep
 from klamm.tasks.django.errors import summary, task_error
@@ -366,6 +369,7 @@ def test_a_table_of_an_unknown_migration_is_refused_until_it_is_dropped(queue):
     with outage():
         add.enqueue(1, 2)
     applied = MigrationRecorder(connection).migration_qs.filter(app="klamm_results")
+    applied.exclude(name__startswith="0001").delete()
     applied.update(name="0001_initial")
     execute(f"alter table {StoredResult._meta.db_table} rename to klamm_results_storedresult")
     rows = execute("select * from klamm_results_storedresult")
@@ -384,6 +388,43 @@ def test_a_table_of_an_unknown_migration_is_refused_until_it_is_dropped(queue):
     assert values(run_due_tasks()) == [7]
 
 
+@with_commits
+def test_a_task_whose_job_a_restore_has_lost_is_sent_again(klamm, tmp_path):
+    klamm.queue("default", attempts=9, backoff_s=600)
+    do_upkeep()
+    add.enqueue(1, 1)
+    asyncio.run(back_up(tmp_path, bootstrap_servers=klamm.grpc_bootstrap_servers))
+    add.enqueue(2, 2)
+    running = StoredResult.objects.filter(id=add.enqueue(3, 3).id)
+    running.update(state="RUNNING", send_id="lost")
+    klamm.reset()
+    asyncio.run(restore(tmp_path, bootstrap_servers=klamm.grpc_bootstrap_servers))
+
+    do_upkeep()
+    do_upkeep()
+    assert sorted(sent(klamm)) == [[1, 1], [1, 1], [2, 2]]
+    assert values(run_due_tasks()) == [2, 4]
+    running.update(state="READY")  # its attempt has failed
+    do_upkeep()
+    assert values(run_due_tasks()) == [6]
+    assert StoredResult.prune(days=0) == 0  # each may have a second job
+
+
+@with_commits
+def test_the_migration_keeps_tasks_that_may_have_been_retried_by_hand(queue):
+    with outage():
+        retried = StoredResult.objects.get(id=add.enqueue(1, 2).id)
+    assert retried.cancel()
+    with mock.patch("klamm.tasks.django.results.models._AFTER_ERROR", ""):
+        assert default_task_backend.retry(retried)
+    add.enqueue(3, 4)
+    call_command("migrate", "klamm_results", "0001", verbosity=0)
+    call_command("migrate", verbosity=0)
+    assert values(run_due_tasks()) == [3, 7]
+    assert StoredResult.prune(days=0) == 1
+    assert StoredResult.objects.get().id == retried.id
+
+
 # --- recurring tasks -------------------------------------------------------------------------------------------------
 
 
@@ -396,7 +437,38 @@ def test_each_tick_makes_one_task(queue, settings):
     assert StoredResult.prune(days=0) == 0
     assert run_due_tasks(now=datetime(2030, 1, 1, 7, 30)) == []
     assert values(run_due_tasks(now=datetime(2030, 1, 2, 7, 59))) == [3]
-    assert run_due_tasks(now=datetime(2030, 1, 3, 8, 1)) == []
+
+
+def schedule(settings, **entries):
+    settings.TASKS = {"default": BACKEND | {"OPTIONS": {"schedule": entries}}}
+
+
+def test_a_new_entry_waits_and_a_known_one_makes_up_its_last_tick(queue, settings):
+    schedule(settings, morning=MORNING)
+    assert run_due_tasks(now=datetime(2030, 1, 1, 7, 1)) == []
+    [result] = run_due_tasks(now=datetime(2030, 1, 9, 23, 0))
+    assert result.id.startswith("tick-20300109")
+    with later(days=1):
+        assert StoredResult.prune(days=0) == 1
+    assert run_due_tasks(now=datetime(2030, 1, 10, 6, 0)) == []
+
+    schedule(settings, renamed=MORNING)
+    assert values(run_due_tasks(now=datetime(2030, 1, 10, 12, 0))) == [3]
+    schedule(settings, renamed=MORNING | {"cron": "0 9 * * *"})
+    assert run_due_tasks(now=datetime(2030, 1, 10, 13, 0)) == []
+
+
+def test_an_entry_that_is_known_only_by_its_results_makes_up_its_last_tick(queue, settings):
+    schedule(settings, morning=MORNING)
+    [entry] = default_task_backend.schedule()
+    default_task_backend.enqueue_tick(entry, timezone.make_aware(datetime(2030, 1, 1, 7)).astimezone(UTC))
+    assert values(run_due_tasks(now=datetime(2030, 1, 2, 12, 0))) == [3, 3]
+
+
+def test_a_suspended_worker_makes_up_the_last_tick():
+    entry = Entry.parse("default", "morning", MORNING)
+    now = datetime(2030, 1, 9, 23, tzinfo=UTC)
+    assert [tick.day for tick in entry.ticks(now - timedelta(days=3), now)] == [9]
 
 
 def test_a_renamed_entry_repeats_no_tick(queue, settings):
@@ -405,7 +477,7 @@ def test_a_renamed_entry_repeats_no_tick(queue, settings):
         settings.TASKS = {"default": BACKEND | {"OPTIONS": {"schedule": schedule}}}
         return values(run_due_tasks(now=now))
 
-    now = datetime(2030, 1, 1, 7, 10)
+    now = datetime(2030, 1, 1, 7, 0)
     assert run_with(now, morning=[1, 2], equal=[1, 2]) == [3, 3]
     assert run_with(now, renamed=[1, 2], equal=[1, 2]) == []
     assert run_with(now, morning=[2, 2]) == []
