@@ -1,8 +1,9 @@
 """The settings of a job queue, and their defaults. Commands import them without loading gRPC."""
 
-import re
 from collections.abc import Iterable, Mapping
 from typing import Final
+
+from ..proto.queues import ATTEMPTS_DEFAULT, BACKOFF_MAX_MS_DEFAULT, BACKOFF_MS_DEFAULT
 
 START: Final = "share.auto.offset.reset"
 ISOLATION: Final = "share.isolation.level"
@@ -13,8 +14,6 @@ BACKOFF_MAX: Final = "share.retry.backoff.max.ms"
 DEAD_LETTER_TOPIC: Final = "errors.deadletterqueue.topic.name"
 COPY_RECORD: Final = "errors.deadletterqueue.copy.record.enable"
 TOPICS: Final = "share.queue.topics"
-TAKES_DEAD_LETTERS: Final = "errors.deadletterqueue.group.enable"
-"""A setting of topics."""
 AUTHOR_SUFFIX: Final = ".author"
 """With this suffix, a setting's name is the key of the user who has set it."""
 
@@ -26,17 +25,12 @@ FORMER_DEAD_LETTER_RETENTION: Final = str(30 * 86_400_000)
 DEFAULTS: Final = {
     START: "earliest",
     ISOLATION: "read_committed",
-    ATTEMPTS: "20",
+    ATTEMPTS: str(ATTEMPTS_DEFAULT),
     LOCK: "30000",
-    BACKOFF: "5000",
-    BACKOFF_MAX: "3600000",
+    BACKOFF: str(BACKOFF_MS_DEFAULT),
+    BACKOFF_MAX: str(BACKOFF_MAX_MS_DEFAULT),
     COPY_RECORD: "true",
 }
-
-
-def dead_letter_topic_of(queue: str) -> str:
-    """Returns the name of the dead-letter topic that a queue gets by default."""
-    return f"dlq.{re.sub('[^a-zA-Z0-9._-]', '-', queue)}"
 
 
 def author_keys(names: Iterable[str]) -> list[str]:

@@ -19,8 +19,8 @@ from ...proto.errors import (
     TopicAuthorizationFailedError,
     UnknownTopicOrPartitionError,
 )
-from ...proto.identifiers import RECORD_BATCH_BYTES_MAX, TopicPartition
-from ...proto.queues import KEEPS_JOBS
+from ...proto.identifiers import TopicPartition
+from ...proto.queues import KEEPS_JOBS, TAKES_DEAD_LETTERS, dead_letter_topic_of, dead_letter_topic_settings
 from ...proto.suggested_command import klamm_command
 from ..network.transport import is_refusal
 from ..queue_settings import (
@@ -31,9 +31,7 @@ from ..queue_settings import (
     DEFAULTS,
     FORMER_DEAD_LETTER_RETENTION,
     LOCK,
-    TAKES_DEAD_LETTERS,
     TOPICS,
-    dead_letter_topic_of,
 )
 from ..sent_back import Progress
 from ..structs import EARLIEST, LATEST, ConfigEntry, ConfigResource, ConfigResourceType, NewTopic
@@ -44,12 +42,9 @@ logger = logging.getLogger(__name__)
 _RETENTION: Final = "retention.ms"
 _NO_LIMIT: Final = "-1"
 _MARK: Final = {KEEPS_JOBS: "true"}
-_DEAD_LETTERS: Final = {_RETENTION: _NO_LIMIT, "cleanup.policy": "delete", TAKES_DEAD_LETTERS: "true"}
 _LIMITED: Final = frozenset({ATTEMPTS, LOCK})
 """The settings whose defaults a cluster's limits can forbid."""
 _BATCH_BYTES: Final = "max.message.bytes"
-_HEADERS_BYTES: Final = 16 * 1024
-"""Room for the headers that a dead letter has beyond those of its record."""
 
 
 class AsyncQueueAdmin(AsyncDelayAdmin):
@@ -175,7 +170,7 @@ class AsyncQueueAdmin(AsyncDelayAdmin):
             options = [word for topic in topics for word in ("--topic", topic)]
             command = klamm_command("queues setup", name, options=options)
             logger.warning(
-                "queue_not_set_up queue=%r error=%s: it may drop failed jobs. An administrator should run `%s`",
+                "queue_not_set_up queue=%r error=%s: its failed jobs may have to wait. An administrator should run `%s`",
                 name,
                 error,
                 command,
@@ -407,7 +402,7 @@ async def _ensure_dead_letters(admin: AsyncQueueAdmin, name: str, sources: list[
                 await admin.alter_configs([topic])
         return False
     if not sources:  # a worker has started before its topics exist
-        return not await create_topic(admin, NewTopic(name, 1, topic_configs=_DEAD_LETTERS))
+        return not await create_topic(admin, NewTopic(name, 1, topic_configs=dead_letter_topic_settings()))
     replicas = max(len(source.partitions[0].replicas) for source in await admin.describe_topics(sources))
     source_configs = await admin.describe_configs(
         ConfigResource(ConfigResourceType.TOPIC, source) for source in sources
@@ -415,5 +410,5 @@ async def _ensure_dead_letters(admin: AsyncQueueAdmin, name: str, sources: list[
     size = max(
         int(entry.value) for entries in source_configs.values() for entry in entries if entry.name == _BATCH_BYTES
     )
-    configs = {**_DEAD_LETTERS, _BATCH_BYTES: str(min(size + _HEADERS_BYTES, RECORD_BATCH_BYTES_MAX))}
+    configs = dead_letter_topic_settings(size)
     return not await create_topic(admin, NewTopic(name, 1, replicas, topic_configs=configs))

@@ -15,9 +15,10 @@ from ...client.operations import queues
 from ...client.operations.dead_letters import origin_of
 from ...client.operations.queues import Backlog, attempts_text, backlog_of
 from ...client.operations.units import shown_value
-from ...client.queue_settings import DEAD_LETTER_TOPIC, DEFAULTS, dead_letter_topic_of
+from ...client.queue_settings import DEAD_LETTER_TOPIC, DEFAULTS
 from ...proto.errors import GroupIdNotFoundError, KafkaError
 from ...proto.problems import retention_warnings
+from ...proto.queues import dead_letter_topic_of
 from ..site import OFFSETS_MS_MAX, change, failing_fast, if_allowed, in_steps, render, rows_of, text_of, visit_of
 from .dead_letters import newest_dead_letters
 

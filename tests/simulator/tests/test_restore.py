@@ -23,9 +23,10 @@ from klamm.client.operations.archive.backup import back_up
 from klamm.client.operations.archive.restore import restore
 from klamm.client.operations.archive.settings import read_group_settings
 from klamm.client.operations.archive.topic_copier import TopicCopier
-from klamm.client.queue_settings import COPY_RECORD, DEAD_LETTER_TOPIC, START, TAKES_DEAD_LETTERS, TOPICS, author_keys
+from klamm.client.queue_settings import COPY_RECORD, DEAD_LETTER_TOPIC, START, TOPICS, author_keys
 from klamm.proto.copies import COPY_OF
 from klamm.proto.errors import ClusterAuthorizationFailedError
+from klamm.proto.queues import TAKES_DEAD_LETTERS
 from klamm.proto.records.batch import COMPRESSION_NAMES, batches
 from simulator.lone_client import simulate_client
 from simulator.worlds.folder_backup import APPEND_COPY, ORDERS, Operator
