@@ -170,7 +170,7 @@ class AsyncQueueAdmin(AsyncDelayAdmin):
             options = [word for topic in topics for word in ("--topic", topic)]
             command = klamm_command("queues setup", name, options=options)
             logger.warning(
-                "queue_not_set_up queue=%r error=%s: its failed jobs may have to wait. An administrator should run `%s`",
+                "queue_not_set_up queue=%r error=%s: failed jobs may wait. An administrator should run `%s`",
                 name,
                 error,
                 command,
