@@ -42,8 +42,8 @@ def judge(state: State, answers: Answers, subject: str, content: Content, only: 
             errors.setdefault(f"The schemas cannot be compared: {answer}. The level NONE skips this.", old.version)
             continue
         for difference in answer:
-            is_refused = difference.is_incompatible or (config.get("strict") and not difference.is_remark)
-            findings = errors if is_refused else warnings
+            is_refused = difference.is_refused if state.refuses_wrong_values else difference.is_incompatible
+            findings = errors if is_refused or (config.get("strict") and not difference.is_remark) else warnings
             findings.setdefault(str(difference), old.version)
     return Verdict(_messages(errors), _messages(warnings))
 

@@ -21,10 +21,13 @@ _RETRY_S: Final = 0.1
 class Follower:
     """Follows the log. `replay` is always complete: a new one replaces it only after it has been read to the end."""
 
-    def __init__(self, log: Log, info: LogInfo, default_level: str, counters: Counter[str]) -> None:
+    def __init__(
+        self, log: Log, info: LogInfo, default_level: str, counters: Counter[str], *, refuses_wrong_values: bool
+    ) -> None:
         self._log = log
         self.info = info
         self._default_level = default_level
+        self._refuses_wrong_values = refuses_wrong_values
         self._counters = counters
         self._progress = asyncio.Event()
         self._failure: UnusableTopicError | None = None
@@ -125,7 +128,7 @@ class Follower:
         replay.position = position
 
     def _new_replay(self) -> Replay:
-        state = State(self._default_level, self.info.cluster_id_floor)
+        state = State(self._default_level, self.info.cluster_id_floor, refuses_wrong_values=self._refuses_wrong_values)
         return Replay(state, self.info.topic_id, self._counters, self.info.earlier_topic_ids)
 
 

@@ -80,6 +80,7 @@ class RegistryServer:
         self._store = Store(
             log,
             default_level=settings.compatibility,
+            refuses_wrong_values=settings.refuses_wrong_values,
             bytes_max=settings.stored_bytes_max,
             user_bytes_max=settings.user_bytes_max,
         )

@@ -39,6 +39,7 @@ from ..cluster.settings.node_config import (
     ConfigValues,
     NodeConfigKey,
     parse_address,
+    parse_bool,
     parse_int,
     parse_text,
 )
@@ -113,6 +114,12 @@ class RegistrySettings:
     )
     compatibility: str = setting(
         "schema.compatibility.level", DEFAULT_LEVEL, _one_of(*LEVELS), "The level until the API sets one."
+    )
+    refuses_wrong_values: bool = setting(
+        "schema.refuse.wrong.values",
+        True,
+        parse_bool,
+        "Whether a change that gives a field the wrong value is refused. Confluent's registry accepts it.",
     )
     authentication: str = setting(
         "authentication.method",

@@ -18,8 +18,11 @@ _Place = tuple[str, int]  # a subject and a version
 class State:
     """Subjects, settings and ids. A scope is a subject, a context such as `:.staging:`, or "" for the registry."""
 
-    def __init__(self, default_level: str = DEFAULT_LEVEL, cluster_id_floor: int = 0) -> None:
+    def __init__(
+        self, default_level: str = DEFAULT_LEVEL, cluster_id_floor: int = 0, *, refuses_wrong_values: bool = True
+    ) -> None:
         self.default_level = default_level
+        self.refuses_wrong_values = refuses_wrong_values
         self.subjects: dict[str, dict[int, Version]] = {}  # none is empty
         self.configs: dict[str, Json] = {}
         self.modes: dict[str, str] = {}

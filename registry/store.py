@@ -52,6 +52,7 @@ class Store:
         *,
         timeout_s: float = 10.0,
         default_level: str = DEFAULT_LEVEL,
+        refuses_wrong_values: bool = True,
         bytes_max: int = STORED_BYTES_MAX,
         user_bytes_max: int | None = None,
         random: Random | None = None,
@@ -59,6 +60,7 @@ class Store:
         self._log = log
         self._timeout_s = timeout_s
         self._default_level = default_level
+        self._refuses_wrong_values = refuses_wrong_values
         self._random = random or SystemRandom()
         self._follower: Follower | None = None
         self._tasks: list[asyncio.Task[None]] = []
@@ -111,7 +113,9 @@ class Store:
         :raises KafkaError, LogError: the cluster cannot be reached, or refuses
         """
         info = await self._log.open()
-        follower = Follower(self._log, info, self._default_level, self.counters)
+        follower = Follower(
+            self._log, info, self._default_level, self.counters, refuses_wrong_values=self._refuses_wrong_values
+        )
         await follower.load()
         self._follower = follower
         self.is_reachable = True

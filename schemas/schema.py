@@ -141,9 +141,22 @@ class Difference:
     """False for a hazard: Confluent's registry accepts the change, but data can be lost or misread."""
     is_remark: bool = False
     """True for advice that is not even a hazard. It is shown with the hazards, and never refuses a version."""
+    gives_wrong_value: bool = False
+    """True for a hazard after which a field silently has the wrong value. Klamm refuses it, unlike Confluent."""
     kinds: tuple[str, ...] = ()
     """Avro's constants for an incompatibility, such as `TYPE_MISMATCH`. Programs look for them in messages."""
+
+    @property
+    def is_refused(self) -> bool:
+        """True if Klamm's registry refuses the change by default."""
+        return self.is_incompatible or self.gives_wrong_value
 
     def __str__(self) -> str:
         kinds = f" ({', '.join(self.kinds)})" if self.kinds else ""
         return f"{self.path} {self.problem}{kinds}. {self.remedy}"
+
+
+def wrong_value(path: str, problem: str, remedy: str) -> Difference:
+    """Returns a change that Confluent's rules accept, although a field then silently has the wrong value."""
+    remedy += " If no reader will meet the other version's records, use the level NONE for this one version."
+    return Difference(path, problem, remedy, is_incompatible=False, gives_wrong_value=True)

@@ -299,7 +299,7 @@ def compare(
                 problems.append(f"The format changes from {old.type} to {new.type}. Use a new subject.")
                 continue
             for difference in sandbox.compare(new, old, direction, lenient=lenient):
-                (problems if difference.is_incompatible else warnings).append(str(difference))
+                (problems if difference.is_refused else warnings).append(str(difference))
     return Verdict(level, list(dict.fromkeys(problems)), list(dict.fromkeys(warnings)))
 
 

@@ -308,6 +308,7 @@ class ClusterLayout:
             "kafkastore.topic.replication.factor": str(min(3, len(self.brokers))),  # as for the brokers' own topics
             # With a protocol, it does not read the file of KLAMM_CLIENT_CONFIG, which may be for another cluster.
             "security.protocol": "PLAINTEXT",
+            **({"schema.refuse.wrong.values": "false"} if self.is_testing else {}),  # it stands in for Confluent's
             **(security_files.registry_config(self.folder) if self.is_secure else {}),
         }
 

@@ -8,7 +8,7 @@ from dataclasses import replace
 from functools import cache
 from typing import Final
 
-from ..schema import Difference, Direction
+from ..schema import Difference, Direction, wrong_value
 from .hazards import ANOTHER_FIELD, branch_hazards, default_hazards, describe, looks_generated, value_hazards
 from .model import NO_DEFAULT, Field, Type
 from .printer import text_of
@@ -112,12 +112,12 @@ class _Walk:
             yield from self.types(item, written, path + ("[]" if reader.kind == "array" else "{}"))
         taken = Counter(source.name for field in reader.fields.values() for source in sources(field, writer))
         for field in reader.fields.values():
-            yield from self._field(field, writer, f"{path}.{field.name}")
+            yield from self._field(field, reader, writer, f"{path}.{field.name}")
         for name in (name for name, count in taken.items() if count > 1):
             problem = "is claimed by several fields through aliases, and only one of them gets its value"
             yield Difference(f"{path}.{name}", problem, "Remove the alias.", is_incompatible=False)
 
-    def _field(self, field: Field, writer: Type, path: str) -> Iterator[Difference]:
+    def _field(self, field: Field, reader: Type, writer: Type, path: str) -> Iterator[Difference]:
         candidates = sources(field, writer)
         if len(candidates) > 1:
             names = " and ".join(candidate.name for candidate in candidates)
@@ -129,7 +129,18 @@ class _Walk:
         elif field.default is NO_DEFAULT:
             yield self._missing_default(field, path)
         else:
-            yield from _hazards(path, default_hazards(field, writer))
+            yield from self._renames(field, reader, writer, path)
+            yield from _hazards(path, default_hazards(field))
+
+    def _renames(self, field: Field, reader: Type, writer: Type, path: str) -> Iterator[Difference]:
+        """Yields a difference if the reader's field takes its default, although the writer has it by another name."""
+        for renamed in (written for written in writer.fields.values() if field.name in written.aliases):
+            problem = f"is written as {renamed.name}, and only a reader's aliases count, so it is read as its default"
+            if self._is_reader_new or renamed.name in reader.fields:  # this version only adds or removes a field
+                yield Difference(path, problem, "Keep the name.", is_incompatible=False)
+            else:
+                alias = f'"aliases": ["{renamed.name}"]'
+                yield wrong_value(path, problem, f"Keep the name, or first give all readers a version with {alias}.")
 
     def _missing_default(self, field: Field, path: str) -> Difference:
         if not self._is_reader_new:

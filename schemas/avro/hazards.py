@@ -47,12 +47,8 @@ def branch_hazards(first: Type, exact: Type) -> Iterator[tuple[str, str]]:
         yield problem, f"Put {exact.kind} first."
 
 
-def default_hazards(field: Field, writer: Type) -> Iterator[tuple[str, str]]:
+def default_hazards(field: Field) -> Iterator[tuple[str, str]]:
     """Yields problems and remedies for a reader's field that takes its default, because the writer lacks it."""
-    for renamed in writer.fields.values():
-        if field.name in renamed.aliases:
-            problem = f"is written as {renamed.name}, and only a reader's aliases count, so it is read as its default"
-            yield problem, "Keep the name."
     if not is_default_of(field.default, field.type):
         problem = f"has a default that is not a value of {field.type}, so a record without the field cannot be read"
         yield problem, "Correct the default in the version that reads."

@@ -11,17 +11,17 @@ from typing import Any
 
 from google.protobuf.descriptor_pb2 import DescriptorProto, EnumDescriptorProto
 
-from ..schema import Difference, Direction
+from ..schema import Difference, Direction, wrong_value
 from .descriptors import Indexes, is_map, messages_of, qualified, short_name
 from .field_changes import Roles, have_one_encoding, hazard, label_changes, type_changes
 from .files import LoadedFile
 
 
 def compare_files(new: LoadedFile, old: LoadedFile, direction: Direction) -> list[Difference]:
-    """Returns the incompatible changes, then the hazards."""
+    """Returns the incompatible changes, then the hazards, with those first that give a wrong value."""
     writer, reader = (old, new) if direction == Direction.BACKWARD else (new, old)
     differences = _Comparison(_Version(writer), _Version(reader), Roles(direction)).differences()
-    return sorted(dict.fromkeys(differences), key=lambda difference: not difference.is_incompatible)
+    return sorted(dict.fromkeys(differences), key=lambda change: (not change.is_incompatible, not change.is_refused))
 
 
 class _Version:
@@ -179,10 +179,17 @@ def _key(field: Any) -> str:
 
 def _numbers(path: str, old: dict[str, int], new: dict[str, int], reserved: list[range]) -> Iterator[Difference]:
     """Yields a hazard for each number that has changed or was reserved, because records hold numbers, not names."""
+    # A name that keeps its number does not count: it is an alias in an enum.
+    given_up = {number: name for name, number in old.items() if new.get(name) != number}
+    taken = {number: name for name, number in new.items() if old.get(name) != number}
     for name, number in new.items():
         if old.get(name, number) != number:
-            problem = f"changed its number from {old[name]} to {number}, so its data is lost or taken for another's"
-            yield hazard(f"{path}.{name}", problem, f"Give it the number {old[name]} again.")
+            changed = f"changed its number from {old[name]} to {number}"
+            remedy = f"Give it the number {old[name]} again."
+            if other := given_up.get(number) or taken.get(old[name]):
+                yield wrong_value(f"{path}.{name}", f"{changed}, so readers mix it up with {other}", remedy)
+            else:
+                yield hazard(f"{path}.{name}", f"{changed}, so its data is lost", remedy)
         if any(number in span for span in reserved):
             problem = f"has the number {number}, which was reserved: older records may use it for something else"
             yield hazard(f"{path}.{name}", problem, "Use a number that was never used.")

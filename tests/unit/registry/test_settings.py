@@ -57,4 +57,6 @@ def test_the_page_lists_every_key_with_its_default() -> None:
     assert listed.keys() == {"bootstrap.servers", "http.listener", *(key.name for key in keys)}
     for key in keys:
         if isinstance(key.default, str | int):
-            assert listed[key.name].strip("`") == str(key.default)
+            assert listed[key.name].strip("`") == (
+                str(key.default).lower() if isinstance(key.default, bool) else str(key.default)
+            )

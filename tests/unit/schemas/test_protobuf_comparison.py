@@ -59,7 +59,12 @@ EXAMPLES = {
     "Make a string, `bytes` or a message `required`": [
         bodies(f"optional {kind} a = 1;", f"required {kind} a = 1;", 2) for kind in ("string", "bytes", "N")
     ],
-    "Change a field's number, or swap two": [bodies(A, "int32 a = 2;"), bodies(A + B, "int32 a = 2; int32 b = 1;")],
+    "Move a field to an unused number": [bodies(A, "int32 a = 2;")],
+    "Swap or shift the numbers of fields or of an enum's values": [
+        bodies(A + B, "int32 a = 2; int32 b = 1;"),
+        bodies(A + B, "int32 b = 1;"),
+        enums("X = 0; Y = 1; Z = 2;", "X = 0; Z = 1; Y = 2;"),
+    ],
     "Use a reserved number": [bodies("reserved 1 to 5;", B), enums("X = 0; reserved 1;", "X = 0; Y = 1;")],
     "Change a default": [
         bodies(f"optional {A}", "optional int32 a = 1 [default = 1];", 2),
@@ -94,7 +99,7 @@ EXAMPLES = {
     "Merge a oneof into another": [bodies(f"oneof o {{ {A} }} oneof p {{ {B} }}", f"oneof o {{ {A} {B} }}")],
     "Add a value to an open enum (proto3)": [enums("X = 0;", "X = 0; Y = 1;")],
     "Add a value to a closed enum (proto2)": [enums("X = 0;", "X = 0; Y = 1;", 2)],
-    "Change the number of an enum's value": [enums("X = 0; Y = 1;", "X = 0; Y = 2;")],
+    "Move an enum's value to an unused number": [enums("X = 0; Y = 1;", "X = 0; Y = 2;")],
     "Add a message after the others": [(file("message M {}"), file("message M {} message N {}"))],
     "Remove the last message": [bodies("message P {}", "")],
     "Change the order of messages": [
@@ -111,7 +116,7 @@ EXAMPLES = {
 
 def verdict(old: Schema, new: Schema, direction: Direction) -> str:
     found = compare(new, old, direction)
-    return "no" if any(each.is_incompatible for each in found) else "hazard" if found else "yes"
+    return "no" if any(each.is_refused for each in found) else "hazard" if found else "yes"
 
 
 @pytest.mark.parametrize("change", sorted({*TABLE, *EXAMPLES}))

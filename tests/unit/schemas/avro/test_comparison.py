@@ -87,7 +87,7 @@ def differences(old: Any, new: Any, direction: Direction = Direction.BACKWARD) -
 
 
 def verdict(found: list[Difference]) -> str:
-    return "no" if any(each.is_incompatible for each in found) else "hazard" if found else "yes"
+    return "no" if any(each.is_refused for each in found) else "hazard" if found else "yes"
 
 
 def test_the_table_of_changes() -> None:
