@@ -8,7 +8,7 @@ from typing import Final
 from ..schema import WELL_FORMED, Difference, Direction, Forms, Schema
 from .document import Document, parse_text
 from .findings import Budget, Finding, TooComplexError, Versions
-from .graph import load
+from .graph import dynamic_flaw, load
 from .proof import Proof
 from .records import JsonCodec
 from .verdict import Verdict
@@ -25,12 +25,12 @@ def check(schema: Schema) -> Forms:
     The stored text has no spaces, and the normalized one also has sorted keys.
     """
     document = Document(schema)
-    load(document, document.likely_draft)
+    ambiguity = dynamic_flaw(document, document.likely_draft)
     stored, normalized = (
         json.dumps(document.contents, separators=(",", ":"), ensure_ascii=False, sort_keys=sort_keys)
         for sort_keys in (False, True)
     )
-    return Forms(stored, normalized, document.flaw)
+    return Forms(stored, normalized, ambiguity or document.flaw, is_invalid_if_new=bool(ambiguity))
 
 
 def render(schema: Schema, form: str) -> str:

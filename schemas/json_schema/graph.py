@@ -5,6 +5,7 @@ References are looked up among the given documents alone: nothing is fetched, an
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator
 from contextlib import suppress
 from graphlib import CycleError, TopologicalSorter
@@ -22,7 +23,12 @@ from .patterns import check_pattern
 NO_FRACTION: Final = "integer of draft 4"
 """A keyword of our own: in draft 4, 1.0 is not an integer."""
 DYNAMIC: Final = "dynamic reference"
-"""A keyword of our own, beside a `$dynamicRef` or `$recursiveRef` that was followed like a `$ref`."""
+"""A keyword of our own, beside a `$dynamicRef` or `$recursiveRef` whose target depends on the path that leads to it.
+
+It was followed like a `$ref`. Only imported and older schemas have one, because `dynamic_flaw` refuses new ones.
+"""
+_RECURSIVE_ANCHOR: Final = ""
+"""The name under which `$recursiveAnchor` counts as a dynamic anchor."""
 COMBINATIONS: Final = ("allOf", "anyOf", "oneOf")
 
 _SPECIFICATIONS: Final[dict[Draft, Specification[Any]]] = {
@@ -84,8 +90,22 @@ def load(document: Document, draft: Draft) -> Node:
 
     :raises InvalidSchemaError: a reference or a pattern is wrong
     """
+    return _loaded(document, draft).root
+
+
+def dynamic_flaw(document: Document, draft: Draft) -> str:
+    """Checks a document as `load` does. Returns why one of its dynamic references cannot be followed, or ""."""
+    if reference := _loaded(document, draft).ambiguous:
+        return (
+            f"The target of {reference} depends on the path that leads to it, which Klamm cannot follow. "
+            "Use $ref, or declare that anchor in the schema's own document, outside any nested $id."
+        )
+    return ""
+
+
+def _loaded(document: Document, draft: Draft) -> _Loader:
     try:
-        return _Loader(document, draft).root
+        return _Loader(document, draft)
     except CycleError:
         raise InvalidSchemaError("a $ref leads back to itself without passing a property or an item") from None
     except RecursionError:
@@ -99,7 +119,11 @@ class _Loader:
         self._pending: list[tuple[Node, dict[str, Any], Any]] = []
         self._checked: set[int] = set()
         self._by_name: dict[str, Any] = {}
+        self._anchor_counts: Counter[str | None] = Counter()  # of dynamic anchors, in all documents
+        self._anchors_by_resource: dict[int, dict[str, Any]] = {}
+        self.ambiguous = ""
         resolver = self._resolver(document, draft)
+        self._outermost = (document.contents, resolver)
         self.root = self._node(document.contents, resolver)
         while self._pending:
             self._fill(*self._pending.pop())
@@ -124,6 +148,7 @@ class _Loader:
         while left:
             if isinstance(subschema := left.pop(), dict):
                 self._drafts[id(subschema)] = draft
+                self._anchor_counts[_dynamic_anchor(subschema)] += 1
             left.extend(
                 subschema.values() if isinstance(subschema, dict) else subschema if isinstance(subschema, list) else ()
             )
@@ -150,7 +175,13 @@ class _Loader:
     def _follow(self, reference: str, resolver: Any, following: tuple[int, ...] = ()) -> Node:
         try:
             # The name of a reference is the `$ref` as it is written, whatever `$id` is around it.
-            target = self._by_name.get(reference.partition("#")[0], resolver).lookup(reference)
+            uri, _, fragment = reference.partition("#")
+            start = self._by_name.get(uri, resolver)
+            if fragment and self._anchor_counts[fragment]:  # the library would take even a `$ref` for dynamic
+                resource = start.lookup(f"{uri}#")
+                if anchored := self._anchors(resource.contents).get(fragment):
+                    return self._node(anchored, resource.resolver, following)
+            target = start.lookup(reference)
         except Unresolvable, ValueError, TypeError, AttributeError, LookupError:  # the others: a pointer into a value
             if "#/$defs/" in str(reference):  # Confluent's registry finds it under the older keyword, too
                 with suppress(InvalidSchemaError):
@@ -164,6 +195,35 @@ class _Loader:
             check_against_draft(target.contents, self._drafts.get(id(target.contents), Draft.V7), reference[:200])
             self._checked.add(id(target.contents))
         return self._node(target.contents, target.resolver, following)
+
+    def _follow_dynamic(self, node: Node, keyword: str, reference: str, resolver: Any) -> Node:
+        """Follows a reference to the outermost schema with its anchor, if that is the same on every path."""
+        static = self._follow(reference, resolver)
+        uri, _, name = reference.partition("#")
+        if bool(name) != (keyword == "$dynamicRef") or self._anchor_counts[name] < 2:
+            return static
+        if name not in self._anchors(self._by_name.get(uri, resolver).lookup(f"{uri}#").contents):
+            return static  # a reference is dynamic only if its first target has the anchor
+        root, root_resolver = self._outermost
+        if anchored := self._anchors(root).get(name):
+            return self._node(anchored, root_resolver)
+        node[DYNAMIC] = True
+        self.ambiguous = f"the {keyword} {reference[:200]!r}"
+        return static
+
+    def _anchors(self, resource: Any) -> dict[str, Any]:
+        """Returns the schemas with a dynamic anchor, by its name. Those inside a nested `$id` belong to that."""
+        if isinstance(resource, dict) and id(resource) not in self._anchors_by_resource:
+            specification = _SPECIFICATIONS[self._drafts[id(resource)]]
+            anchors = self._anchors_by_resource[id(resource)] = {}
+            left = [resource]
+            while left:
+                name = _dynamic_anchor(subschema := left.pop())
+                if name or (name is not None and subschema is resource):
+                    anchors[name] = subschema
+                inner = specification.subresources_of(subschema)
+                left.extend(child for child in inner if isinstance(child, dict) and not specification.id_of(child))
+        return self._anchors_by_resource.get(id(resource), {})
 
     def _inner(self, contents: Any, resolver: Any) -> Node:
         if isinstance(contents, dict):
@@ -185,8 +245,12 @@ class _Loader:
             else:
                 node[keyword] = value
         for keyword in [keyword for keyword in node if keyword.startswith("$")]:
-            node.setdefault("allOf", []).append(self._follow(node.pop(keyword), resolver))
-            node.update({} if keyword == "$ref" else {DYNAMIC: True})
+            reference = node.pop(keyword)
+            if keyword == "$ref":
+                target = self._follow(reference, resolver)
+            else:
+                target = self._follow_dynamic(node, keyword, reference, resolver)
+            node.setdefault("allOf", []).append(target)
         for pattern in (node.get("pattern", ""), *node.get("patternProperties", ())):
             check_pattern(pattern)
         node.defaults = frozenset(
@@ -201,6 +265,12 @@ class _Loader:
         if not isinstance(contents, dict) or "default" not in contents:
             return False
         return contents["default"] is not None or self._drafts[id(contents)] <= Draft.V7
+
+
+def _dynamic_anchor(contents: dict[str, Any]) -> str | None:
+    if isinstance(name := contents.get("$dynamicAnchor"), str):
+        return name
+    return _RECURSIVE_ANCHOR if contents.get("$recursiveAnchor") is True else None
 
 
 def _keywords(contents: dict[str, Any], draft: Draft) -> dict[str, Any]:
