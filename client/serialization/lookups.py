@@ -29,6 +29,10 @@ class Lookups(dict[_Key, _Result]):
         self[key] = result
         return result
 
+    def is_running(self, key: _Key) -> bool:
+        """Returns True if callers of `in_thread` wait for this entry."""
+        return key in self._running
+
     async def in_thread(self, key: _Key) -> _Result:
         """Returns an entry without blocking the event loop.
 

@@ -23,6 +23,9 @@ class SchemaRegistry(Protocol):
     def text_writer(self, model: Model, part: Part) -> Callable[[str], Callable[[Any], bytes]]:
         """Returns a function that checks the rules of a topic's subject, and returns an encoder without a schema."""
 
+    def rule_check(self, part: Part) -> Callable[[str], str]:
+        """Returns a function that says why the rules of a topic's subject forbid writing now, or returns ""."""
+
     def reader(self, model: Model, part: Part, schema: SchemaSource | None) -> Conversion:
         """Returns a conversion that reads each record with the schema that it names."""
 

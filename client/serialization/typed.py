@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 from ...proto.errors import ArgumentTypeError, IllegalArgumentError, KafkaConfigurationError
@@ -13,6 +14,7 @@ from .models.connect_envelope import plain_decoder
 from .models.model import Model
 from .models.text_model import TextModel
 from .registry import SchemaRegistry, SchemaSource
+from .rule_watch import RuleWatch
 
 
 def typed_writing(model: Model, part: Part, registry: SchemaRegistry | None, schema: SchemaSource | None) -> Conversion:
@@ -25,10 +27,11 @@ def typed_writing(model: Model, part: Part, registry: SchemaRegistry | None, sch
     if registry is None:
         writer = _Writer(model, part, lambda _topic: model.checked_encoder())
         return Conversion(writer.write, replaces_schema=is_encoded)
+    rules = RuleWatch(registry.rule_check(part))
     if isinstance(model, TextModel) and schema is None:
-        writer = _Writer(model, part, registry.text_writer(model, part))
+        writer = _Writer(model, part, registry.text_writer(model, part), rules)
         return Conversion(writer.write, writer.write_async, replaces_schema=is_encoded)
-    writer = _Writer(model, part, registry.writer(model, part, schema))
+    writer = _Writer(model, part, registry.writer(model, part, schema), rules)
     return Conversion(writer.write, writer.write_async, caches_schema_ids=True, replaces_schema=True)
 
 
@@ -69,18 +72,30 @@ def by_topic(conversions: Mapping[str, Conversion], part: Part) -> Conversion:
 
 
 class _Writer:
-    def __init__(self, model: Model, part: Part, encoder_for_topic: Callable[[str], Callable[[Any], bytes]]) -> None:
+    def __init__(
+        self,
+        model: Model,
+        part: Part,
+        encoder_for_topic: Callable[[str], Callable[[Any], bytes]],
+        rules: RuleWatch | None = None,
+    ) -> None:
         self._model = model
         self._part = part
-        self._encoders = Lookups(encoder_for_topic)
+        self._encoders = Lookups(partial(_find_encoder, encoder_for_topic, rules))
+        self._rules = rules
 
-    def write(self, content: Any, topic: str, _headers: HeaderList) -> bytes | None:
+    def write(self, content: Any, topic: str, _headers: HeaderList, may_block: bool = True) -> bytes | None:
         model = self._model
         if content is None and model.allows_none:
             return None
         if not isinstance(content, model.classes):
             raise self._wrong_class(content)
         encode = self._encoders[topic]
+        rules = self._rules
+        if rules is not None and not rules.is_allowed(topic):
+            if may_block:
+                rules.wait(topic)
+            rules.check(topic)
         try:
             return encode(content)
         except Exception as error:  # each library has its own errors, and a user's validator can raise anything
@@ -88,7 +103,9 @@ class _Writer:
 
     async def write_async(self, content: Any, topic: str, headers: HeaderList) -> bytes | None:
         await self._encoders.in_thread(topic)  # a tombstone waits too, or it would overtake the records before it
-        return self.write(content, topic, headers)
+        if self._rules is not None:
+            await self._rules.wait_async(topic)
+        return self.write(content, topic, headers, may_block=False)
 
     def _wrong_class(self, content: Any) -> ArgumentTypeError:
         name = self._model.name
@@ -106,6 +123,15 @@ class _Writer:
                     f"the {self._part} must be {_full_name(expected)}, but it is {_full_name(given)}"
                 )
         return ArgumentTypeError(f"the {self._part} must be {name}, but it is {given.__name__}")
+
+
+def _find_encoder(
+    encoder_for_topic: Callable[[str], Callable[[Any], bytes]], rules: RuleWatch | None, topic: str
+) -> Callable[[Any], bytes]:
+    encode = encoder_for_topic(topic)
+    if rules is not None:
+        rules.note_allowed(topic)
+    return encode
 
 
 def _full_name(cls: type) -> str:

@@ -95,7 +95,7 @@ SECTIONS: Final = {
             "sdk/registry",
             "Registry",
             "A schema registry for typed events.",
-            "klamm.schemas.Registry -reader -text_writer -writer",
+            "klamm.schemas.Registry -reader -rule_check -text_writer -writer",
         ),
     ],
     "admin": [

@@ -22,7 +22,7 @@ from ..registry_client import RegistryClient, RegistryError, is_private, parse_u
 from ..registry_login import with_login
 from ..resolver import Resolver, StraySchemaError, get_version
 from ..rules import warn_reader
-from ..schema import Schema, SchemaType
+from ..schema import InvalidSchemaError, Schema, SchemaType
 from ..sources import LATEST, schema_of
 from ..subjects import Draft, check_latest_rules, register, register_model, writable_schema
 from ..wire_format import Part, SchemaId, frame, subject_of
@@ -119,6 +119,10 @@ class Registry:
         """Implements `SchemaRegistry.text_writer` for the SDK."""
         return partial(self._text_encoder, model, part)
 
+    def rule_check(self, part: Part) -> Callable[[str], str]:
+        """Implements `SchemaRegistry.rule_check` for the SDK."""
+        return partial(self._rule_refusal, part)
+
     def reader(self, model: Model, part: Part, schema: SchemaSource | None) -> Conversion:
         """Implements `SchemaRegistry.reader` for the SDK."""
         choice = _schema_choice(model, part, schema)
@@ -145,14 +149,21 @@ class Registry:
         return lambda value: prefix + encode(value)
 
     def _text_encoder(self, model: Model, part: Part, topic: str) -> Encode:
+        if refusal := self._rule_refusal(part, topic):
+            raise KafkaConfigurationError(f"Producer: {refusal}")
+        return model.checked_encoder()
+
+    def _rule_refusal(self, part: Part, topic: str) -> str:
         with self._requests() as client, _configuration_errors("Producer"):
             try:
                 check_latest_rules(client, subject_of(topic, part))
+            except InvalidSchemaError as error:
+                return str(error)
             except RegistryError as error:
                 # Other registries grant permissions by subject, and a program needs none for a part without a schema.
                 if error.status != 403:
                     raise
-        return model.checked_encoder()
+        return ""
 
     def _decoder(self, model: Model, choice: Schema | str | None, subject: str, schema_id: SchemaId) -> Decode:
         with self._requests() as client:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import threading
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from logging.handlers import BufferingHandler
@@ -18,6 +19,8 @@ from klamm import tables
 from klamm.cli.record_decoding import Decoding
 from klamm.cli.terminal.output import client_errors
 from klamm.client import KafkaConfigurationError
+from klamm.client.produce.config import producer_config
+from klamm.client.serialization import rule_watch
 from klamm.console.records.contents import Contents
 from klamm.proto.errors import SchemaRegistryUnavailableError
 from klamm.registry.access import Action
@@ -311,3 +314,56 @@ def test_an_import_says_that_the_keys_stay_behind(api: RegistryApi) -> None:
     assert SUBJECT in note
     assert "keys" in note
     assert export_registry(client).versions[0]["ruleSet"] == ENCRYPTS
+
+
+class RunningProducer:
+    """The serializer of a producer that has sent a record before its subject got a rule. The test sets its clock."""
+
+    def __init__(self, api: RegistryApi, monkeypatch: pytest.MonkeyPatch, value: Any, *, is_async: bool) -> None:
+        self.now_s = 0
+        monkeypatch.setattr(rule_watch, "monotonic", lambda: self.now_s)
+        self._value = value
+        self._is_async = is_async
+        self._serializer = producer_config({"value_type": type(value), "registry": Registry(URL)}).serializer
+        self.send_at(0)
+        api(f"PUT /mode/{SUBJECT}?force=true", mode="IMPORT")
+        api.register(SUBJECT, V2, id=7, version=2, ruleSet=ENCRYPTS)
+
+    def send_at(self, now_s: int) -> bytes | None:
+        self.now_s = now_s
+        try:
+            if self._is_async:
+                return asyncio.run(self._serializer.serialize_async("orders", None, self._value, None))[1]
+            return self._serializer.serialize("orders", None, self._value, None)[1]
+        finally:
+            for thread in threading.enumerate():
+                if thread.name == "klamm-rules":
+                    thread.join()
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.parametrize("value", [Order("ann"), "ann"])
+@pytest.mark.parametrize("is_idle", [False, True])
+def test_a_running_producer_notices_a_new_rule_within_a_minute(
+    api: RegistryApi, monkeypatch: pytest.MonkeyPatch, value: Any, is_async: bool, is_idle: bool
+) -> None:
+    producer = RunningProducer(api, monkeypatch, value, is_async=is_async)
+    if not is_idle:
+        assert producer.send_at(10)
+        assert producer.send_at(31)  # this record starts the request, and does not wait for it
+    for now_s in (60, 200) if is_idle else (32, 200):
+        with pytest.raises(KafkaConfigurationError, match=r"hide \(ENCRYPT\)"):
+            producer.send_at(now_s)
+
+
+def test_a_running_producer_goes_on_while_the_registry_is_away(
+    api: RegistryApi, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    producer = RunningProducer(api, monkeypatch, Order("ann"), is_async=False)
+    with monkeypatch.context() as outage:
+        outage.setattr(RegistryClient, "_exchange", lambda *_: (503, "", b"{}"))
+        assert producer.send_at(60) and producer.send_at(200)
+    assert caplog.text.count("cannot check whether topic 'orders' has new rules") == 1
+    producer.send_at(300)
+    with pytest.raises(KafkaConfigurationError, match="ENCRYPT"):
+        producer.send_at(301)
