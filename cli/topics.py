@@ -314,7 +314,7 @@ def alter_topic(
             confirm_retention(admin, change, bootstrap_servers, yes=yes)
             admin.alter_configs([change])
         if partitions is not None:
-            admin.create_partitions({name: NewPartitions(partitions)})
+            admin.create_partitions({name: NewPartitions(partitions)}, force=True)  # checked before the settings
     say(f"Changed topic {name}.")
 
 

@@ -114,7 +114,8 @@ class ProducerArguments(_RecordClientArguments[V, K], total=False):
     partitioner: Annotated[Partitioner | PartitionerName | None, _function_or_one_of(PartitionerName)]
     """Places keys. None or "murmur2_random": as Kafka's Java client does. "consistent_random": as confluent-kafka does.
 
-    A function gets the key, all partitions and the available ones, and returns one.
+    A function gets the key, all partitions and the available ones, and returns one. With None, the producer refuses
+    tombstones for a compacted topic whose keys were placed in another way.
     """
     acks: Annotated[Acks, Argument("all", _check_acks)]
     """Who must acknowledge a record: all in-sync replicas ("all" or -1), the leader (1), or nobody (0)."""

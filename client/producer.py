@@ -26,6 +26,7 @@ from .produce.unawaited import must_be_awaited
 from .results.owners import Opener, Owner, acting_owner, called_by_owner, owner_of_context
 from .serialization.conversion import refuse_async
 from .structs import Headers, RecordMetadata
+from .tombstone_check import TombstoneCheck
 from .transactions import AsyncTransactionMethods, TransactionMethods, Transactions
 
 _TURN_S: Final = 0.05
@@ -75,6 +76,7 @@ class Producer(TransactionMethods, Generic[V, K]):
     async def _open(self, opener: Opener) -> None:
         self._thread = loop_thread()
         self._core = open_core(self, self._config, opener, self._thread)
+        self._tombstones = TombstoneCheck(self._core)
         self._transactions = Transactions(self._core.transactions)
 
     def _started(self) -> ProducerCore:
@@ -119,6 +121,8 @@ class Producer(TransactionMethods, Generic[V, K]):
         :return: a future. Its `get()` waits for the `RecordMetadata`, or raises the error of the delivery.
         :raises KafkaTimeoutError: the topic was still unknown, or the buffer still full, after `max_block_ms`
         :raises MessageSizeTooLargeError: the record is larger than `max_request_size` or `buffer_memory`
+        :raises KafkaConfigurationError: a tombstone could miss its key, because the compacted topic's keys were placed
+            in another way. The first tombstone for a topic waits for this check, unless you name a `partitioner`.
         :raises InvalidTopicError: there is a delay, but the topic is not set up for delays
         :raises IllegalStateError: the producer is not running, or has a `transactional_id` but no open transaction
         :raises KafkaError: an argument is not valid, or the brokers refuse the login or the topic
@@ -134,6 +138,8 @@ class Producer(TransactionMethods, Generic[V, K]):
             if self._serializer.caches_schema_ids and not self._started().knows_cluster:
                 self._thread.run(self._core.find_cluster(topic))
             key_bytes, value_bytes, headers = self._serializer.serialize(topic, key, value, headers)
+        if value_bytes is None and self._tombstones.needs_wait(topic, key_bytes, partition):
+            self._wait_for_check(topic)
         if delay is not None or at is not None:
             topic, headers, partition = to_inbox(topic, headers, partition, delay, at)
             core = self._started()
@@ -144,6 +150,13 @@ class Producer(TransactionMethods, Generic[V, K]):
         if future is not None:
             return future
         return self._send_bytes(topic, value_bytes, key_bytes, headers, partition, timestamp_ms)
+
+    def _wait_for_check(self, topic: str) -> None:
+        self._started().check_accepts()
+        if self._thread.is_current:  # a callback cannot wait for its own event loop
+            self._tombstones.start(topic)
+        else:
+            self._thread.run(self._tombstones.wait(topic))
 
     def _send_bytes(
         self,
@@ -313,6 +326,7 @@ class AsyncProducer(AsyncTransactionMethods, Generic[V, K]):
         """
         if self._core is None or self._core.ends or self._core.loop.is_closed():
             self._core = open_core(self, self._config, Opener.calling())
+            self._tombstones = TombstoneCheck(self._core)
             self._transactions = Transactions(self._core.transactions)
             try:
                 await self._transactions.try_to_initialize()
@@ -352,6 +366,8 @@ class AsyncProducer(AsyncTransactionMethods, Generic[V, K]):
         :return: a future. Awaiting it gives the `RecordMetadata`, or raises the error of the delivery.
         :raises KafkaTimeoutError: the topic was still unknown, or the buffer still full, after `max_block_ms`
         :raises MessageSizeTooLargeError: the record is larger than `max_request_size` or `buffer_memory`
+        :raises KafkaConfigurationError: a tombstone could miss its key, because the compacted topic's keys were placed
+            in another way. The first tombstone for a topic waits for this check, unless you name a `partitioner`.
         :raises InvalidTopicError: there is a delay, but the topic is not set up for delays
         :raises IllegalStateError: the producer is not running, or has a `transactional_id` but no open transaction
         :raises KafkaError: an argument is not valid, or the brokers refuse the login or the topic
@@ -365,6 +381,10 @@ class AsyncProducer(AsyncTransactionMethods, Generic[V, K]):
             key_bytes, value_bytes, headers = await self._serializer.serialize_async(topic, key, value, headers)
         elif self._serializes or type(value) is not bytes or (key is not None and type(key) is not bytes):
             key_bytes, value_bytes, headers = self._serializer.serialize(topic, key, value, headers)
+        if value_bytes is None and self._tombstones.needs_wait(topic, key_bytes, partition):
+            await self._tombstones.wait(topic)
+        elif self._tombstones.running:
+            await self._tombstones.keep_order(topic)
         if delay is not None or at is not None:
             topic, headers, partition = to_inbox(topic, headers, partition, delay, at)
             if not knows_inbox(core.cluster, topic):

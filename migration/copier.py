@@ -279,7 +279,7 @@ class Copier:
             if pair.changes:
                 admin.alter_configs([ConfigResource(ConfigResourceType.TOPIC, pair.name, pair.changes)])
             if len(pair.partitions) < pair.source.partitions:
-                admin.create_partitions({pair.name: pair.source.partitions})
+                admin.create_partitions({pair.name: pair.source.partitions}, force=True)  # a copy follows its source
         except KafkaError as error:
             return f"Klamm has refused it: {error}"
         return ""

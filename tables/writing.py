@@ -15,10 +15,11 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from ..client.arguments import FOR_ANY_RECORD
-from ..client.operations.key_placement import is_compacted, reason_not_to_write_keys
+from ..client.operations.key_placement import reason_not_to_write_keys
 from ..client.process import without_collector
 from ..client.producer import Producer, mark_internal
-from ..client.strategies.partitioner import PartitionerName
+from ..client.strategies.partitioner import DEFAULT_PARTITIONER, PartitionerName
+from ..client.strategies.placement import is_compacted
 from ..cluster.topic_names import topic_name_error
 from ..proto.errors import InvalidTopicError, KafkaError, TopicAuthorizationFailedError, UnknownTopicOrPartitionError
 from ..schemas import wire_format
@@ -350,7 +351,8 @@ def _producer(
 ) -> AbstractContextManager[RecordProducer]:
     if connection.kafka is None:
         arguments = _PRODUCER | connection.arguments
-        producer = Producer(**arguments, transactional_id=transactional_id, partitioner=partitioner)
+        named = partitioner or DEFAULT_PARTITIONER  # `write` has made the producer's check already
+        producer = Producer(**arguments, transactional_id=transactional_id, partitioner=named)
         mark_internal(producer)
         return producer
     from .kafka_producer import KafkaProducer

@@ -166,6 +166,7 @@ class KitClient:
         producer = Producer(
             **self._arguments(),
             transactional_id=name,
+            partitioner="murmur2_random",  # a test may seed any tombstone
             max_block_ms=timeout_ms,
             delivery_timeout_ms=timeout_ms,
             request_timeout_ms=min(timeout_ms, _CALL_TIMEOUT_MS),

@@ -386,6 +386,6 @@ def _alter(
             "only be added, so ask for the topic before anything else uses it"
         )
     if partitions is not None and partitions > has_partitions:
-        client.admin.create_partitions({topic.name: partitions}, CHANGE_TIMEOUT_MS)
+        client.admin.create_partitions({topic.name: partitions}, CHANGE_TIMEOUT_MS, force=True)
     if configs:
         client.admin.alter_configs([ConfigResource(ConfigResourceType.TOPIC, topic.name, configs)], CHANGE_TIMEOUT_MS)

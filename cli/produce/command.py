@@ -16,7 +16,7 @@ import typer
 
 from ...client.operations.times import parse_time_ms
 from ...client.operations.units import parse_duration_ms
-from ...client.strategies.partitioner import CRC32_PARTITIONER, PartitionerName
+from ...client.strategies.partitioner import CRC32_PARTITIONER, DEFAULT_PARTITIONER, PartitionerName
 from ...client.structs import SCHEMAS_TOPIC
 from ...proto.errors import KafkaError
 from ...schemas.sandbox import BlockingSandbox
@@ -204,7 +204,7 @@ def produce(
     producer = Producer(
         bootstrap_servers=bootstrap_servers,
         client_id="klamm-produce",
-        partitioner=cast("PartitionerName | None", partitioner),
+        partitioner=cast("PartitionerName", partitioner or DEFAULT_PARTITIONER),  # the keys are checked above
         acks=cast("Acks", int(acks) if acks in ("0", "1") else acks),
         compression_type=None if compression == "none" else cast("Compression", compression),
         linger_ms=0 if sys.stdin.isatty() and file is None else 5,

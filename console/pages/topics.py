@@ -12,8 +12,8 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
-from ...client import Admin, ConfigResource, ConfigResourceType, NewPartitions, NewTopic
-from ...client.operations.key_placement import reason_not_to_add_partitions
+from ...client import ConfigResource, ConfigResourceType, NewPartitions, NewTopic
+from ...client.admin.compaction import reason_not_to_add_partitions
 from ...client.operations.lag import GroupProgress, partition_lags, total_lag
 from ...client.operations.partitions import name_of
 from ...client.operations.status.problems import fault_lines, note_lines, of_topic
@@ -151,15 +151,10 @@ async def _delete(request: Request, form: FormData) -> str:
 async def _add_partitions(request: Request, form: FormData) -> str:
     name = request.path_params["topic"]
     count = number_of(form, "partitions")
-    settings = visit_of(request).workspace.settings
-
-    def reason_to_refuse() -> str | None:
-        with Admin(**settings) as admin:
-            return reason_not_to_add_partitions(admin, name, count)
-
-    if "force" not in form and (reason := await asyncio.to_thread(reason_to_refuse)):
+    admin = visit_of(request).admin()
+    if "force" not in form and (reason := await reason_not_to_add_partitions(admin, name, count)):
         raise ValueError(f"{reason}, or tick the box to add them anyway")
-    await visit_of(request).admin().create_partitions({name: NewPartitions(count)})
+    await admin.create_partitions({name: NewPartitions(count)}, force=True)
     return f"The topic {name} has {count} partitions. Records with the same key may now go to another one."
 
 

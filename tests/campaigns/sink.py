@@ -199,7 +199,9 @@ class Campaign:
         stop, numbers = threading.Event(), itertools.count()
 
         def write() -> None:
-            with Producer(bootstrap_servers=self._servers, transactional_id=topic) as producer:
+            with Producer(
+                partitioner="murmur2_random", bootstrap_servers=self._servers, transactional_id=topic
+            ) as producer:
                 producer.init_transactions()
                 while not stop.wait(0.3):
                     producer.begin_transaction()

@@ -644,7 +644,7 @@ def unclean(world: ClusterWorld, _: Random) -> None:
 
 
 def add_partitions(world: ClusterWorld, random: Random) -> None:
-    operate(world, "add_partitions t", lambda admin: admin.create_partitions({"t": random.choice((2, 3))}))
+    operate(world, "add_partitions t", lambda admin: admin.create_partitions({"t": random.choice((2, 3))}, force=True))
 
 
 def add_broker(world: ClusterWorld, _: Random) -> None:

@@ -141,7 +141,10 @@ class Workload:
         """Sends bursts of records with a few keys, which decide the partitions."""
         world, random = self.world, Random(self.random.getrandbits(32))
         options = {"acks": "all", "enable_idempotence": True} if strong else {"acks": 1, "enable_idempotence": False}
-        producer = AsyncProducer(bootstrap_servers=world.bootstrap_servers, linger_ms=1, **options)
+        # With a named partitioner, a tombstone does not wait for the check of its topic.
+        producer = AsyncProducer(
+            bootstrap_servers=world.bootstrap_servers, linger_ms=1, partitioner="murmur2_random", **options
+        )
         await producer.start()
         while not self.stop.is_set():
             for _ in range(random.choice((1, 1, 3, 10))):

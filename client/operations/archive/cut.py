@@ -11,20 +11,18 @@ from collections import defaultdict, deque
 from collections.abc import AsyncIterator, Callable, Iterable
 from typing import Final, NamedTuple
 
-from ....proto.broker_pb2 import FetchRequest
 from ....proto.cuts_pb2 import TakeCutRequest, TakeCutResponse
-from ....proto.errors import ErrorCode, KafkaError, OffsetOutOfRangeError, error_for
+from ....proto.errors import KafkaError, OffsetOutOfRangeError
 from ....proto.identifiers import NONE_ID, TopicPartition
 from ....proto.records.batch import RecordBatchHeader, batches, check_stored_batch
 from ....proto.records.codec import read_batch
 from ....proto.records.transaction_marker import read_marker
 from ...admin import AsyncAdmin
-from ...network.leader import with_leader
+from ...network.single_fetch import fetch_batches
 from ...structs import EARLIEST, ConsumerRecord, TopicInfo
 from .archive import consumer_record
 
 _FETCH_BYTES: Final = 4 << 20
-_FETCH_WAIT_MS: Final = 500
 
 
 class LogCut(NamedTuple):
@@ -155,27 +153,5 @@ async def _batches(
 
 async def _fetch(admin: AsyncAdmin, topic: TopicInfo, partition: TopicPartition, offset: int) -> bytes:
     """Returns at least one batch. The offset must be before the end of the log."""
-    cluster = admin._client()
     timeout_ms = admin._config.request_timeout_ms
-    request = FetchRequest(max_wait_ms=_FETCH_WAIT_MS, min_bytes=1, max_bytes=_FETCH_BYTES)
-    request.partitions.add(
-        topic=topic.name,
-        topic_id=topic.topic_id.bytes,
-        partition=partition.partition,
-        current_leader_epoch=NONE_ID,
-        fetch_offset=offset,
-        partition_max_bytes=_FETCH_BYTES,
-        last_fetched_epoch=NONE_ID,
-    )
-
-    async def fetch(leader_id: int) -> bytes:
-        (fetched,) = (await cluster.call_broker(leader_id, "Fetch", request, timeout_ms, grows=True)).partitions
-        code = ErrorCode.of(fetched.error_code)
-        records: bytes = fetched.records
-        if code is ErrorCode.NONE and next(batches(records), None) is None:
-            code = ErrorCode.OFFSET_NOT_AVAILABLE  # a new leader, or a slow disk or bucket
-        if code is not ErrorCode.NONE:
-            raise error_for(code, f"{partition} at offset {offset}: {fetched.error_message or code.message}")
-        return records
-
-    return await with_leader(cluster, partition, fetch, timeout_ms)
+    return await fetch_batches(admin._client(), partition, topic.topic_id, offset, _FETCH_BYTES, timeout_ms)

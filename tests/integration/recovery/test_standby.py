@@ -253,7 +253,7 @@ def test_groups_wait_for_a_stopped_topic_and_a_promotion_names_it(primary: Site,
     primary.kafka.create("drafts")
     standby.migrate("copy --once", primary)
     primary.admin.delete_topics(["drafts"])
-    standby.admin.create_partitions({"invoices": 2})
+    standby.admin.create_partitions({"invoices": 2}, force=True)
     primary.bill(b"new")
     primary.admin.alter_consumer_group_offsets("billing", {ORDERS: 6})
     standby.migrate("copy --once", primary, exit_code=1)

@@ -71,6 +71,15 @@ def test_produce_says_once_that_it_could_not_check_tombstones(topic, user_with, 
     assert write(topic, pa.table({"_key": ["ann"], "_deleted": [True]}), registry_url="", **user.settings) == 1
 
 
+@pytest.mark.parametrize("operations", [("Write",), ("Write", "Read"), ("Write", "DescribeConfigs")])
+def test_the_producer_checks_tombstones_only_with_both_permissions(topic, user_with, operations):
+    with Producer(**user_with(*operations).settings) as producer:
+        assert producer.send(topic, None, b"ann").get().offset > 0
+    settings = user_with("Write", "Read", "DescribeConfigs").settings
+    with Producer(**settings) as producer, pytest.raises(KafkaError, match='partitioner="consistent_random"'):
+        producer.send(topic, None, b"ann")
+
+
 def test_write_does_the_same_through_kafkas_protocol(secure_node, topic, user_with):
     def write_tombstones(*operations):
         kafka = secure_node.client_settings("confluent-kafka", user_with(*operations).name)

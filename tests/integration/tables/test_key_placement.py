@@ -1,4 +1,4 @@
-"""`klamm produce`, `write` and the console keep each key of a compacted topic in its partition."""
+"""The SDK, `klamm produce`, `write` and the console keep each key of a compacted topic in its partition."""
 
 from __future__ import annotations
 
@@ -10,8 +10,9 @@ import pyarrow as pa
 import pytest
 from harness.console_browser import browser
 from harness.klamm_command import run_klamm
-from klamm.client import Admin, NewTopic, Producer
+from klamm.client import Admin, AsyncProducer, NewTopic, Producer
 from klamm.client.errors import KafkaError
+from klamm.client.strategies.placement import reason_keys_would_miss
 from klamm.console.records.contents import Contents
 from klamm.console.visitors import Visitors
 from klamm.tables import scan, write
@@ -108,3 +109,51 @@ def test_the_console_refuses_both_until_the_user_insists(servers):
 
     asyncio.run(main())
     assert kept_values(servers) == len(KEYS)
+
+
+def test_the_producer_refuses_tombstones_that_would_miss(servers):
+    with Producer(**servers) as producer:
+        for key in KEYS[:2]:
+            with pytest.raises(KafkaError, match='partitioner="consistent_random"'):
+                producer.send("customers", None, key.encode())
+    assert kept_values(servers) == len(KEYS)
+    with Producer(**servers, partitioner="consistent_random") as producer:
+        for key in KEYS:
+            producer.send("customers", None, key.encode())
+    assert kept_values(servers) == 0
+
+
+def test_the_async_producer_checks_each_topic_once_and_keeps_the_order(servers, monkeypatch):
+    checked = []
+
+    def judge(topic, keys, *more):
+        checked.append((topic, len(keys)))
+        return reason_keys_would_miss(topic, keys, *more)
+
+    async def send():
+        async with AsyncProducer(**servers) as producer:
+            for _ in range(2):
+                with pytest.raises(KafkaError, match='partitioner="consistent_random"'):
+                    await producer.send("customers", None, b"ann")
+            await producer.send_and_wait("customers", None, b"ann", partition=0)
+            await producer.send_and_wait("events", None, b"ann")
+            await producer.send_and_wait("users", b"first", b"ann")
+            sent = await asyncio.gather(*(producer.send_and_wait("users", each, b"ann") for each in (None, b"a", None)))
+            return [each.offset for each in sent]
+
+    monkeypatch.setattr("klamm.client.tombstone_check.reason_keys_would_miss", judge)
+    with Admin(**servers) as admin:
+        admin.create_topics([NewTopic("users", 3, -1, {}, {"cleanup.policy": "compact"}), NewTopic("events", 3, -1)])
+    assert asyncio.run(send()) == [1, 2, 3]
+    assert checked == [("customers", len(KEYS)), ("events", 0), ("users", 1)]
+
+
+def test_the_admin_client_adds_partitions_under_keys_only_by_force(servers):
+    with Admin(**servers) as admin:
+        admin.create_topics([NewTopic("events", 1, -1)])
+        for validate_only in (True, False):
+            with pytest.raises(KafkaError, match=r"compacted topic 'customers' has records.*force=True"):
+                admin.create_partitions({"events": 2, "customers": 4}, validate_only=validate_only)
+        assert [len(topic.partitions) for topic in admin.describe_topics(["events"])] == [1]
+        admin.create_partitions({"customers": 4}, force=True)
+        assert [len(topic.partitions) for topic in admin.describe_topics(["customers"])] == [4]

@@ -241,9 +241,11 @@ class BucketWorld:
         future.add_errback(lambda _: None)  # under faults, only acknowledged records count
 
     async def produce(self) -> None:
-        async with AsyncProducer(**self.servers) as early:  # a replica that skips the history must still know it
+        async with AsyncProducer(
+            **self.servers, partitioner="murmur2_random"
+        ) as early:  # a replica that skips the history must still know it
             await self.send(early, "tiered")
-        async with AsyncProducer(**self.servers, linger_ms=1) as producer:
+        async with AsyncProducer(**self.servers, partitioner="murmur2_random", linger_ms=1) as producer:
             while not self.is_ending:
                 for _ in range(self.random.choice((1, 2, 3))):
                     with suppress(KafkaError):
@@ -251,7 +253,9 @@ class BucketWorld:
                 await asyncio.sleep(self.random.choice((0.02, 0.1, 0.3)))
 
     async def transact(self) -> None:
-        async with AsyncProducer(**self.servers, linger_ms=1, transactional_id="x") as producer:
+        async with AsyncProducer(
+            **self.servers, partitioner="murmur2_random", linger_ms=1, transactional_id="x"
+        ) as producer:
             while not self.is_ending:
                 try:
                     await producer.begin_transaction()
