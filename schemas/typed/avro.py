@@ -53,6 +53,7 @@ class AvroEvents:
         self._needs_names |= any(map(_has_several_objects, _types_in(*self._roots)))
         conversions = Conversions(with_names=self._needs_names)
         self._convert = conversions.plan(self._root, self._roots[-1], model.places[:1], self._root.root_path)
+        self._bad_default = conversions.bad_default
 
     def encoder(self) -> Callable[[Any], bytes]:
         """Returns the function that writes a value."""
@@ -95,9 +96,14 @@ class AvroEvents:
             self._strict_codec.decode(data)
         data = to_avro(data, self._root)
         stream = BytesIO(data)
-        content = fastavro.schemaless_reader(
-            stream, self._parsed, self._parsed_for_reader, return_record_name=self._needs_names
-        )
+        try:
+            content = fastavro.schemaless_reader(
+                stream, self._parsed, self._parsed_for_reader, return_record_name=self._needs_names
+            )
+        except (ValueError, ArithmeticError) as error:
+            if self._bad_default is None:
+                raise
+            raise InvalidRecordError(f"{error}; {self._bad_default}") from error  # fastavro does not name the field
         if stream.tell() < len(data):
             raise InvalidRecordError("it has more bytes than its schema says")
         if self._convert is not None:

@@ -97,6 +97,8 @@ class Conversions:
 
     def __init__(self, *, with_names: bool) -> None:
         self._with_names = with_names
+        self.bad_default: str | None = None
+        """What is wrong with a default that the plans need, if anything."""
         self._records: dict[tuple[Type, Type, frozenset[Place]], Convert | None] = {}
 
     def plan(self, writer: Type, reader: Type, places: list[Place], path: str) -> Convert | None:
@@ -154,7 +156,8 @@ class Conversions:
             if convert is not None:
                 value = convert(value)
         except ValueError, ArithmeticError:
-            return _refusal(f"{path} has a default that is not valid for its logical type")
+            self.bad_default = f"{path} has a default that is not valid for its logical type"
+            return _refusal(self.bad_default)
         if isinstance(value, list | dict | tuple):
             return lambda _raw: deepcopy(value)  # a consumer may change what it gets
         return None if value == field.default else lambda _raw: value
