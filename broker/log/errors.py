@@ -20,6 +20,8 @@ from typing import Final
 from ...proto.errors import ErrorCode, KafkaStorageError
 from ...proto.identifiers import Offset, TopicPartition
 
+SECTOR_BYTES: Final = 512
+"""The smallest part of a file that a disk writes, tears or loses."""
 _DAMAGE_ERRORS: Final = (errno.EIO, errno.EBADMSG, errno.ENOENT, getattr(errno, "EUCLEAN", errno.EIO))
 
 

@@ -106,7 +106,7 @@ async def ask_coordinators(
 
     shards = coordinator_shards(image)
     coordinators = sorted({shard.leader for shard in shards if shard.leader is not None})
-    responses = [each for each in await asyncio.gather(*map(response_of, coordinators)) if each is not None]
+    responses = [answer for answer in await asyncio.gather(*map(response_of, coordinators)) if answer is not None]
     missing = {shard.partition for shard in shards}.difference(*(response.shards for response in responses))
     if missing:
         kind = ShareStateRequest.Kind.Name(request.kind)

@@ -47,7 +47,7 @@ class TombstoneHolds:
         if (responses := await ask_coordinators(self._ask, self._image(), request)) is None:
             return 0
         answers = (response.partitions[0] for response in responses)
-        groups = [SlowestGroup(each.start_offset, each.group_id) for each in answers if each.HasField("group_id")]
+        groups = [SlowestGroup(said.start_offset, said.group_id) for said in answers if said.HasField("group_id")]
         slowest = min(groups, default=None)
         if partition.closed is None:
             partition.compaction.note_slowest_group(slowest)

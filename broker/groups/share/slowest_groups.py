@@ -19,7 +19,7 @@ from .unfinished_jobs import confirmed_shards
 async def slowest_groups(shards: Iterable[GroupShard], asked: Sequence[SharePartitionRequest]) -> ShareStateResponse:
     """Returns the group with the lowest offset in each partition, and the shards that this covers."""
     serving = [shard for shard in shards if shard.check() is ErrorCode.NONE]
-    responses = [await _slowest(serving, partition_of(each), each.timestamp) for each in asked]
+    responses = [await _slowest(serving, partition_of(request), request.timestamp) for request in asked]
     return ShareStateResponse(partitions=responses, shards=await confirmed_shards(serving))
 
 
@@ -37,6 +37,6 @@ async def _slowest(shards: Sequence[GroupShard], partition: TopicIdPartition, si
             if value.offset < 0 or (slowest.HasField("group_id") and value.offset >= slowest.start_offset):
                 continue
             # A commit for any partition counts, because some clients commit only offsets that have changed.
-            if any(each.commit_timestamp_ms >= since_ms for each in offsets.values()):
+            if any(commit.commit_timestamp_ms >= since_ms for commit in offsets.values()):
                 slowest = SharePartitionResponse(group_id=group_id, start_offset=value.offset)
     return slowest

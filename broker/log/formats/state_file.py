@@ -18,13 +18,12 @@ from crc32c import crc32c
 
 from ....cluster.process.file_system import FileSystem
 from ....proto.identifiers import TopicId, topic_id_of
-from ..errors import is_damage
+from ..errors import SECTOR_BYTES, is_damage
 
 STATE_FILE: Final = "klamm-state"
 NO_GAPS: Final = -1
 NO_GENERATION: Final = -1
 """The generation of a file that a start has written in place of a lost one. Only its identity and its doubt count."""
-SECTOR_BYTES: Final = 512
 SLOT_POSITIONS: Final = (0, 4096)
 _FORMAT: Final = 1
 _FIELDS: Final = struct.Struct(">h16siqqqqqiqq?Bq")

@@ -31,9 +31,8 @@ from ....proto.records.batch import (
     RecordBatchHeader,
     parse_header,
 )
-from ..errors import is_damage
+from ..errors import SECTOR_BYTES, is_damage
 from ..formats.epoch_cache import EpochCache
-from ..formats.state_file import SECTOR_BYTES
 
 RELATIVE_OFFSET_MAX: Final = 2**31 - 1
 UNREADABLE: Final = "the disk cannot read it"

@@ -6,7 +6,6 @@ from dataclasses import dataclass
 from typing import Final
 
 from ....cluster.topic_config import NO_DECOMPRESSED_LIMIT, TopicConfig
-from ....compiled import is_compiled
 from ....proto.records.batch import (
     DELETE_HORIZON_FLAG,
     LOG_APPEND_TIME_FLAG,
@@ -25,9 +24,6 @@ IN_LINE_BYTES_MAX: Final = 64 * 1024
 IN_LINE_DECOMPRESSED_BYTES_MAX: Final = 1024 * 1024
 """Decompression takes less time. This is enough for the largest batches that producers make by default."""
 TIMESTAMP_MAX: Final = 2**63 - 1
-
-READ_MAX: Final = IN_LINE_RECORDS_MAX * (10 if is_compiled() else 1)
-"""How many records may be read before other requests are served. Compiled code is more than ten times as fast."""
 
 
 @dataclass(slots=True)

@@ -17,9 +17,10 @@ from klamm.broker.groups.group_request import HeartbeatRequest, OffsetCommitRequ
 from klamm.broker.groups.shard import GroupShard
 from klamm.broker.log.disks import opening
 from klamm.broker.log.disks.log_dirs import LogDirs
+from klamm.broker.log.errors import SECTOR_BYTES
 from klamm.broker.log.folder import manager as manager_module
 from klamm.broker.log.folder.manager import LogManager
-from klamm.broker.log.formats.state_file import SECTOR_BYTES, STATE_FILE, _decode
+from klamm.broker.log.formats.state_file import STATE_FILE, _decode
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.recovery.log_files import placeholder_id
 from klamm.broker.log.storage.rolling import UnpreparedAppend

@@ -12,11 +12,10 @@ from harness.raw_client import lying_batch
 from harness.record_batches import YESTERDAY_MS as NOW_MS
 from harness.strange_batches import batch as batch_of
 from harness.strange_batches import record
-from klamm.broker.replication.batches.batch_preparation import BatchPreparation, prepare, prepare_in_line
+from klamm.broker.replication.batches.batch_preparation import READ_MAX, BatchPreparation, prepare, prepare_in_line
 from klamm.broker.replication.batches.prepared_batch import (
     IN_LINE_BYTES_MAX,
     IN_LINE_DECOMPRESSED_BYTES_MAX,
-    READ_MAX,
     UnpreparedBatch,
     needs_preparation,
 )
