@@ -26,10 +26,11 @@ from ...arguments import WITH_RETRIES
 from ...async_consumer import AsyncConsumer
 from ...structs import SCHEMAS_TOPIC, ConfigEntry, ConfigResource, ConfigResourceType, TopicInfo
 from ..wording import count_of
-from .archive import LIFETIME_SETTINGS, Archive, ArchivedTopic, Manifest
+from .archive import Archive
 from .comparison import compare
 from .copied import Copied
 from .cut import Logs, check_listed, logs_in, offsets_in, take_cut
+from .manifest import LIFETIME_SETTINGS, ArchivedTopic, Manifest
 from .manifest_history import folders_of, with_deletions, with_earlier, with_new_names, with_offsets
 from .reader import Reader
 from .settings import read_group_settings, read_topic_settings

@@ -15,8 +15,9 @@ from ....proto.records.codec import DecodedRecord
 from ...async_consumer import AsyncConsumer
 from ...consume.consumer_base import is_receiving
 from ...structs import TopicInfo
-from .archive import Archive, ArchivedTopic, Manifest
+from .archive import Archive
 from .cut import Logs
+from .manifest import ArchivedTopic, Manifest
 
 SILENT_S_MAX: Final = 30
 """After this time without a record, a backup goes on with the next topic. New leaders are elected sooner."""

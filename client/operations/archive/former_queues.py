@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from ....proto.queues import KEEPS_JOBS
 from ...queue_settings import DEAD_LETTER_TOPIC, FORMER_DEAD_LETTER_RETENTION, FORMER_JOB_RETENTION
-from .archive import Manifest
+from .manifest import Manifest
 
 
 def unmarked_job_topics(manifest: Manifest) -> set[str]:

@@ -8,8 +8,8 @@ from itertools import chain, count
 from typing import Any, Final
 
 from ...structs import TopicInfo
-from .archive import ArchivedTopic, Manifest
 from .cut import Logs
+from .manifest import ArchivedTopic, Manifest
 from .share_groups import ShareRow
 
 _STEM_MAX: Final = 200

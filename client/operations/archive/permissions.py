@@ -10,7 +10,8 @@ from ....proto.access_control import AccessControlEntry
 from ....proto.errors import ClusterAuthorizationFailedError, ErrorCode, KafkaConfigurationError, KafkaError
 from ...admin import AsyncAdmin
 from ...admin.security import StoredCredential
-from .archive import Archive, Manifest
+from .archive import Archive
+from .manifest import Manifest
 from .restored import Restored
 
 

@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 
 from ...admin import AsyncAdmin
 from ..wording import count_of
-from .archive import ArchivedTopic, Manifest
+from .manifest import ArchivedTopic, Manifest
 from .permissions import has_acls
 
 

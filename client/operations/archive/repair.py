@@ -7,8 +7,9 @@ from dataclasses import replace
 
 from ....proto.identifiers import TopicPartition
 from ...structs import ConsumerRecord
-from .archive import Archive, ArchivedTopic, Damage
+from .archive import Archive
 from .cut import Logs
+from .manifest import ArchivedTopic, Damage
 from .scan import IntactBatch
 
 Read = Callable[[TopicPartition, int, int], AsyncIterator[ConsumerRecord]]

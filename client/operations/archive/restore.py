@@ -17,9 +17,10 @@ from ...admin import AsyncAdmin
 from ...async_consumer import AsyncConsumer
 from ...queue_settings import DEAD_LETTER_TOPIC
 from ...structs import SCHEMAS_TOPIC, ConfigResource, ConfigResourceType, TopicInfo
-from .archive import Archive, ArchivedTopic, Manifest
+from .archive import Archive
 from .backup import READING
 from .former_queues import expiring_dead_letter_topics, unmarked_job_topics
+from .manifest import ArchivedTopic, Manifest
 from .permissions import has_acls, note_missing_permissions, restore_permissions, restore_quotas
 from .refusals import early_clock, lost_acls, lost_replicas
 from .restore_target import examine_target

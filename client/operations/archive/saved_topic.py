@@ -11,7 +11,8 @@ from ....proto.copies import RESTORE_PREFIX
 from ....proto.identifiers import TopicPartition
 from ....proto.records.batch import OFFSET_DELTA_MAX, set_offset_and_epoch
 from ....proto.records.codec import DecodedRecord, build_batch, compression_number, new_builder
-from .archive import Archive, ArchivedTopic, Damage
+from .archive import Archive
+from .manifest import ArchivedTopic, Damage
 from .schema_log import is_schema_log, without_lost_races
 
 

@@ -10,7 +10,8 @@ from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     from ....proto.records.codec import DecodedRecord
-    from .archive import Archive, ArchivedTopic
+    from .archive import Archive
+    from .manifest import ArchivedTopic
 
 
 def is_bound_to_offset(key: bytes | None) -> bool:

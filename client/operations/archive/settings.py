@@ -10,7 +10,7 @@ from ....proto.queues import KEEPS_JOBS
 from ...admin import AsyncAdmin
 from ...queue_settings import author_keys, safe_to_copy, unknown_author_warning
 from ...structs import ConfigResource, ConfigResourceType
-from .archive import Manifest
+from .manifest import Manifest
 from .restored import Restored
 
 _WORDS: Final = {

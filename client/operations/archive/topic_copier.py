@@ -13,9 +13,10 @@ from ....proto.errors import KafkaError, KafkaTimeoutError, TopicAuthorizationFa
 from ....proto.identifiers import TopicPartition
 from ...admin.records import compaction_marks, removal_marks
 from ...structs import SCHEMAS_TOPIC, ConsumerRecord, TopicInfo
-from .archive import Archive, ArchivedPartition, ArchivedTopic, Manifest
+from .archive import Archive, ArchivedPartition
 from .copied import Copied
 from .cut import LogCut, Logs
+from .manifest import ArchivedTopic, Manifest
 from .manifest_history import with_logs
 from .reader import Reader, check_exists
 from .repair import repair

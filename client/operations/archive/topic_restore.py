@@ -25,7 +25,8 @@ from ...admin import AsyncAdmin
 from ...arguments import FOR_ANY_RECORD
 from ...producer import AsyncProducer
 from ...structs import EARLIEST, ConfigResource, NewTopic, TopicInfo
-from .archive import LIFETIME_SETTINGS, ArchivedPartition
+from .archive import ArchivedPartition
+from .manifest import LIFETIME_SETTINGS
 from .restore_target import TargetState, offsets_at, refusal
 from .saved_topic import SavedTopic
 from .settings import read_topic_settings

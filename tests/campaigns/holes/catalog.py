@@ -247,7 +247,7 @@ OF_KLAMM: Final = (
         "self._announced.held_by(user) >= self._announced.limit // 2",
     ),
     Hole("63-renamed-topic", "migration/survey.py", "taken.get(collision_key(pair.name), pair.name)", "pair.name"),
-    Hole("64-manifest-type", "client/operations/archive/archive.py", 'check_shape(content, Manifest, "")', "pass"),
+    Hole("64-manifest-type", "client/operations/archive/manifest.py", 'check_shape(content, Manifest, "")', "pass"),
     Hole(
         "65-open-connection", "broker/components.py", "self.metadata.add_listener(self._kafka.metadata_applied)", "pass"
     ),

@@ -16,8 +16,9 @@ import kafka
 import pytest
 from harness.klamm_command import run_klamm
 from klamm.client import Admin, AsyncConsumer, ConfigResource, ConfigResourceType, NewTopic, Producer, TopicPartition
-from klamm.client.operations.archive.archive import Archive, Manifest
+from klamm.client.operations.archive.archive import Archive
 from klamm.client.operations.archive.backup import back_up
+from klamm.client.operations.archive.manifest import Manifest
 from klamm.client.operations.archive.restore import restore
 from klamm.client.operations.archive.topic_copier import TopicCopier
 from klamm.deploy.local import LocalCluster

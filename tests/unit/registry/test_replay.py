@@ -8,7 +8,7 @@ import uuid
 import pytest
 from harness.registry_api import RegistryApi, record
 from harness.schemas_topic import SchemasTopic
-from klamm.client.operations.archive.archive import ArchivedTopic
+from klamm.client.operations.archive.manifest import ArchivedTopic
 from klamm.client.operations.archive.schema_log import without_lost_races
 from klamm.registry.log import UnusableTopicError
 

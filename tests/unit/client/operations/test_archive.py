@@ -13,8 +13,9 @@ import pytest
 from harness.fake_broker import FakeCluster
 from klamm.client import AsyncAdmin, AsyncConsumer, AsyncProducer, NewTopic
 from klamm.client.admin.security import StoredCredential
-from klamm.client.operations.archive.archive import CREDENTIALS, Archive, ArchivedTopic, Damage, Manifest
+from klamm.client.operations.archive.archive import CREDENTIALS, Archive
 from klamm.client.operations.archive.copied import Copied
+from klamm.client.operations.archive.manifest import ArchivedTopic, Damage, Manifest
 from klamm.client.operations.archive.reader import Reader
 from klamm.client.operations.archive.topic_copier import TopicCopier
 from klamm.proto.errors import KafkaConfigurationError
