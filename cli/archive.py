@@ -67,6 +67,10 @@ def backup(
     say(f"Copied {count_of(copied.records, 'record')} of {count_of(copied.topics, 'topic')} to {directory}.")
     for topic, earlier in copied.renamed.items():
         say(f"{topic} was created again, or has lost records. The backup keeps the old topic as {earlier}.")
+    if copied.deleted and not topics:
+        say(f"These topics were deleted during the backup, so it has left them out: {', '.join(copied.deleted)}")
+    if copied.afresh:
+        say(f"These were copied afresh, because compaction had removed tombstones: {', '.join(copied.afresh)}")
     if with_credentials and not copied.passwords:
         say("No user has a password.")
     elif with_credentials:
@@ -94,10 +98,6 @@ def backup(
         "records were deleted before this backup could copy them. Make backups more often than retention deletes:": [
             f"{topic}: {count_of(missed, 'offset')}" for topic, missed in copied.gaps.items()
         ],
-        "compaction has removed tombstones or markers of these topics before they were copied, so a restore may bring "
-        "back deleted keys. Raise delete.retention.ms or make backups more often, and begin a new directory:": (
-            copied.may_lack_deletions
-        ),
     }
     if any(failures.values()):
         fail("\n".join("\n  ".join((heading, *lines)) for heading, lines in failures.items() if lines))
@@ -331,8 +331,8 @@ def _restore_backup(
         )
     if restored.may_lack_deletions:
         say(
-            f"In {', '.join(restored.may_lack_deletions)}, deleted keys may have come back: two backups were "
-            "further apart than delete.retention.ms."
+            f"In {', '.join(restored.may_lack_deletions)}, deleted keys may have come back: the backup has "
+            "records whose tombstones were removed before it could copy them."
         )
     if restored.has_old_offsets:
         say("The last backup has not saved the offsets of groups. They are those of an earlier one, if there was one.")

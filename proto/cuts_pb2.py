@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x16klamm/proto/cuts.proto\x12\x08klamm.v1\"$\n\x0eTakeCutRequest\x12\x12\n\ntimeout_ms\x18\x01 \x01(\x05\"\x8f\x01\n\x0fTakeCutResponse\x12*\n\npartitions\x18\x01 \x03(\x0b\x32\x16.klamm.v1.CutPartition\x12\"\n\x06groups\x18\x02 \x03(\x0b\x32\x12.klamm.v1.CutGroup\x12\x15\n\rhidden_topics\x18\x03 \x01(\x05\x12\x15\n\rhidden_groups\x18\x04 \x01(\x05\"t\n\x0c\x43utPartition\x12\x10\n\x08topic_id\x18\x01 \x01(\x0c\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x14\n\x0cstart_offset\x18\x03 \x01(\x03\x12\x15\n\rstable_offset\x18\x04 \x01(\x03\x12\x12\n\nend_offset\x18\x05 \x01(\x03\"\x87\x01\n\x08\x43utGroup\x12\x10\n\x08group_id\x18\x01 \x01(\t\x12*\n\x07offsets\x18\x02 \x03(\x0b\x32\x19.klamm.v1.CutGroup.Offset\x1a=\n\x06Offset\x12\x10\n\x08topic_id\x18\x01 \x01(\x0c\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x0e\n\x06offset\x18\x03 \x01(\x03\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x16klamm/proto/cuts.proto\x12\x08klamm.v1\"$\n\x0eTakeCutRequest\x12\x12\n\ntimeout_ms\x18\x01 \x01(\x05\"\xb5\x01\n\x0fTakeCutResponse\x12*\n\npartitions\x18\x01 \x03(\x0b\x32\x16.klamm.v1.CutPartition\x12\"\n\x06groups\x18\x02 \x03(\x0b\x32\x12.klamm.v1.CutGroup\x12\x15\n\rhidden_topics\x18\x03 \x01(\x05\x12\x15\n\rhidden_groups\x18\x04 \x01(\x05\x12\x16\n\tbroker_id\x18\x05 \x01(\x05H\x00\x88\x01\x01\x42\x0c\n\n_broker_id\"t\n\x0c\x43utPartition\x12\x10\n\x08topic_id\x18\x01 \x01(\x0c\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x14\n\x0cstart_offset\x18\x03 \x01(\x03\x12\x15\n\rstable_offset\x18\x04 \x01(\x03\x12\x12\n\nend_offset\x18\x05 \x01(\x03\"\x99\x01\n\x08\x43utGroup\x12\x10\n\x08group_id\x18\x01 \x01(\t\x12*\n\x07offsets\x18\x02 \x03(\x0b\x32\x19.klamm.v1.CutGroup.Offset\x1aO\n\x06Offset\x12\x10\n\x08topic_id\x18\x01 \x01(\x0c\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x0e\n\x06offset\x18\x03 \x01(\x03\x12\x10\n\x08metadata\x18\x04 \x01(\tb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -34,11 +34,11 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_TAKECUTREQUEST']._serialized_start=36
   _globals['_TAKECUTREQUEST']._serialized_end=72
   _globals['_TAKECUTRESPONSE']._serialized_start=75
-  _globals['_TAKECUTRESPONSE']._serialized_end=218
-  _globals['_CUTPARTITION']._serialized_start=220
-  _globals['_CUTPARTITION']._serialized_end=336
-  _globals['_CUTGROUP']._serialized_start=339
-  _globals['_CUTGROUP']._serialized_end=474
-  _globals['_CUTGROUP_OFFSET']._serialized_start=413
-  _globals['_CUTGROUP_OFFSET']._serialized_end=474
+  _globals['_TAKECUTRESPONSE']._serialized_end=256
+  _globals['_CUTPARTITION']._serialized_start=258
+  _globals['_CUTPARTITION']._serialized_end=374
+  _globals['_CUTGROUP']._serialized_start=377
+  _globals['_CUTGROUP']._serialized_end=530
+  _globals['_CUTGROUP_OFFSET']._serialized_start=451
+  _globals['_CUTGROUP_OFFSET']._serialized_end=530
 # @@protoc_insertion_point(module_scope)

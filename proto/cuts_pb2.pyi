@@ -47,9 +47,12 @@ class TakeCutResponse(_message.Message):
     GROUPS_FIELD_NUMBER: _builtins.int
     HIDDEN_TOPICS_FIELD_NUMBER: _builtins.int
     HIDDEN_GROUPS_FIELD_NUMBER: _builtins.int
+    BROKER_ID_FIELD_NUMBER: _builtins.int
     hidden_topics: _builtins.int
     """how many were left out because the client may not describe them"""
     hidden_groups: _builtins.int
+    broker_id: _builtins.int
+    """the broker that took it, and so knows all of its topics"""
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___CutPartition]: ...
     @_builtins.property
@@ -61,12 +64,15 @@ class TakeCutResponse(_message.Message):
         groups: _abc.Iterable[Global___CutGroup] | None = ...,
         hidden_topics: _builtins.int = ...,
         hidden_groups: _builtins.int = ...,
+        broker_id: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_broker_id", b"_broker_id", "broker_id", b"broker_id"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["groups", b"groups", "hidden_groups", b"hidden_groups", "hidden_topics", b"hidden_topics", "partitions", b"partitions"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_broker_id", b"_broker_id", "broker_id", b"broker_id", "groups", b"groups", "hidden_groups", b"hidden_groups", "hidden_topics", b"hidden_topics", "partitions", b"partitions"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__broker_id: _TypeAlias = _typing.Literal["broker_id"]  # noqa: Y015
+    _WhichOneofArgType__broker_id: _TypeAlias = _typing.Literal["_broker_id", b"_broker_id"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__broker_id) -> _WhichOneofReturnType__broker_id | None: ...
 
 Global___TakeCutResponse: _TypeAlias = TakeCutResponse  # noqa: Y015
 
@@ -114,19 +120,22 @@ class CutGroup(_message.Message):
         TOPIC_ID_FIELD_NUMBER: _builtins.int
         PARTITION_FIELD_NUMBER: _builtins.int
         OFFSET_FIELD_NUMBER: _builtins.int
+        METADATA_FIELD_NUMBER: _builtins.int
         topic_id: _builtins.bytes
         partition: _builtins.int
         offset: _builtins.int
+        metadata: _builtins.str
         def __init__(
             self,
             *,
             topic_id: _builtins.bytes = ...,
             partition: _builtins.int = ...,
             offset: _builtins.int = ...,
+            metadata: _builtins.str = ...,
         ) -> None: ...
         _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-        _ClearFieldArgType: _TypeAlias = _typing.Literal["offset", b"offset", "partition", b"partition", "topic_id", b"topic_id"]  # noqa: Y015
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["metadata", b"metadata", "offset", b"offset", "partition", b"partition", "topic_id", b"topic_id"]  # noqa: Y015
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 

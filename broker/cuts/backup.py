@@ -93,7 +93,9 @@ class BackupCuts(LeaderCuts):
             raise RestorePointError("no controller confirms the leaders")
         if obstacles := changed(image, self._metadata.image):
             raise RestorePointError(obstacles[0].reason)
-        return await _joined(image, responses)
+        cut = await _joined(image, responses)
+        cut.broker_id = self._partitions.broker_id
+        return cut
 
     # --- this broker as a leader -----------------------------------------------------------------------------
 
@@ -136,7 +138,12 @@ class BackupCuts(LeaderCuts):
             group = response.groups.add(group_id=group_id)
             for name, value in offsets.items():
                 if value.topic_id is not None:
-                    group.offsets.add(topic_id=value.topic_id.bytes, partition=name.partition, offset=value.offset)
+                    group.offsets.add(
+                        topic_id=value.topic_id.bytes,
+                        partition=name.partition,
+                        offset=value.offset,
+                        metadata=value.metadata,
+                    )
             await time_slice.pause()
         return response
 

@@ -39,7 +39,7 @@ class CutCalls(AdminCalls):
         if sees_topic is None or sees_group is None:
             return cut
 
-        visible = TakeCutResponse()
+        visible = TakeCutResponse(broker_id=cut.broker_id)
         topic_ids = set()
         time_slice = TimeSlice()
         for name, topic in self._image().topics.items():

@@ -288,6 +288,11 @@ class ArchivedPartition:
         new = {name: last.header.next_offset for name, last in lasts.items() if isinstance(last, IntactBatch)}
         return {**self._file_ends, **new}
 
+    def file_offsets(self) -> dict[Path, range]:
+        """Returns the offsets that each file stands for, in order. See `file_ends`."""
+        ends = {self._folder / name: end for name, end in sorted(self.file_ends().items())}
+        return {path: range(int(path.stem), end) for path, end in ends.items()}
+
     def end_offset(self) -> int | None:
         """Returns the offset after the last intact record, or None if there is none."""
         last = self.last_record()

@@ -20,6 +20,7 @@ from ....proto.errors import (
     GroupAuthorizationFailedError,
     KafkaConfigurationError,
     KafkaError,
+    UnknownTopicOrPartitionError,
 )
 from ...admin import AsyncAdmin
 from ...arguments import WITH_RETRIES
@@ -29,22 +30,26 @@ from ..wording import count_of
 from .archive import Archive
 from .comparison import compare
 from .copied import Copied
-from .cut import Logs, check_listed, logs_in, offsets_in, take_cut
+from .cut import Commits, Logs, commits_in, logs_in, take_cut
 from .manifest import LIFETIME_SETTINGS, ArchivedTopic, Manifest
 from .manifest_history import folders_of, with_deletions, with_earlier, with_new_names, with_offsets
 from .reader import Reader
-from .settings import read_group_settings, read_topic_settings
+from .settings import read_group_settings
 from .share_groups import ShareRow, read_share_group
 from .topic_copier import TopicCopier
+from .topic_watch import DELETED, TopicWatch
 
 READING: Final[dict[str, Any]] = {"isolation_level": "read_committed", "auto_offset_reset": "none", **WITH_RETRIES}
 """No automatic offset reset: a consumer that jumped to another offset would silently leave records out."""
 _READING_UNCOMMITTED: Final[dict[str, Any]] = READING | {"isolation_level": "read_uncommitted"}
+_EVERYWHERE: Final = ConfigResource(ConfigResourceType.BROKER, "")
 _THROTTLED: Final = ".replication.throttled."
 _PERMISSIONS: Final = (
     "A backup needs the operations Describe and DescribeConfigs on the cluster, Read and DescribeConfigs on all "
     "topics, and Describe and DescribeConfigs on all groups"
 )
+
+type _Described = Mapping[ConfigResource, list[ConfigEntry]]
 
 
 async def back_up(
@@ -59,8 +64,9 @@ async def back_up(
     """Copies these topics, or all. `settings` are those of the client, who must be a super user `with_credentials`.
 
     Records and committed offsets are those of one cut (`cut.py`). If a topic cannot be copied, the others are, and
-    `Copied.skipped` names it. The offsets are saved last, and only if the backup has the records that were committed
-    with them. If `with_schemas` is set, the topic of the schema registry is copied too.
+    `Copied.skipped` names it. One that is deleted during the backup counts only if `topics` names it. The offsets are
+    saved last, and only if the backup has the records that were committed with them. If `with_schemas` is set, the
+    topic of the schema registry is copied too.
 
     :raises KafkaError: the cluster does not answer, its topics are not those of the cut, or the user may not see its
         settings
@@ -83,12 +89,17 @@ async def back_up(
                 "one, keep the backup, and choose a new directory"
             )
         copied = Copied(manifest_damage=archive.manifest_damage)
+        if topics:
+            await admin.describe_topics(topics)  # raises for a wrong name, which could later pass for a deletion
         cut, share_groups = await _cut(admin, copied)
         cut_time = datetime.now(UTC).isoformat(timespec="seconds")
-        visible = await admin.describe_topics()
-        chosen, sources = await _chosen(admin, visible, topics, with_schemas, copied)
-        if cut is not None:
-            check_listed(cut, [*visible, *chosen])
+        watch = TopicWatch(admin, cut)
+        visible = await watch.list_topics()
+        wanted, sources = _chosen(visible, topics, with_schemas)
+        described = await _settings(watch, wanted)
+        copied.deleted = [topic.name for topic in wanted if _resource(topic) not in described]
+        visible = [topic for topic in visible if topic.name not in copied.deleted]
+        chosen = _copyable(wanted, described, copied)
         hidden_topics = cluster.hidden_topics.total if cut is None else cut.hidden_topics
         if topics and before is not None:
             _check_none_left_behind(folder, before, topics, visible, may_be_hidden=hidden_topics > 0)
@@ -96,14 +107,16 @@ async def back_up(
         logs, unreadable = await _logs(reader, cut, [*chain.from_iterable(sources.values()), *chosen])
 
         comparable = [topic for topic in chosen if not topic.delays_for and topic.name in logs]
-        cut_back, unchecked = await compare(archive, before, uncommitted, comparable, logs)
+        cut_back, unchecked = await compare(archive, before, uncommitted, comparable, logs, watch)
         before, copied.renamed = with_new_names(before, chosen, cut_back)
         if not topics:
             copied.hidden_topics = hidden_topics
             copied.hidden_groups = 0 if cut is None else cut.hidden_groups
             if before is not None and not copied.hidden_topics:
                 before = with_deletions(before, {topic.name for topic in visible})
-        now = await _describe(admin, cluster.cluster_id, cut_time, chosen, folders_of(before, chosen), copied)
+        now = await _describe(
+            admin, cluster.cluster_id, cut_time, chosen, described, folders_of(before, chosen), copied
+        )
         now = await _with_group_settings(admin, now, before, copied)
         manifest = with_earlier(
             before, now, {topic.name: logs[topic.name] for topic in comparable if topic.name not in unchecked}
@@ -116,14 +129,17 @@ async def back_up(
             if with_credentials:
                 archive.write_credentials(credentials)
             archive.write(manifest)  # before the records: a backup that is interrupted can be restored, and goes on
-            copier = TopicCopier(archive, manifest, reader, logs, unreadable | unchecked, copied)
+            copier = TopicCopier(archive, manifest, reader, logs, unreadable | unchecked, copied, watch, before)
             await copier.copy_all(chosen, sources, on_progress)
+            chosen = [topic for topic in chosen if topic.name not in copied.deleted]
             if cut is None:
                 archive.write(copier.manifest)
             else:
-                groups = offsets_in(cut, chosen)
-                await copier.check_processed(groups)
-                archive.write(_with_offsets_if_safe(copier, chosen, groups, share_groups, copied))
+                commits = commits_in(cut, chosen)
+                await copier.check_processed(commits.offsets)
+                archive.write(_with_offsets_if_safe(copier, chosen, commits, share_groups, copied))
+        existing = {topic.name for topic in visible}.difference(copied.deleted)
+        copied.skipped += [f"{name}: {DELETED}" for name in sorted(set(topics) - existing)]
         copied.passwords = len({credential.user for credential in credentials})
         return copied
 
@@ -171,15 +187,15 @@ def _check_none_left_behind(
 def _with_offsets_if_safe(
     copier: TopicCopier,
     topics: list[TopicInfo],
-    groups: Mapping[str, list[tuple[str, int, int]]],
+    commits: Commits,
     share_groups: Mapping[str, list[ShareRow]],
     copied: Copied,
 ) -> Manifest:
     """Returns the final manifest. It keeps the earlier offsets if the new ones could be ahead of their results."""
-    if (copier.lacks_results or copied.hidden_topics) and (groups or any(share_groups.values())):
+    if (copier.lacks_results or copied.hidden_topics) and (commits.offsets or any(share_groups.values())):
         copied.skipped.append("the offsets of groups: they would be ahead of the records that are missing")
         return copier.manifest
-    return with_offsets(copier.manifest, {topic.name for topic in topics}, groups, share_groups)
+    return with_offsets(copier.manifest, {topic.name for topic in topics}, commits, share_groups)
 
 
 def _with_advice(error: ClusterAuthorizationFailedError) -> ClusterAuthorizationFailedError:
@@ -204,15 +220,14 @@ async def _logs(
     return logs, errors
 
 
-async def _chosen(
-    admin: AsyncAdmin, visible: list[TopicInfo], names: Collection[str], with_schemas: bool, copied: Copied
+def _chosen(
+    visible: list[TopicInfo], names: Collection[str], with_schemas: bool
 ) -> tuple[list[TopicInfo], dict[str, list[TopicInfo]]]:
     """Returns the topics to copy, and the inbox and the ladder of each. The ladder stands for both, and comes just
     before its topic. The schemas come last, so that the backup has the schema of each of its records.
     """
-    if names and with_schemas and SCHEMAS_TOPIC not in names and any(topic.name == SCHEMAS_TOPIC for topic in visible):
-        names = [*names, SCHEMAS_TOPIC]
-    topics = await admin.describe_topics(names) if names else [topic for topic in visible if not topic.is_internal]
+    names = {*names, SCHEMAS_TOPIC} if names else {topic.name for topic in visible if not topic.is_internal}
+    topics = [topic for topic in visible if topic.name in names]
     mains = {topic.main_topic for topic in topics}
     sources = defaultdict(list)
     for topic in visible:
@@ -220,34 +235,55 @@ async def _chosen(
             sources[topic.main_topic].append(topic)
     wanted = [delay_topics[-1] for delay_topics in sources.values()]
     wanted += [topic for topic in topics if not topic.delays_for and (with_schemas or topic.name != SCHEMAS_TOPIC)]
-    chosen = []
-    for topic in sorted(wanted, key=lambda topic: (topic.name == SCHEMAS_TOPIC, topic.main_topic)):
-        if topic.is_copy and await _is_being_restored(admin, topic.name):
-            copied.skipped.append(f"{topic.name}: its restore is not finished; run `klamm restore` again")
-        else:
-            chosen.append(topic)
-    return chosen, sources
+    return sorted(wanted, key=lambda topic: (topic.name == SCHEMAS_TOPIC, topic.main_topic)), sources
 
 
-async def _is_being_restored(admin: AsyncAdmin, topic: str) -> bool:
-    """Returns True if a restore is still filling the topic.
+def _resource(topic: TopicInfo) -> ConfigResource:
+    return ConfigResource(ConfigResourceType.TOPIC, topic.name)
+
+
+async def _settings(watch: TopicWatch, topics: list[TopicInfo]) -> _Described:
+    """Returns the cluster-wide settings, and those of the topics that still exist."""
+    while True:
+        try:
+            return await watch.admin.describe_configs([_EVERYWHERE, *map(_resource, topics)])
+        except ClusterAuthorizationFailedError as error:
+            raise _with_advice(error) from None
+        except UnknownTopicOrPartitionError:
+            ids = {topic.topic_id for topic in await watch.list_topics()}
+            if all(topic.topic_id in ids for topic in topics):
+                raise
+            topics = [topic for topic in topics if topic.topic_id in ids]
+
+
+def _copyable(topics: list[TopicInfo], described: _Described, copied: Copied) -> list[TopicInfo]:
+    """Returns the topics that still exist, without those that a restore is filling.
 
     A part of a topic must not count as complete, or take the name of its complete copy in the backup.
     """
-    return (await read_topic_settings(admin, topic)).get(COPY_OF, "").startswith(RESTORE_PREFIX)
+    copyable = []
+    for topic in topics:
+        entries = described.get(_resource(topic))
+        if entries is None:
+            continue
+        if any(entry.name == COPY_OF and entry.value.startswith(RESTORE_PREFIX) for entry in entries):
+            copied.skipped.append(f"{topic.name}: its restore is not finished; run `klamm restore` again")
+        else:
+            copyable.append(topic)
+    return copyable
 
 
 async def _describe(
-    admin: AsyncAdmin, cluster_id: str, time: str, topics: list[TopicInfo], folders: Mapping[str, str], copied: Copied
+    admin: AsyncAdmin,
+    cluster_id: str,
+    time: str,
+    topics: list[TopicInfo],
+    described: _Described,
+    folders: Mapping[str, str],
+    copied: Copied,
 ) -> Manifest:
     """Returns the cluster as it is now, without the offsets of groups."""
-    everywhere = ConfigResource(ConfigResourceType.BROKER, "")
-    resources = [ConfigResource(ConfigResourceType.TOPIC, topic.name) for topic in topics]
-    try:
-        described = await admin.describe_configs([everywhere, *resources])
-    except ClusterAuthorizationFailedError as error:
-        raise _with_advice(error) from None
-    for entry in described[everywhere]:
+    for entry in described[_EVERYWHERE]:
         if entry.is_sensitive and entry.source == "CLUSTER":
             copied.secret_settings.append(entry.name)
     return Manifest(
@@ -266,9 +302,9 @@ async def _describe(
                 lifetime={entry.name: entry.value for entry in described[resource] if entry.name in LIFETIME_SETTINGS},
                 stamp=zlib.crc32(f"{topic.topic_id}/{folders[topic.name]}".encode()) >> 1,
             )
-            for topic, resource in zip(topics, resources, strict=True)
+            for topic, resource in zip(topics, map(_resource, topics), strict=True)
         ],
-        settings=_changed(described[everywhere], "CLUSTER"),
+        settings=_changed(described[_EVERYWHERE], "CLUSTER"),
         acls=await _acls(admin),
         quotas=[quota._asdict() for quota in await admin.describe_client_quotas()],
         users=sorted({credential.user for credential in await admin.describe_user_scram_credentials()}),

@@ -18,6 +18,7 @@ from ...structs import TopicInfo
 from .archive import Archive
 from .cut import Logs
 from .manifest import ArchivedTopic, Manifest
+from .topic_watch import TopicWatch
 
 SILENT_S_MAX: Final = 30
 """After this time without a record, a backup goes on with the next topic. New leaders are elected sooner."""
@@ -30,6 +31,7 @@ async def compare(
     consumer: AsyncConsumer,
     topics: list[TopicInfo],
     logs: Mapping[str, Logs],
+    watch: TopicWatch,
 ) -> tuple[set[str], dict[str, KafkaError]]:
     """Returns the ids of the topics that no longer have what was copied of them last, and why others cannot be
     compared.
@@ -42,9 +44,12 @@ async def compare(
     unchecked = {}
     for topic in topics:
         known = archived.get(str(topic.topic_id))
+        if known is None:
+            continue
         try:
-            if known is not None and await _was_cut_back(archive, known, consumer, logs[topic.name]):
-                cut_back.add(str(topic.topic_id))
+            async with watch.until_deleted(topic):
+                if await _was_cut_back(archive, known, consumer, logs[topic.name]):
+                    cut_back.add(str(topic.topic_id))
         except KafkaError as error:
             unchecked[topic.name] = error
     return cut_back, unchecked

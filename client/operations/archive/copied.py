@@ -21,8 +21,10 @@ class Copied:
     """What could not be copied, and why. The next backup tries again."""
     renamed: dict[str, str] = field(default_factory=dict)
     """Topics that were created again, or whose logs were cut back: the names that their old copies have now."""
-    may_lack_deletions: list[str] = field(default_factory=list)
-    """Compacted topics that may have lost a tombstone which the last backup had not copied."""
+    deleted: list[str] = field(default_factory=list)
+    """Topics that were deleted during the backup. It keeps what earlier ones have copied of them."""
+    afresh: list[str] = field(default_factory=list)
+    """Partitions that were copied again, because compaction may have removed a tombstone before it was copied."""
     repaired: list[str] = field(default_factory=list)
     """The offsets that damaged files had lost, and that were copied again."""
     secret_settings: list[str] = field(default_factory=list)

@@ -12,7 +12,7 @@ from collections.abc import AsyncIterator, Callable, Iterable
 from typing import Final, NamedTuple
 
 from ....proto.cuts_pb2 import TakeCutRequest, TakeCutResponse
-from ....proto.errors import KafkaError, OffsetOutOfRangeError
+from ....proto.errors import OffsetOutOfRangeError
 from ....proto.identifiers import NONE_ID, TopicPartition
 from ....proto.records.batch import RecordBatchHeader, batches, check_stored_batch
 from ....proto.records.codec import read_batch
@@ -46,6 +46,13 @@ Logs = dict[TopicPartition, LogCut]
 """Only the partitions that can be read."""
 
 
+class Commits(NamedTuple):
+    """What consumer groups have committed, as `Manifest.groups` and `Manifest.offset_metadata` hold it."""
+
+    offsets: dict[str, list[tuple[str, int, int]]]
+    metadata: dict[str, list[tuple[str, int, str]]]
+
+
 async def take_cut(admin: AsyncAdmin) -> TakeCutResponse:
     """Asks the brokers for a cut.
 
@@ -53,20 +60,6 @@ async def take_cut(admin: AsyncAdmin) -> TakeCutResponse:
     """
     cut: TakeCutResponse = await admin._call("TakeCut", TakeCutRequest(), None)
     return cut
-
-
-def check_listed(cut: TakeCutResponse, topics: Iterable[TopicInfo]) -> None:
-    """Checks that a list of topics has all partitions of the cut. Of two topics with one name, the later counts.
-
-    :raises KafkaError: it lacks one, so a backup would leave out records of the cut
-    """
-    by_name = {topic.name: topic for topic in topics}
-    listed = {(topic.topic_id.bytes, info.partition) for topic in by_name.values() for info in topic.partitions}
-    if any((log.topic_id, log.partition) not in listed for log in cut.partitions):
-        raise KafkaError(
-            "nothing was copied, because a topic has just been deleted, or a broker does not know a new topic or "
-            "partition yet; run the backup again"
-        )
 
 
 def logs_in(cut: TakeCutResponse, topics: Iterable[TopicInfo]) -> dict[str, Logs]:
@@ -85,15 +78,18 @@ def logs_in(cut: TakeCutResponse, topics: Iterable[TopicInfo]) -> dict[str, Logs
     return by_topic
 
 
-def offsets_in(cut: TakeCutResponse, topics: Iterable[TopicInfo]) -> dict[str, list[tuple[str, int, int]]]:
-    """Returns what consumer groups had committed in these topics: topic, partition and offset, by group."""
+def commits_in(cut: TakeCutResponse, topics: Iterable[TopicInfo]) -> Commits:
+    """Returns what consumer groups had committed in these topics."""
     names = {topic.topic_id.bytes: topic.name for topic in topics}
-    groups = {}
+    commits = Commits({}, {})
     for group in cut.groups:
-        rows = [(names[row.topic_id], row.partition, row.offset) for row in group.offsets if row.topic_id in names]
+        rows = [row for row in group.offsets if row.topic_id in names]
         if rows:
-            groups[group.group_id] = sorted(rows)
-    return groups
+            commits.offsets[group.group_id] = [(names[row.topic_id], row.partition, row.offset) for row in rows]
+            commits.metadata[group.group_id] = [
+                (names[row.topic_id], row.partition, row.metadata) for row in rows if row.metadata
+            ]
+    return commits
 
 
 async def committed_records(

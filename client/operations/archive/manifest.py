@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import zlib
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import asdict, dataclass, field, replace
 from datetime import datetime
@@ -20,10 +20,14 @@ from .confinement import check_names
 from .json_shape import check_shape
 from .share_groups import ShareRow, snapshot_of
 
-VERSION: Final = 12
+VERSION: Final = 13
 """The format of a backup."""
-_READABLE_VERSIONS: Final = (11, VERSION)
-"""Version 11 only lacks fields that have defaults. A directory with any other version is refused."""
+_READABLE_VERSIONS: Final = (11, 12, VERSION)
+"""The older ones lack fields that have defaults, and have `may_lack_deletions` for all partitions of a topic in place
+of `stale_partitions`. A directory with any other version is refused.
+"""
+_PARTITIONS_MAX: Final = 1_000_000
+"""More than any topic has. It keeps a mistake in the file from filling the memory."""
 LIFETIME_SETTINGS: Final = ("cleanup.policy", "retention.bytes", "retention.ms")
 """They decide which records a topic keeps."""
 
@@ -68,8 +72,10 @@ class ArchivedTopic:
     """The values of `LIFETIME_SETTINGS` that applied, wherever they were set."""
     has_old_offsets: bool = False
     """True if its last backup has not saved the offsets of groups, so they are from an earlier one, or missing."""
-    may_lack_deletions: bool = False
-    """True if compaction may have removed a tombstone before it was copied."""
+    stale_partitions: Sequence[int] = ()
+    """Those in which compaction may have removed a tombstone before it was copied, until they are copied afresh."""
+    fresh_copies: int = 0
+    """How often a backup has begun to do that."""
     file_ends: Mapping[str, Mapping[str, int]] = field(default_factory=dict)
     """By partition and name of the file: the offset after its last record. So the loss of a file can be named."""
     lost: Sequence[Damage] = ()
@@ -83,9 +89,17 @@ class ArchivedTopic:
     is_deleted: bool = False
     """True if a backup has seen that the cluster no longer has it."""
 
+    @property
+    def is_compacted(self) -> bool:
+        return "compact" in self.lifetime.get("cleanup.policy", "")
+
     def owner_id(self, partition: int) -> int:
         """Returns the id that a partition's batches carry in the producer id field, where their checksum covers it."""
         return self.stamp << 32 | partition
+
+    def with_stale(self, partitions: Iterable[int]) -> ArchivedTopic:
+        """Notes that these partitions must be copied afresh."""
+        return replace(self, stale_partitions=sorted({*self.stale_partitions, *partitions}))
 
     def with_file_end(self, partition: int, name: str, end_offset: int | None) -> ArchivedTopic:
         """Notes where a file ends; None if it is gone for good."""
@@ -114,6 +128,8 @@ class Manifest:
     hidden_topics: int = 0
     """How many the last backup lacks because its user could not describe them, if it was one of the whole cluster."""
     hidden_groups: int = 0
+    offset_metadata: Mapping[str, list[tuple[str, int, str]]] = field(default_factory=dict)
+    """Topic, partition and the text that was committed with the offset, by group. Empty ones are left out."""
 
     def access_control_entries(self) -> list[AccessControlEntry]:
         """Returns the saved ACLs.
@@ -168,13 +184,11 @@ def read_manifest(path: Path) -> tuple[Manifest | None, bool]:
                 "in another directory"
             )
         check_shape(content, Manifest, "")
-        topics = [
-            ArchivedTopic(**{**topic, "lost": [Damage(*row) for row in topic["lost"]]})
-            for topic in content.pop("topics")
-        ]
+        topics = [_topic_of(topic) for topic in content.pop("topics")]
         groups = {name: [(t, p, o) for t, p, o in rows] for name, rows in content.pop("groups").items()}
         shares = {name: [(t, p, o, r) for t, p, o, r in rows] for name, rows in content.pop("share_groups").items()}
-        manifest = Manifest(topics=topics, groups=groups, share_groups=shares, **content)
+        texts = {name: [(t, p, m) for t, p, m in rows] for name, rows in content.pop("offset_metadata", {}).items()}
+        manifest = Manifest(topics=topics, groups=groups, share_groups=shares, offset_metadata=texts, **content)
         _check_values(manifest)
         return manifest, is_intact
     except FileNotFoundError, NotADirectoryError:
@@ -187,6 +201,12 @@ def read_manifest(path: Path) -> tuple[Manifest | None, bool]:
         raise KafkaConfigurationError(f"{path} is not a Klamm backup: {error}") from error
     except OSError as error:
         raise KafkaConfigurationError(f"{path} cannot be read: {error.strerror}") from error
+
+
+def _topic_of(fields: dict[str, Any]) -> ArchivedTopic:
+    if fields.pop("may_lack_deletions", False):
+        fields["stale_partitions"] = list(range(min(fields["partitions"], _PARTITIONS_MAX)))
+    return ArchivedTopic(**{**fields, "lost": [Damage(*row) for row in fields["lost"]]})
 
 
 def _check_values(manifest: Manifest) -> None:

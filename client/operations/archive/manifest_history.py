@@ -8,7 +8,7 @@ from itertools import chain, count
 from typing import Any, Final
 
 from ...structs import TopicInfo
-from .cut import Logs
+from .cut import Commits, Logs
 from .manifest import ArchivedTopic, Manifest
 from .share_groups import ShareRow
 
@@ -50,6 +50,10 @@ def with_new_names(
         groups={
             group: [(names.get(topic, topic), partition, offset) for topic, partition, offset in rows]
             for group, rows in before.groups.items()
+        },
+        offset_metadata={
+            group: [(names.get(topic, topic), partition, text) for topic, partition, text in rows]
+            for group, rows in before.offset_metadata.items()
         },
         share_groups={
             group: [(names.get(row[0], row[0]), *row[1:]) for row in rows]
@@ -94,7 +98,13 @@ def with_earlier(before: Manifest | None, now: Manifest, logs: Mapping[str, Logs
     for topic in now.topics:
         continued = _continued(earlier.get(topic.folder), topic)
         topics.append(with_logs(continued, logs[topic.name]) if topic.name in logs else continued)
-    return replace(now, topics=sorted(topics, key=_name), groups=before.groups, share_groups=before.share_groups)
+    return replace(
+        now,
+        topics=sorted(topics, key=_name),
+        groups=before.groups,
+        offset_metadata=before.offset_metadata,
+        share_groups=before.share_groups,
+    )
 
 
 def with_logs(topic: ArchivedTopic, logs: Logs) -> ArchivedTopic:
@@ -111,14 +121,15 @@ def with_logs(topic: ArchivedTopic, logs: Logs) -> ArchivedTopic:
 def with_offsets(
     manifest: Manifest,
     names: Collection[str],
-    groups: Mapping[str, list[tuple[str, int, int]]],
+    commits: Commits,
     share_groups: Mapping[str, list[ShareRow]],
 ) -> Manifest:
     """Replaces what groups have stored for the topics with these names."""
     return replace(
         manifest,
         topics=[replace(topic, has_old_offsets=False) if topic.name in names else topic for topic in manifest.topics],
-        groups=_with_earlier_rows(manifest.groups, groups, names),
+        groups=_with_earlier_rows(manifest.groups, commits.offsets, names),
+        offset_metadata=_with_earlier_rows(manifest.offset_metadata, commits.metadata, names),
         share_groups=_with_earlier_rows(manifest.share_groups, share_groups, names),
     )
 
@@ -143,7 +154,8 @@ def _continued(before: ArchivedTopic | None, now: ArchivedTopic) -> ArchivedTopi
         sizes_bytes=before.sizes_bytes,
         start_offsets=before.start_offsets,
         end_offsets=before.end_offsets,
-        may_lack_deletions=before.may_lack_deletions,
+        stale_partitions=before.stale_partitions,
+        fresh_copies=before.fresh_copies,
         file_ends=before.file_ends,
         lost=before.lost,
         open_from=before.open_from,

@@ -60,11 +60,11 @@ async def repair(
                         repaired.append(Damage(number, path.name, begin, until))
                     has_gaps = has_gaps or count < until - begin
                     lost_here += [Damage(number, path.name, a, b) for a, b in ((first, begin), (until, end)) if a < b]
-                is_compacted = "compact" in known.lifetime.get("cleanup.policy", "")
+                if known.is_compacted and has_gaps:  # the damaged part may have had a tombstone
+                    known = known.with_stale([number])
                 known = replace(
                     known.with_file_end(number, path.name, writer.end_offset_written),
                     lost=[*known.lost, *(damage for damage in lost_here if damage not in known.lost)],
-                    may_lack_deletions=known.may_lack_deletions or (is_compacted and has_gaps),
                 )
                 save(known)
                 if lost_here:

@@ -114,7 +114,7 @@ async def restore(
             hidden_topics=0 if topics else manifest.hidden_topics,
             hidden_groups=0 if topics else manifest.hidden_groups,
             lack_files=[topic.name for topic in checked if archive.lacks_files(topic)],
-            may_lack_deletions=[topic.name for topic in chosen if topic.may_lack_deletions],
+            may_lack_deletions=[name for name, saved in saved_topics.items() if saved.may_lack_deletions],
             left_out=[loss.describe(topic.name) for topic, losses in damage for loss in losses],
             manifest_damage=archive.manifest_damage,
             deleted=[*deleted, *_deleted_records(saved_topics[name] for name in sorted(missing))],

@@ -52,14 +52,25 @@ class SavedTopic:
         }
 
     @property
+    def may_lack_deletions(self) -> bool:
+        """True if a restore may bring back a key whose tombstone no backup has copied.
+
+        A fresh copy removes such keys, but not from the records that only the backup has.
+        """
+        topic = self._topic
+        starts = zip(self.offsets.values(), topic.start_offsets, strict=False)
+        has_deleted = any(offsets.start < start for offsets, start in starts)
+        return bool(topic.stale_partitions) or (topic.fresh_copies > 0 and has_deleted)
+
+    @property
     def source_name(self) -> str:
         """The value of `klamm.copy.of` during the restore, by which a later run recognizes an unfinished topic.
 
-        It stays the same when the backup grows. It changes after a repair, and when a transaction that was open
-        has ended, because records that a restore has skipped cannot be added afterwards.
+        It stays the same when the backup grows. It changes after a repair or a fresh copy, and when a transaction
+        that was open has ended, because a restore cannot add or remove records before its end.
         """
         holes = [*self._all_damage, *sorted(self._topic.open_from.items())]
-        checksum = zlib.crc32(repr(holes).encode(), self._topic.stamp)
+        checksum = zlib.crc32(repr(holes).encode(), self._topic.stamp + self._topic.fresh_copies)
         return f"{RESTORE_PREFIX}{self._topic.folder}/{checksum:08x}"
 
     @property

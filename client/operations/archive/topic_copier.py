@@ -2,24 +2,26 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import AsyncIterator, Callable, Mapping
 from dataclasses import replace
+from functools import partial
 from itertools import count
 from typing import Final
 
 from ....proto.delays import INBOX_SUFFIX
-from ....proto.errors import KafkaError, KafkaTimeoutError, TopicAuthorizationFailedError, UnknownTopicOrPartitionError
+from ....proto.errors import KafkaError, KafkaTimeoutError, TopicAuthorizationFailedError
 from ....proto.identifiers import TopicPartition
 from ...admin.records import compaction_marks, removal_marks
 from ...structs import SCHEMAS_TOPIC, ConsumerRecord, TopicInfo
 from .archive import Archive, ArchivedPartition
 from .copied import Copied
 from .cut import LogCut, Logs
+from .fresh_copy import copy_afresh, merge
 from .manifest import ArchivedTopic, Manifest
 from .manifest_history import with_logs
 from .reader import Reader, check_exists
 from .repair import repair
+from .topic_watch import TopicWatch
 
 _REPARTITION_SUFFIX: Final = "-repartition"
 """Kafka Streams deletes the records of topics with such names as soon as it has processed them."""
@@ -37,14 +39,22 @@ class TopicCopier:
         logs: Mapping[str, Logs],
         errors: Mapping[str, KafkaError],
         copied: Copied,
+        watch: TopicWatch,
+        before: Manifest | None,
     ) -> None:
-        """Creates the copier. `errors` say why topics are missing from `logs`, or must not be continued now."""
+        """Creates the copier.
+
+        :param errors: why topics are missing from `logs`, or must not be continued now
+        :param before: the manifest of the last backup, if there was one
+        """
         self._archive = archive
         self._manifest = manifest
         self._reader = reader
         self._logs = logs
         self._errors = errors
         self._copied = copied
+        self._watch = watch
+        self._earlier = {} if before is None else {topic.folder: topic for topic in before.topics}
         self._archived = {topic.name: topic for topic in manifest.topics}
         self._new_ladders: dict[str, tuple[str, int]] = {}  # the ladder of a topic, and where its new copy begins
         self._with_moves: set[str] = set()  # topics whose delayed records have moved since the cut
@@ -65,7 +75,7 @@ class TopicCopier:
             """Returns False if the cluster may soon remove records of the cut."""
             if topic.main_topic in sources or topic.name.endswith(_REPARTITION_SUFFIX):
                 return False
-            return topic.name == SCHEMAS_TOPIC or not _is_compacted(self._archived[topic.name])
+            return topic.name == SCHEMAS_TOPIC or not self._archived[topic.name].is_compacted
 
         copied = self._copied
         for topic in sorted(topics, key=can_wait):
@@ -73,12 +83,17 @@ class TopicCopier:
             skipped = len(copied.skipped)
             missed = copied.missed
             try:
-                logs = await self._copy(topic, sources)
+                async with self._watch.until_deleted(topic):
+                    logs = await self._copy(topic, sources)
             except KafkaError as error:
                 await self._reader.admin.check_connection()  # raises if the whole cluster is gone
                 copied.records = already
+                if await self._watch.is_deleted(topic):
+                    del copied.skipped[skipped:]
+                    self._note_deleted(topic.name)
+                    continue
                 copied.skipped.append(f"{topic.name}: {error}")
-                if not isinstance(error, TopicAuthorizationFailedError) and await self._exists(topic):
+                if not isinstance(error, TopicAuthorizationFailedError):
                     self.lacks_results = True
             else:
                 copied.topics += 1
@@ -114,12 +129,16 @@ class TopicCopier:
             return True
         return partition in committed and committed[partition].offset > offset
 
-    async def _exists(self, topic: TopicInfo) -> bool:
-        try:
-            await check_exists(self._reader.admin, topic)
-        except UnknownTopicOrPartitionError, TopicAuthorizationFailedError:
-            return False
-        return True
+    def _note_deleted(self, name: str) -> None:
+        """Leaves a topic in the manifest as if it had been deleted just before the backup."""
+        self._copied.deleted.append(name)
+        known = replace(self._archived.pop(name), is_deleted=True)
+        if (earlier := self._earlier.get(known.folder)) is not None:
+            self._archived[name] = replace(
+                known, is_complete=earlier.is_complete, has_old_offsets=earlier.has_old_offsets
+            )
+        elif any(self._archive.sizes_bytes(known)):
+            self._archived[name] = known
 
     def _save(self, known: ArchivedTopic) -> None:
         self._archived[known.name] = known
@@ -155,6 +174,7 @@ class TopicCopier:
                 await self._copy_scheduled(files, sources[topic.main_topic]),
             )
             return {}
+        skipped = len(self._copied.skipped)
         logs = await self._current(topic, self._logs_of(topic))
         self._copied.skipped += [
             f"{topic.name}-{info.partition}: it has no leader"
@@ -168,18 +188,15 @@ class TopicCopier:
         has_until = {
             partition: self._archive.partition_of(known, partition.partition).end_offset() for partition in logs
         }
-        copied_until = {}
-        if _is_compacted(known):
-            copied_until = {name: _read_until(known, name, end) for name, end in has_until.items() if end is not None}
-        if await self._tombstones_may_be_gone(copied_until):
-            # Saved first: after an interruption, the next backup would not see the gaps any more.
-            self._save(replace(known, may_lack_deletions=True))
-        missed = self._copied.missed
-        has_gaps = await self._copy_new(known, topic, logs, has_until)
-        if has_gaps and await self._tombstones_may_be_gone(copied_until):
-            self._copied.may_lack_deletions.append(topic.name)
-            known = replace(known, may_lack_deletions=True)
         self._archived[topic.name] = known
+        safe_marks = await self._safe_removal_marks(known, logs, has_until)
+        # Before the copy too, because after an interruption the files no longer show how far the last backup had read.
+        await self._note_stale(topic.name, safe_marks)
+        missed = self._copied.missed
+        await self._copy_new(known, topic, logs, has_until)
+        await self._note_stale(topic.name, safe_marks)
+        if len(self._copied.skipped) == skipped:
+            await self._copy_afresh(topic, logs)
         starts = {partition: log.start for partition, log in logs.items()}
         if self._copied.missed > missed:
             starts = await self._reader.consumer.beginning_offsets(list(logs))
@@ -198,22 +215,56 @@ class TopicCopier:
         starts = await self._reader.consumer.beginning_offsets(list(logs))
         return {name: log.since(starts[name]) for name, log in logs.items()}
 
-    async def _tombstones_may_be_gone(self, copied_until: Mapping[TopicPartition, int]) -> bool:
-        """Returns True unless the leaders say that compaction has kept all uncopied tombstones and markers."""
-        marks = await removal_marks(self._reader.admin, copied_until)
-        return any(partition not in marks or marks[partition] > end for partition, end in copied_until.items())
+    async def _safe_removal_marks(
+        self, known: ArchivedTopic, logs: Logs, has_until: Mapping[TopicPartition, int | None]
+    ) -> dict[TopicPartition, int]:
+        """Returns, for each partition with something new, up to where tombstones may go without harm to its files."""
+        if not (known.is_compacted or self._earlier.get(known.folder, known).is_compacted):
+            return {}
+        read_until = {name: _read_until(known, name, end) for name, end in has_until.items() if end is not None}
+        # A tombstone that has gone before the first copy has taken the older values of its key with it.
+        new = [name for name, log in logs.items() if name not in read_until and log.start < log.end]
+        marks = dict.fromkeys(new, 0) | await removal_marks(self._reader.admin, new)
+        return marks | {name: until for name, until in read_until.items() if until < logs[name].end}
+
+    async def _note_stale(self, name: str, safe_marks: Mapping[TopicPartition, int]) -> None:
+        """Notes the partitions whose leaders do not say that compaction has kept the tombstones from these marks on."""
+        marks = await removal_marks(self._reader.admin, safe_marks)
+        stale = {key.partition for key, safe in safe_marks.items() if key not in marks or marks[key] > safe}
+        if not stale.issubset(self._archived[name].stale_partitions):
+            self._save(self._archived[name].with_stale(stale))
+
+    async def _copy_afresh(self, topic: TopicInfo, logs: Logs) -> None:
+        """Copies the stale partitions again."""
+
+        async def read(partition: TopicPartition, begin: int, end: int) -> AsyncIterator[ConsumerRecord]:
+            async for record in self._read_again(topic, logs, partition, begin, end):
+                yield record
+            if problems := await self._compaction_problems(topic, {partition: logs[partition].end}):
+                raise KafkaError(problems[0])  # the file may have the only value of a key that the backup could get
+
+        known = self._archived[topic.name]
+        if stale := {
+            partition: log for partition, log in logs.items() if partition.partition in known.stale_partitions
+        }:
+            await copy_afresh(self._archive, known, stale, read, self._save)
+            self._copied.afresh += map(str, stale)
+
+    async def _read_again(
+        self, topic: TopicInfo, logs: Logs, partition: TopicPartition, begin: int, end: int
+    ) -> AsyncIterator[ConsumerRecord]:
+        """Yields the records that replace those of a file. With `topic` and `logs`, it is a `repair.Read`."""
+        left_out = Copied()
+        log = logs[partition]._replace(stable=min(logs[partition].stable, end), end=end)
+        async for record in self._reader.all_records(topic, {partition: begin}, {partition: log}, left_out):
+            yield record
+        if left_out.skipped or left_out.missed:
+            raise KafkaTimeoutError(f"a file of {partition} must be replaced, but its records cannot all be read now")
+        await check_exists(self._reader.admin, topic)
 
     async def _repair(self, topic: TopicInfo, logs: Logs) -> None:
         """Checks the files of earlier backups, and repairs them."""
-
-        async def read(partition: TopicPartition, begin: int, end: int) -> AsyncIterator[ConsumerRecord]:
-            left_out = Copied()
-            log = logs[partition]._replace(stable=min(logs[partition].stable, end), end=end)
-            async for record in self._reader.all_records(topic, {partition: begin}, {partition: log}, left_out):
-                yield record
-            if left_out.skipped or left_out.missed:
-                raise KafkaTimeoutError(f"a file of {partition} is damaged, and its records cannot all be read now")
-            await check_exists(self._reader.admin, topic)
+        read = partial(self._read_again, topic, logs)
 
         def save_repaired(repaired: ArchivedTopic) -> None:
             self._save(replace(repaired, sizes_bytes=()))  # they change now
@@ -259,26 +310,21 @@ class TopicCopier:
 
     async def _copy_new(
         self, known: ArchivedTopic, topic: TopicInfo, logs: Logs, has_until: Mapping[TopicPartition, int | None]
-    ) -> bool:
+    ) -> None:
         """Copies the records of the cut that the files lack.
-
-        Returns True if offsets after the records of earlier backups had no record.
 
         :param has_until: the offset after the last record in the files of each partition, if they have one
         :raises UnknownTopicOrPartitionError: the topic was deleted meanwhile
         """
         copied = self._copied
         begins: dict[TopicPartition, int] = {}
-        gaps: Counter[TopicPartition] = Counter()  # offsets without a record, in partitions that were copied before
         changed = set()
         for partition, log in logs.items():
             end = has_until[partition]
             if end is not None or known.end_offsets:
                 copied.missed += max(0, log.start - _read_until(known, partition, end or 0))
-            if end is not None:
-                gaps[partition] = log.end - min(end, known.open_from.get(str(partition.partition), end))
-                if await self._add_late_commits(known, topic, partition, log):
-                    changed.add(partition)
+            if end is not None and await self._add_late_commits(known, topic, partition, log):
+                changed.add(partition)
             if (begin := max(end or 0, log.start)) < log.end:
                 begins[partition] = begin
 
@@ -289,7 +335,6 @@ class TopicCopier:
                 partition = TopicPartition(topic.name, record.partition)
                 files[partition].add(record)
                 copied.records += 1
-                gaps[partition] -= 1
             if files:
                 await check_exists(self._reader.admin, topic)  # another one of this name would have other records
             for archived in files.values():
@@ -300,9 +345,9 @@ class TopicCopier:
         if len(copied.skipped) == skipped:  # or the files would have a hole
             for partition, begin in begins.items():
                 await self._copy_after_open(files[partition], topic, partition, begin, logs[partition])
-        if _is_compacted(known):
-            await self._check_compaction(topic, {partition: logs[partition].end for partition in {*begins, *changed}})
-        return any(number > 0 for number in gaps.values())
+        if known.is_compacted:
+            ends = {partition: logs[partition].end for partition in {*begins, *changed}}
+            copied.skipped += await self._compaction_problems(topic, ends)
 
     async def _copy_after_open(
         self, files: ArchivedPartition, topic: TopicInfo, partition: TopicPartition, begin: int, log: LogCut
@@ -325,27 +370,16 @@ class TopicCopier:
         if open_from is None:
             return False
         files = self._archive.partition_of(known, partition.partition)
-        ranges = {int(name.removesuffix(".log")): end for name, end in files.file_ends().items() if end > open_from}
-        for first_offset, end in ranges.items():
-            path = files.path_at(first_offset)
-            wanted = range(max(first_offset, open_from, log.start), min(end, log.end))
-            saved = files.records_in(path, partition)
-            following = next(saved, None)
-            with files.replacing(path) as writer:
-                async for record in self._reader.committed(topic, partition, wanted, log, self._copied):
-                    while following is not None and following.offset < record.offset:
-                        writer.add(following)
-                        following = next(saved, None)
-                    if following is None or record.offset < following.offset:
-                        writer.add(record)
-                        self._copied.records += 1
-                while following is not None:
-                    writer.add(following)
-                    following = next(saved, None)
+        ranges = {path: offsets for path, offsets in files.file_offsets().items() if offsets.stop > open_from}
+        for path, offsets in ranges.items():
+            wanted = range(max(offsets.start, open_from, log.start), min(offsets.stop, log.end))
+            committed = self._reader.committed(topic, partition, wanted, log, self._copied)
+            self._copied.records += await merge(files, path, files.records_in(path, partition), committed)
         return bool(ranges)
 
-    async def _check_compaction(self, topic: TopicInfo, ends: Mapping[TopicPartition, int]) -> None:
-        """Notes the partitions in which compaction may have replaced a record of the cut with one after it."""
+    async def _compaction_problems(self, topic: TopicInfo, ends: Mapping[TopicPartition, int]) -> list[str]:
+        """Describes the partitions in which compaction may have replaced a record of the cut with one after it."""
+        problems = []
         marks = await compaction_marks(self._reader.admin, ends)
         for partition, end in sorted(ends.items()):
             if partition not in marks:
@@ -361,11 +395,8 @@ class TopicCopier:
                 problem = "it was compacted during the backup, so keys may be missing; run the backup again"
             else:
                 continue
-            self._copied.skipped.append(f"{partition}: {problem}")
-
-
-def _is_compacted(topic: ArchivedTopic) -> bool:
-    return "compact" in topic.lifetime["cleanup.policy"]
+            problems.append(f"{partition}: {problem}")
+        return problems
 
 
 def _read_until(known: ArchivedTopic, partition: TopicPartition, has_until: int) -> int:

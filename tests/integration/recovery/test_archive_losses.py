@@ -10,7 +10,7 @@ from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
-from unittest.mock import ANY, Mock
+from unittest.mock import ANY
 
 import kafka
 import pytest
@@ -20,7 +20,6 @@ from klamm.client.operations.archive.archive import Archive
 from klamm.client.operations.archive.backup import back_up
 from klamm.client.operations.archive.manifest import Manifest
 from klamm.client.operations.archive.restore import restore
-from klamm.client.operations.archive.topic_copier import TopicCopier
 from klamm.deploy.local import LocalCluster
 from klamm.proto.access_control import AccessControlEntry, Operation, PatternType, Permission, ResourceType
 from klamm.proto.copies import TOPIC_IDS
@@ -191,39 +190,32 @@ def test_records_that_retention_deletes_again_are_named_and_can_be_kept(
     assert settings_of(admin, topic)["retention.ms"] == "-1"
 
 
-@pytest.mark.parametrize(("kept_ms", "is_reported"), [("1", True), ("86400000", False)])
-def test_both_commands_report_tombstones_that_may_be_gone(
-    kept_ms: str, is_reported: bool, servers: str, admin: Admin, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize(("kept_ms", "is_missed"), [("1", True), ("86400000", False)])
+def test_a_backup_copies_a_partition_afresh_only_if_it_has_missed_a_tombstone(
+    kept_ms: str, is_missed: bool, servers: str, admin: Admin, tmp_path: Path
 ) -> None:
     name = f"keys-{kept_ms}"
+    nightly = ("backup", str(tmp_path / "nightly"), "--topic", name)
     eager = {"cleanup.policy": "compact", "segment.ms": "1", "min.cleanable.dirty.ratio": "0"}
     admin.create_topics([NewTopic(name, 1, 1, topic_configs={**eager, "delete.retention.ms": kept_ms})])
     write(servers, name, [b"secret"], key=b"ann")
-    assert asyncio.run(back_up(tmp_path / "nightly", [name], bootstrap_servers=servers)).may_lack_deletions == []
+    assert "afresh" not in said_by(*nightly, servers=servers)
     write(servers, name, [b"newer", None], key=b"ann")
     for number in range(1_000):  # until compaction has been there
         write(servers, name, [b"other"], key=b"bob")
         asyncio.run(back_up(tmp_path / str(number), [name], bootstrap_servers=servers))
         values = archived(tmp_path / str(number))[0]
-        if b"newer" not in values and not (is_reported and None in values):
+        if b"newer" not in values and not (is_missed and None in values):
             break
-    last = Archive(tmp_path / "nightly").read()
-    assert last is not None
-    late = replace(last.topics[0], complete_at="2020-01-01T00:00:00+00:00")  # that alone must not be reported
-    Archive(tmp_path / "nightly").write(replace(last, topics=[late]))
-    shutil.copytree(tmp_path / "nightly", tmp_path / "interrupted")
-    with monkeypatch.context() as patched, pytest.raises(KeyboardInterrupt):
-        patched.setattr(TopicCopier, "_complete", Mock(side_effect=KeyboardInterrupt))
-        asyncio.run(back_up(tmp_path / "interrupted", [name], bootstrap_servers=servers))
-    asyncio.run(back_up(tmp_path / "interrupted", [name], bootstrap_servers=servers))
-    manifest = Archive(tmp_path / "interrupted").read()
-    assert manifest is not None and manifest.topics[0].may_lack_deletions == is_reported
-    copied = asyncio.run(back_up(tmp_path / "nightly", [name], bootstrap_servers=servers))
-    assert (copied.may_lack_deletions, copied.renamed) == ([name] * is_reported, {})  # compaction cuts no log back
-    asyncio.run(back_up(tmp_path / "nightly", [name], bootstrap_servers=servers))
+
+    said = said_by(*nightly, servers=servers)
+
+    assert (f"removed tombstones: {name}-0" in said) == is_missed
+    assert "has lost records" not in said  # compaction cuts no log back
+    (values,) = archived(tmp_path / "nightly")
+    assert [value for value in values if value != b"other"] == ([] if is_missed else [b"secret", None])
     admin.delete_topics([name])
-    restored = asyncio.run(restore(tmp_path / "nightly", [name], bootstrap_servers=servers))
-    assert restored.may_lack_deletions == [name] * is_reported
+    assert "deleted keys" not in said_by("restore", *nightly[1:], servers=servers)
 
 
 def test_a_lost_file_is_noticed_by_both_commands(

@@ -18,6 +18,7 @@ from klamm.client.operations.archive.copied import Copied
 from klamm.client.operations.archive.manifest import ArchivedTopic, Damage, Manifest
 from klamm.client.operations.archive.reader import Reader
 from klamm.client.operations.archive.topic_copier import TopicCopier
+from klamm.client.operations.archive.topic_watch import TopicWatch
 from klamm.proto.errors import KafkaConfigurationError
 
 NOW = "2030-01-31T12:00:00+00:00"
@@ -61,7 +62,16 @@ def test_partitions_without_a_leader_hold_up_no_backup(tmp_path: Path) -> None:
                 )
                 reader = Reader(admin, consumer, consumer)
                 logs = {"orders": await reader.current_logs(topic)}
-                copier = TopicCopier(Archive(tmp_path), Manifest("cluster", NOW, [known]), reader, logs, {}, copied)
+                copier = TopicCopier(
+                    Archive(tmp_path),
+                    Manifest("cluster", NOW, [known]),
+                    reader,
+                    logs,
+                    {},
+                    copied,
+                    TopicWatch(admin),
+                    None,
+                )
                 await copier.copy_all([topic], {}, print)
         return copied
 
@@ -111,6 +121,7 @@ def full_manifest() -> Manifest:
         lifetime={"retention.ms": "1"},
         file_ends={"0": {"0.log": 1}},
         lost=[Damage(0, "0.log", 0, 1)],
+        stale_partitions=[0],
     )
     acl = {"resource_type": "TOPIC", "pattern_type": "LITERAL", "name": "orders", "principal": "User:ann", "host": "*"}
     return Manifest(
@@ -119,6 +130,7 @@ def full_manifest() -> Manifest:
         [topic],
         settings={"log.retention.ms": "1"},
         groups={"billing": [("orders", 0, 1)]},
+        offset_metadata={"billing": [("orders", 0, "a note")]},
         acls=[acl | {"operation": "READ", "permission": "ALLOW"}],
         quotas=[{"entity": {"user": "ann"}, "limits": {"producer_byte_rate": 1}}],
         users=["ann"],
