@@ -140,6 +140,9 @@ def restore(
             help="If this machine's clock is before the backup, count new schema ids from the backup.",
         ),
     ] = False,
+    allow_expiry: Annotated[
+        bool, typer.Option("--allow-expiry", help="Accept that the retention at once deletes all records of a topic.")
+    ] = False,
     bootstrap_servers: Servers = None,
     at: Annotated[
         str | None, _for_bucket("The last restore point up to this time, such as 2030-01-31T14:00Z.", "TIME")
@@ -218,6 +221,7 @@ def restore(
         "without_acls": without_acls,
         "fewer_replicas": fewer_replicas,
         "use_backup_time": use_backup_time,
+        "allow_expiry": allow_expiry,
     }
     if "://" not in source:
         bucket_options = (at, cluster, lists, check, rehearse, leave_out, take_over, take_over_for, join, old_is_down)
@@ -305,6 +309,8 @@ def _restore_backup(
             "To bring them back, name the topic with --topic, or use --with-deleted for all. First delete a topic "
             "that was restored without its older records."
         )
+    if restored.moved:
+        say("\n  ".join(("These groups do not continue with the records that they would have read:", *restored.moved)))
     if restored.permissions_back:
         say("\n  ".join(("These permissions were restored:", *restored.permissions_back)))
     if restored.permissions_left_out:
@@ -324,11 +330,14 @@ def _restore_backup(
             "This cluster has topics, or ACLs that may hide some, so its cluster-wide settings were not changed. To "
             f"give all topics those of the backup, run: klamm configs alter {shlex.join(pairs)}"
         )
+    if restored.expiring:
+        say("The retention deletes these at once, except for those that share a segment with newer records:")
+        for topic, (expired, total) in restored.expiring.items():
+            say(f"  {topic}: {expired} of {count_of(total, 'record')}")
     if restored.expired:
-        say(
-            f"Retention has deleted records of {', '.join(restored.expired)}, or soon will. To get all of them back, "
-            "delete the topic, and restore it with --keep-records."
-        )
+        say(f"Retention has deleted records of {', '.join(restored.expired)}.")
+    if restored.expiring or restored.expired:
+        say("To get all of them back, delete the topic, and restore it with --keep-records.")
     if restored.may_lack_deletions:
         say(
             f"In {', '.join(restored.may_lack_deletions)}, deleted keys may have come back: the backup has "
@@ -354,7 +363,7 @@ def _restore_backup(
             "missing. Groups that had read further begin after the last record."
         )
     if restored.groups_refused:
-        fail("\n  ".join(("These share groups could not be restored:", *restored.groups_refused)))
+        fail("\n  ".join(("These groups could not be restored:", *restored.groups_refused)))
     if restored.acls_left_out:
         say(
             f"Left out {count_of(restored.acls_left_out, 'ACL')}, because this cluster does not check any. "

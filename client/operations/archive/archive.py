@@ -7,7 +7,7 @@ import errno
 import json
 import os
 import sys
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import asdict, replace
 from itertools import chain
@@ -254,9 +254,9 @@ class ArchivedPartition:
                 return not belongs_to(first, self._owner_id)
         return False
 
-    def size_bytes(self, since: int = 0) -> int:
-        """Returns the size of the finished files, which are compressed, without those that begin before `since`."""
-        return sum(path.stat().st_size for path in self.files() if int(path.stem) >= since)
+    def size_bytes(self) -> int:
+        """Returns the size of the finished files, which are compressed."""
+        return sum(path.stat().st_size for path in self.files())
 
     def path_at(self, offset: int) -> Path:
         """Returns the path of a file that begins at this offset."""
@@ -312,14 +312,38 @@ class ArchivedPartition:
 
     def batches(self, since: int = 0) -> Iterator[list[DecodedRecord]]:
         """Yields the records of each intact batch, in order, from this offset on."""
-        for _, data, parts in self.scan():
-            for part in parts:
-                if isinstance(part, IntactBatch) and part.header.next_offset > since:
-                    yield [record for record in _records_of(data, part) if record.offset >= since]
+        for data, batch in self._intact_batches():
+            if batch.header.next_offset > since:
+                yield [record for record in _records_of(data, batch) if record.offset >= since]
 
     def records(self, since: int = 0) -> Iterator[DecodedRecord]:
         """Yields the intact records, in order, from this offset on."""
         return chain.from_iterable(self.batches(since))
+
+    def batch_sizes(self, since: int) -> list[tuple[int, int]]:
+        """Returns how many records from this offset on each intact batch has, and about how many bytes they take."""
+        sizes = []
+        for data, batch in self._intact_batches():
+            if count := _count_in(data, batch, range(since, batch.header.next_offset)):
+                sizes.append((count, max(1, batch.header.size_bytes * count // batch.header.record_count)))
+        return sizes
+
+    def count_records(self, ranges: Collection[range]) -> dict[range, int]:
+        """Returns the number of intact records in each range of offsets. It reads no further than they reach."""
+        counts = dict.fromkeys(ranges, 0)
+        if wanted := [offsets for offsets in ranges if offsets]:
+            end = max(offsets.stop for offsets in wanted)
+            for data, batch in self._intact_batches():
+                if batch.header.base_offset >= end:
+                    break
+                for offsets in wanted:
+                    counts[offsets] += _count_in(data, batch, offsets)
+        return counts
+
+    def _intact_batches(self) -> Iterator[tuple[bytes, IntactBatch]]:
+        """Yields each intact batch, in order, with the content of its file."""
+        for _, data, parts in self.scan():
+            yield from ((data, part) for part in parts if isinstance(part, IntactBatch))
 
     def records_in(self, path: Path, partition: TopicPartition) -> Iterator[ConsumerRecord]:
         """Yields the records of one file, which must be intact, in the form that `add` takes."""
@@ -442,6 +466,16 @@ def consumer_record(partition: TopicPartition, leader_epoch: int, record: Decode
 
 def _records_of(data: bytes, batch: IntactBatch) -> Iterable[DecodedRecord]:
     return read_batch(data[batch.position : batch.position + batch.header.size_bytes])
+
+
+def _count_in(data: bytes, batch: IntactBatch, offsets: range) -> int:
+    """Returns how many records of a batch have one of these offsets. It decodes the batch only if it must."""
+    header = batch.header
+    if header.next_offset <= offsets.start or offsets.stop <= header.base_offset:
+        return 0
+    if offsets.start <= header.base_offset and header.next_offset <= offsets.stop:
+        return header.record_count
+    return sum(record.offset in offsets for record in _records_of(data, batch))
 
 
 def _readable_bytes(path: Path) -> bytes:

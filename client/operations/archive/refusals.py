@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from datetime import UTC, datetime
 
 from ...admin import AsyncAdmin
 from ..wording import count_of
+from .expiry import Expiry
 from .manifest import ArchivedTopic, Manifest
 from .permissions import has_acls
 
@@ -29,6 +30,16 @@ def lost_replicas(new_topics: Iterable[ArchivedTopic], brokers: int) -> Iterator
         yield (
             f"this cluster has {count_of(brokers, 'broker')}, but {largest.name} had {largest.replication_factor} "
             f"replicas{others}. Start more brokers, or accept that with --fewer-replicas"
+        )
+
+
+def emptied_topics(expiring: Mapping[str, Expiry]) -> Iterator[str]:
+    """Yields the reason if the retention would delete all records of a topic as soon as it is restored."""
+    emptied = [f"{name} ({count_of(total, 'record')})" for name, (count, total) in expiring.items() if count == total]
+    if emptied:
+        yield (
+            f"the retention would at once delete everything in {', '.join(emptied)}. Restore without a retention with "
+            "--keep-records, or accept that with --allow-expiry"
         )
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import replace
 from datetime import datetime
@@ -19,10 +20,12 @@ from ...queue_settings import DEAD_LETTER_TOPIC
 from ...structs import SCHEMAS_TOPIC, ConfigResource, ConfigResourceType, TopicInfo
 from .archive import Archive
 from .backup import READING
+from .expiry import Expiry, expiry_of
 from .former_queues import expiring_dead_letter_topics, unmarked_job_topics
+from .group_offsets import describe_moves, restore_consumer_groups
 from .manifest import ArchivedTopic, Manifest
 from .permissions import has_acls, note_missing_permissions, restore_permissions, restore_quotas
-from .refusals import early_clock, lost_acls, lost_replicas
+from .refusals import early_clock, emptied_topics, lost_acls, lost_replicas
 from .restore_target import examine_target
 from .restored import Restored
 from .saved_topic import SavedTopic
@@ -45,6 +48,7 @@ async def restore(
     without_acls: bool = False,
     fewer_replicas: bool = False,
     use_backup_time: bool = False,
+    allow_expiry: bool = False,
     **settings: Any,
 ) -> Restored:
     """Brings back these topics, or all, and everything else of the backup. `settings` are those of the client.
@@ -56,6 +60,7 @@ async def restore(
     Topics that the cluster still has stay as they are, and so do the offsets that groups have committed there. One
     that is empty gets the records and the settings of the backup. Cluster-wide settings would change such topics, so
     only a cluster without topics gets them. With `keep_records`, the topics that come back have no retention.
+    Otherwise `Restored.expiring` counts what it deletes.
 
     Permissions may have been revoked since the backup. So ACLs and passwords come back only into a new cluster without
     topics and ACLs, or if `with_permissions` is set. See `permissions.py`.
@@ -63,8 +68,10 @@ async def restore(
     If `with_schemas` is set, the topic of the schema registry comes back too, before the others.
 
     Without `topics` and `with_deleted`, topics and records that the last backup saw as deleted are left out, and
-    `Restored.deleted` names them. `without_acls`, `fewer_replicas` and `use_backup_time` each accept one of the reasons
-    in `refusals.py`. Deleted records cannot be added to a topic that exists: `Restored.lack_oldest` names those topics.
+    `Restored.deleted` names them. `Restored.moved` names the groups that had not read them. Deleted records cannot be
+    added to a topic that exists: `Restored.lack_oldest` names those topics.
+
+    `without_acls`, `fewer_replicas`, `use_backup_time` and `allow_expiry` each accept a reason in `refusals.py`.
 
     :raises KafkaConfigurationError: there is no backup, one of those reasons applies, a topic has other records
         already, or a group whose offsets would be changed has members; nothing was changed, unless the topic got those
@@ -95,8 +102,7 @@ async def restore(
             () if fewer_replicas else lost_replicas((topic for topic in chosen if topic.name not in there), brokers)
         )
         reasons += () if use_backup_time else early_clock(manifest)
-        if reasons:
-            raise KafkaConfigurationError("\n  ".join(("nothing was restored:", *reasons)))
+        _refuse(reasons)
         saved_topics = {topic.name: SavedTopic(archive, topic, with_deleted=with_deleted) for topic in chosen}
         parts = {}
         for name, saved in saved_topics.items():
@@ -121,6 +127,11 @@ async def restore(
         )
         differing = await _differing_settings(admin, manifest)
         is_empty = not topics and not await _may_have_topics(admin, await _in_use(consumer, there))
+        unmarked, dead_letters = unmarked_job_topics(manifest), expiring_dead_letter_topics(manifest)
+        if not keep_records:
+            filled = [topic for topic in chosen if topic.name in missing and topic.name not in dead_letters]
+            restored.expiring = await _expiring(admin, manifest, filled, saved_topics, unmarked, is_empty=is_empty)
+            _refuse([] if allow_expiry else [*emptied_topics(restored.expiring)])
         is_elsewhere = cluster.cluster_id != manifest.cluster_id
         if with_permissions or (is_empty and is_elsewhere):  # first, so that no record is there without its ACLs
             await restore_permissions(admin, archive, manifest, restored)
@@ -131,7 +142,6 @@ async def restore(
         else:  # before the topics, or a shorter retention could delete their old records at once
             await restore_cluster_settings(admin, manifest, restored)
         # A copy has no retention. A topic of jobs stays one until its queues are back to hold their jobs.
-        unmarked, dead_letters = unmarked_job_topics(manifest), expiring_dead_letter_topics(manifest)
         marked = {topic.name for topic in chosen if topic.settings.get(KEEPS_JOBS) == "true"}
         with_jobs = sorted(missing & (marked | unmarked))
         for topic in await _with_lifetime(admin, chosen, on_progress):
@@ -154,7 +164,7 @@ async def restore(
                 restored.lack_oldest.append(topic.name)
             if topic.name in missing or parts[topic.name].was_finished:
                 restored.ends[topic.name] = saved_topics[topic.name].ends
-            if await parts[topic.name].loses_records():
+            if topic.name not in missing and await parts[topic.name].has_expired():
                 restored.expired.append(topic.name)
             restored.topics += 1
             restored.records += count
@@ -162,10 +172,11 @@ async def restore(
         logs = {partition: log for saved in saved_topics.values() for partition, log in saved.offsets.items()}
         await restore_settings(admin, settings_of_readers(manifest, names), restored)
         # After the settings: without its dead-letter topic, a group would drop the records that wait for it.
-        await restore_share_groups(admin, manifest.share_groups, logs, missing, restored)
+        positions = await restore_share_groups(admin, manifest.share_groups, logs, missing, restored)
         for name in with_jobs:
             await parts[name].finish(not_before_ms)
-        await _restore_groups(admin, manifest, logs, missing, restored)
+        positions += await restore_consumer_groups(admin, manifest, logs, missing, restored)
+        restored.moved = describe_moves(positions, saved_topics)
         for name, ladder in ladders.items():  # after the groups, because due records arrive at once
             count = await parts[name].send_delayed(archive.partition_of(ladder, 0), settings)
             restored.records += count
@@ -173,6 +184,36 @@ async def restore(
         if with_permissions or (is_elsewhere and not topics):  # last, because they would slow the restore down
             await restore_quotas(admin, manifest, restored, replaces=with_permissions)
         return restored
+
+
+def _refuse(reasons: list[str]) -> None:
+    """Raises a `KafkaConfigurationError` if there are any reasons."""
+    if reasons:
+        raise KafkaConfigurationError("\n  ".join(("nothing was restored:", *reasons)))
+
+
+async def _expiring(
+    admin: AsyncAdmin,
+    manifest: Manifest,
+    topics: list[ArchivedTopic],
+    saved_topics: Mapping[str, SavedTopic],
+    unmarked: Collection[str],
+    *,
+    is_empty: bool,
+) -> dict[str, Expiry]:
+    """Returns what the retention deletes of each of these topics, without changing the cluster.
+
+    :param unmarked: the topics that the restore marks as topics of jobs
+    :param is_empty: True if the cluster gets the cluster-wide settings of the backup
+    """
+    defaults = [{**here, **(manifest.settings if is_empty else {})} for here in await _defaults_of_brokers(admin)]
+    now_ms = time.time_ns() // 1_000_000
+    expiring = {}
+    for topic in topics:
+        marked = replace(topic, settings={**topic.settings, KEEPS_JOBS: "true"}) if topic.name in unmarked else topic
+        if expiry := expiry_of(saved_topics[topic.name], marked, manifest, defaults, now_ms):
+            expiring[topic.name] = expiry
+    return expiring
 
 
 def _deleted_topics(manifest: Manifest) -> list[str]:
@@ -245,6 +286,11 @@ async def _differing_settings(admin: AsyncAdmin, manifest: Manifest) -> dict[str
     return {name: value for name, value in manifest.settings.items() if here.get(name) != value}
 
 
+async def _defaults_of_brokers(admin: AsyncAdmin) -> list[dict[str, str]]:
+    brokers = [broker for broker in (await admin.describe_cluster()).brokers if not broker.fenced]
+    return [await _broker_settings(admin, str(broker.broker_id)) for broker in brokers]
+
+
 async def _broker_settings(admin: AsyncAdmin, name: str) -> dict[str, str]:
     """Returns the settings of a broker, or for an empty name those of the whole cluster.
 
@@ -274,8 +320,7 @@ async def _with_lifetime(
 
     In a cluster without a bucket, a tiered topic keeps all its records on the disks.
     """
-    brokers = [broker for broker in (await admin.describe_cluster()).brokers if not broker.fenced]
-    defaults = [await _broker_settings(admin, str(broker.broker_id)) for broker in brokers]
+    defaults = await _defaults_of_brokers(admin)
 
     def is_needed(name: str, value: str) -> bool:
         here = [of_broker[f"log.{name}"] for of_broker in defaults]
@@ -308,33 +353,3 @@ async def _check_groups(admin: AsyncAdmin, manifest: Manifest, topics: Collectio
             f"consumers of {', '.join(busy)} are running, so the offsets of these groups cannot be restored; stop them "
             "first. One that was killed counts as running until its session times out, by default after 45 seconds"
         )
-
-
-async def _restore_groups(
-    admin: AsyncAdmin,
-    manifest: Manifest,
-    logs: Mapping[TopicPartition, range],
-    missing: Collection[str],
-    restored: Restored,
-) -> None:
-    """Restores committed offsets. Only those in `missing` topics replace the ones that a group already has.
-
-    One outside of the restored log is moved to its start or end, or the group would reset its offset.
-    """
-    for group_id, rows in manifest.groups.items():
-        saved = {TopicPartition(topic, partition): offset for topic, partition, offset in rows}
-        offsets = {
-            partition: min(max(at, logs[partition].start), logs[partition].stop)
-            for partition, at in saved.items()
-            if partition in logs
-        }
-        if any(partition.topic not in missing for partition in offsets):
-            committed = await admin.list_consumer_group_offsets(group_id)
-            offsets = {
-                partition: offset
-                for partition, offset in offsets.items()
-                if partition.topic in missing or partition not in committed
-            }
-        if offsets:
-            await admin.alter_consumer_group_offsets(group_id, offsets)
-            restored.groups += 1

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
+from .expiry import Expiry
+
 
 @dataclass(slots=True)
 class Restored:
@@ -30,8 +32,12 @@ class Restored:
     left_out: list[str] = field(default_factory=list)  # what damaged or missing files had: offsets, or passwords
     manifest_damage: str | None = None
     may_lack_deletions: list[str] = field(default_factory=list)  # compacted topics in which deleted keys may be back
-    expired: list[str] = field(default_factory=list)  # topics whose retention deletes records of the backup, or has
+    expired: list[str] = field(
+        default_factory=list
+    )  # existing topics whose retention has deleted records of the backup
+    expiring: dict[str, Expiry] = field(default_factory=dict)  # restored topics whose retention is going to
+    moved: list[str] = field(default_factory=list)  # a line for each group and partition with other next records
     unknown_authors: list[str] = field(default_factory=list)  # a message for each group that has lost settings by that
     settings_refused: list[str] = field(default_factory=list)  # whose settings the cluster has not taken, and why
-    groups_refused: list[str] = field(default_factory=list)  # share groups that could not be changed, and why
+    groups_refused: list[str] = field(default_factory=list)  # groups that could not be changed, and why
     settings_left_out: dict[str, str] = field(default_factory=dict)  # cluster-wide ones that this cluster has not

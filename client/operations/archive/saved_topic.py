@@ -57,10 +57,12 @@ class SavedTopic:
 
         A fresh copy removes such keys, but not from the records that only the backup has.
         """
-        topic = self._topic
-        starts = zip(self.offsets.values(), topic.start_offsets, strict=False)
-        has_deleted = any(offsets.start < start for offsets, start in starts)
-        return bool(topic.stale_partitions) or (topic.fresh_copies > 0 and has_deleted)
+        has_deleted = any(offsets.start < self.start_at_backup(name) for name, offsets in self.offsets.items())
+        return bool(self._topic.stale_partitions) or (self._topic.fresh_copies > 0 and has_deleted)
+
+    def start_at_backup(self, partition: TopicPartition) -> int:
+        """Returns where the log began at the last backup."""
+        return next(iter(self._topic.start_offsets[partition.partition :]), 0)
 
     @property
     def source_name(self) -> str:
@@ -97,15 +99,6 @@ class SavedTopic:
         while remaining:
             batches.append(_take_batch(remaining, batch_bytes_max, codec))
         return b"".join(batches)
-
-    def is_larger_than(self, size_bytes: int) -> bool:
-        """Returns True if the files of any partition have more bytes than this."""
-        return any(files.size_bytes(self.offsets[name].start) > size_bytes for name, files in self.files.items())
-
-    def begins_before(self, timestamp_ms: float) -> bool:
-        """Returns True if the first record of any partition is older than this."""
-        first_records = (next(files.records(self.offsets[name].start), None) for name, files in self.files.items())
-        return any(record is not None and record.timestamp < timestamp_ms for record in first_records)
 
 
 def _take_batch(records: deque[DecodedRecord], size_bytes_max: int, codec: int) -> bytearray:

@@ -57,19 +57,26 @@ async def restore_share_groups(
     logs: Mapping[TopicPartition, range],
     missing: Collection[str],
     restored: Restored,
-) -> None:
-    """Restores the state of share groups. In topics that were not `missing`, a group keeps the state that it has."""
+) -> list[tuple[str, TopicPartition, int]]:
+    """Restores the state of share groups, and returns each restored start offset with its group and partition.
+
+    In topics that were not `missing`, a group keeps the state that it has.
+    """
+    starts = []
     known = {group.group_id for group in await admin.list_share_groups(complete=True)} if saved else set()
     for group_id, rows in saved.items():
         there = await admin.list_share_group_offsets(group_id) if group_id in known else {}
         snapshots = {
-            name: cut_off(snapshot_of(row), logs[name].stop)
+            name: snapshot_of(row)
             for row in rows
             if (name := TopicPartition(*row[:2])) in logs and (name.topic in missing or name not in there)
         }
         try:
             if snapshots:
-                await admin.alter_share_group_offsets(group_id, snapshots)
+                within = {name: cut_off(snapshot, logs[name].stop) for name, snapshot in snapshots.items()}
+                await admin.alter_share_group_offsets(group_id, within)
+                starts += [(group_id, name, snapshot.start_offset) for name, snapshot in snapshots.items()]
                 restored.groups += 1
         except (GroupIdNotFoundError, NonEmptyGroupError) as error:  # the other groups must come back all the same
             restored.groups_refused.append(str(error))
+    return starts

@@ -92,19 +92,10 @@ class TopicRestore:
         start_offsets = await offsets_at(self._admin, self._saved.offsets, EARLIEST)
         return any(start > self._saved.offsets[partition].start for partition, start in start_offsets.items())
 
-    async def loses_records(self) -> bool:
-        """Returns True if retention has already deleted the first restored records, or is going to."""
-        saved = self._saved
-        settings = await read_topic_settings(self._admin, saved.name)
-        if "delete" not in settings["cleanup.policy"]:
-            return False
-        if await self.lacks_oldest():
-            return True
-        retention_bytes = int(settings["retention.bytes"])
-        if retention_bytes >= 0 and saved.is_larger_than(retention_bytes):
-            return True
-        retention_ms = int(settings["retention.ms"])
-        return retention_ms >= 0 and saved.begins_before(time.time() * 1000 - retention_ms)
+    async def has_expired(self) -> bool:
+        """Returns True if the retention may have deleted the first saved records from the cluster's topic."""
+        settings = await read_topic_settings(self._admin, self._saved.name)
+        return "delete" in settings["cleanup.policy"] and await self.lacks_oldest()
 
     async def send_delayed(self, ladder: ArchivedPartition, client_settings: dict[str, Any]) -> int:
         """Schedules the topic's delayed records again, by sending them to its inbox. Returns their number."""

@@ -178,9 +178,9 @@ def test_a_restored_topic_has_no_retention_until_its_queues_are_back(
     klamm.topic("witness", partitions=3, settings={KEEPS_JOBS: True, "retention.ms": DAY_MS})
     restore_share_groups = restoring.restore_share_groups
 
-    async def restore_late(*arguments: Any) -> None:
+    async def restore_late(*arguments: Any) -> Any:
         await asyncio.to_thread(wait_for_retention, klamm)
-        await restore_share_groups(*arguments)
+        return await restore_share_groups(*arguments)
 
     monkeypatch.setattr(restoring, "restore_share_groups", restore_late)
     asyncio.run(restoring.restore(tmp_path, bootstrap_servers=servers))

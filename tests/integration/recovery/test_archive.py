@@ -244,7 +244,9 @@ def test_limits_of_a_topic_do_not_keep_its_records_from_coming_back(source: str,
         (topic,) = manifest.topics  # limits are often changed later; and this cluster has one broker only
         Archive(tmp_path).write(replace(manifest, topics=[replace(topic, settings=limits, replication_factor=3)]))
         said: list[str] = []
-        restoring = restore(tmp_path, ["strict"], said.append, fewer_replicas=True, bootstrap_servers=source)
+        restoring = restore(
+            tmp_path, ["strict"], said.append, fewer_replicas=True, allow_expiry=True, bootstrap_servers=source
+        )
         assert asyncio.run(restoring).records == 2
         assert said[0] == "strict: the replication factor is 1, not 3: the cluster has no more brokers"
         resource = ConfigResource(ConfigResourceType.TOPIC, "strict")

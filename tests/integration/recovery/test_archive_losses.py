@@ -179,14 +179,17 @@ def test_records_that_retention_deletes_again_are_named_and_can_be_kept(
     manifest = Archive(tmp_path).read()
     assert manifest is not None
     Archive(tmp_path).write(replace(manifest, topics=[replace(manifest.topics[0], settings={"retention.ms": "1"})]))
-    assert asyncio.run(restore(tmp_path, ["aged"], bootstrap_servers=servers)).expired == ["aged"]
+    refused = run_klamm("restore", str(tmp_path), "-t", "aged", "--bootstrap-servers", servers)
+    assert (refused.returncode, "--keep-records" in refused.stderr, "aged" in admin.list_topics()) == (2, True, False)
+    assert "aged: 1 of 1 record" in said_by("restore", str(tmp_path), "-t", "aged", "--allow-expiry", servers=servers)
     while [each.offset for each in admin.list_offsets({partition: -2}).values() if each] == [0]:
         time.sleep(0.02)
     admin.alter_configs([ConfigResource(ConfigResourceType.TOPIC, "aged", {"retention.ms": "-1"})])
     said = said_by("restore", str(tmp_path), "-t", "aged", servers=servers, exit_code=1)
     assert "delete the topic, and restore it with" in said
     admin.delete_topics(["aged"])
-    assert "Retention" not in said_by("restore", str(tmp_path), "-t", "aged", "--keep-records", servers=servers)
+    said = said_by("restore", str(tmp_path), "-t", "aged", "--keep-records", servers=servers)
+    assert "retention" not in said.lower()
     assert settings_of(admin, topic)["retention.ms"] == "-1"
 
 
