@@ -55,7 +55,12 @@ FromRegistry = Annotated[
 ]
 Topics = Annotated[
     list[str] | None,
-    typer.Option("--topic", "-t", metavar="PATTERN", help="Only these topics, such as 'orders-*'. Can be repeated."),
+    typer.Option(
+        "--topic",
+        "-t",
+        metavar="PATTERN",
+        help="Only these topics, such as 'orders-*', and their queues' dead-letter topics. Can be repeated.",
+    ),
 ]
 Excluded = Annotated[
     list[str] | None, typer.Option("--exclude", metavar="PATTERN", help="Not these topics. Can be repeated.")

@@ -9,6 +9,7 @@ from ..client.queue_settings import COPY_RECORD, DEAD_LETTER_TOPIC, TOPICS, safe
 from ..client.structs import ConfigResource, ConfigResourceType
 from ..cluster.group_settings import AUTHOR_KEYS, queue_topics
 from ..proto.errors import KafkaError
+from .dead_letters import queues_of_source
 from .ledger import Ledger
 from .survey import Migration
 from .target import Target
@@ -43,6 +44,8 @@ def follow_group_settings(migration: Migration, ledger: Ledger) -> list[str]:
     by_group: defaultdict[str, dict[str, str | None]] = defaultdict(dict)
     for (group, name), value in {**changes, **_with_new_author(theirs, ours)}.items():
         by_group[group][name] = value
+    for group in _unchosen_queues(migration, by_group):
+        del by_group[group]
     moved = _moved_groups(target, ours) if by_group else set()
     refusals = []
     for group, values in by_group.items():
@@ -91,6 +94,18 @@ def _with_authors(
     if values.get(DEAD_LETTER_TOPIC) and AUTHOR_KEYS[DEAD_LETTER_TOPIC] not in theirs and COPY_RECORD in ours:
         settings[COPY_RECORD] = None  # whoever turned the copies on has not agreed to this topic
     return settings
+
+
+def _unchosen_queues(migration: Migration, changes: Mapping[str, Mapping[str, str | None]]) -> list[str]:
+    """Returns the queues of topics that are not chosen, if Klamm lacks their dead-letter topic and would refuse it."""
+    chosen = migration.topics
+    named = {group: name for group, values in changes.items() if (name := values.get(DEAD_LETTER_TOPIC))}
+    if all(map(chosen.has, named.values())):
+        return []
+    ours = migration.target.admin.list_topics()
+    queues = queues_of_source(migration.source)
+    topics = {*filter(chosen.has, queues.topics), *ours}
+    return [group for group, name in named.items() if name not in topics and not queues.reads(group, topics)]
 
 
 def _moved_groups(target: Target, ours: _ByGroup) -> set[str]:

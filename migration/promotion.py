@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass, field, replace
+from functools import cache
 
 from ..client.operations.wording import time_span
 from ..client.structs import EARLIEST, LATEST, ConfigResource, ConfigResourceType
@@ -15,6 +16,7 @@ from ..proto.errors import IllegalStateError
 from ..proto.identifiers import NONE_ID
 from ..proto.restores import RESTORES, Restore, with_restore
 from .copier import Copier
+from .dead_letters import queues_of_source
 from .delay_pause import delays_paused
 from .survey import Migration, Selection
 from .target import PROMOTIONS, Target, TargetTopic, now_ms
@@ -40,17 +42,30 @@ def promote(migration: Migration, quiet_s: float, on_event: Callable[[str], None
     :param keep_changes: accept `Verification.changes`
     :raises IllegalStateError: a topic is still in use at the source, or its copy differs
     """
+    migration = replace(migration, topics=_with_unshared_dead_letters(migration))
     first = snapshot(migration)
     waiting = [pair.name for pair in first.pairs if not pair.is_promoted]
     if waiting:
-        rest = replace(migration, topics=Selection(waiting, migration.topics.excluded))
+        rest = replace(migration, topics=Selection(waiting, migration.topics.excluded, frozenset()))
         _refuse(_reasons_to_wait(first, first))
         with delays_paused(migration.source, first, on_event):
             _finish_copies(rest, quiet_s, on_event, keep_changes=keep_changes)
 
-    promotion = promote_as_they_are(migration.target, Selection([pair.name for pair in first.pairs]), is_complete=True)
+    checked = Selection([pair.name for pair in first.pairs], dead_letter_topics=frozenset())
+    promotion = promote_as_they_are(migration.target, checked, is_complete=True)
     promotion.warnings += _share_group_warnings(first)
     return promotion
+
+
+def _with_unshared_dead_letters(migration: Migration) -> Selection:
+    """Adds the dead-letter topics to the selection, except those that queues go on writing to at the source."""
+    read_queues = cache(lambda: queues_of_source(migration.source))
+    chosen = migration.topics.with_dead_letter_topics(read_queues)
+    if not chosen.dead_letter_topics:
+        return chosen
+    queues = read_queues()
+    staying = {name for name in queues.topics if not chosen.has(name)} - migration.target.promoted_topics()
+    return replace(chosen, dead_letter_topics=chosen.dead_letter_topics - queues.dead_letter_topics(staying))
 
 
 def promote_as_they_are(target: Target, chosen: Selection, *, is_complete: bool = False) -> Promotion:

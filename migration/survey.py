@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
 from typing import Final, NamedTuple
 
@@ -19,6 +19,7 @@ from ..proto.identifiers import TopicPartition
 from ..proto.restores import RESTORES, common_end, restores_of
 from ..proto.suggested_command import klamm_command
 from ..schemas.registry_client import RegistryClient
+from .dead_letters import Queues, queues_of_source, queues_of_target
 from .source import Source, SourceTopic
 from .target import Target, TargetTopic
 from .tiering import FOLLOWED_KEYS, NO_BUCKET, tiering_changes
@@ -41,15 +42,26 @@ class Selection:
 
     patterns: Sequence[str] = ()
     excluded: Sequence[str] = ()
+    dead_letter_topics: frozenset[str] | None = None
+    """Those that are chosen because a queue of a chosen topic has them. None until they have been looked up."""
+
+    def with_dead_letter_topics(self, read_queues: Callable[[], Queues]) -> Selection:
+        """Looks up the dead-letter topics that go with the patterns, and those of the queues that read them."""
+        if not self.patterns or "*" in self.patterns or self.dead_letter_topics is not None:
+            return self
+        queues = read_queues()
+        along: set[str] = set()
+        new = set(filter(self.has, queues.topics))
+        while new := queues.dead_letter_topics(new) - along:
+            new = {name for name in new if not _matches([name], self.excluded)}
+            along |= new
+        return replace(self, dead_letter_topics=frozenset(along))
 
     def has(self, name: str, is_for_delays: bool = False) -> bool:
         """Returns True if the topic is chosen. An inbox and a ladder go with their topic."""
         names = (name, name.rpartition(".")[0]) if is_for_delays else (name,)
-
-        def matches(patterns: Sequence[str]) -> bool:
-            return any(fnmatchcase(candidate, pattern) for candidate in names for pattern in patterns)
-
-        return matches(self.patterns or ("*",)) and not matches(self.excluded)
+        goes_along = any(candidate in (self.dead_letter_topics or ()) for candidate in names)
+        return (goes_along or _matches(names, self.patterns or ("*",))) and not _matches(names, self.excluded)
 
     def may_have(self, name: str) -> bool:
         """Returns True if a topic whose settings are not known yet may be chosen."""
@@ -60,10 +72,11 @@ class Selection:
 
         :raises KafkaConfigurationError: a pattern matches none
         """
+        chosen = self.with_dead_letter_topics(lambda: queues_of_target(target))
         copies = {}
-        for name, topic in sorted(target.topics(self.may_have).items()):
+        for name, topic in sorted(target.topics(chosen.may_have).items()):
             is_copy = topic.is_promoted or (topic.copy_of and not topic.copy_of.startswith(RESTORE_PREFIX))
-            if is_copy and self.has(name, topic.is_for_delays):
+            if is_copy and chosen.has(name, topic.is_for_delays):
                 copies[name] = topic
         self.check(list(copies), "copy")
         return copies
@@ -77,6 +90,10 @@ class Selection:
         for pattern in self.patterns:
             if not any(fnmatchcase(name, pattern) for name in names):
                 raise KafkaConfigurationError(f"{pattern!r} matches no {where}")
+
+
+def _matches(names: Sequence[str], patterns: Sequence[str]) -> bool:
+    return any(fnmatchcase(name, pattern) for name in names for pattern in patterns)
 
 
 @dataclass(frozen=True, slots=True)
@@ -146,7 +163,7 @@ def survey(migration: Migration, *, checks_patterns: bool = True) -> list[Pair]:
     """
     source = migration.source
     target = migration.target
-    chosen = migration.topics
+    chosen = migration.topics.with_dead_letter_topics(lambda: queues_of_source(source))
     theirs = source.patiently(lambda: source.topics(chosen.may_have))
     ours = source.patiently(lambda: target.topics(chosen.may_have))
     names = {name for name, topic in theirs.items() if chosen.has(name, bool(topic.settings.get(BINDING)))}

@@ -10,6 +10,7 @@ from klamm.client import ConfigResource
 from klamm.client.queue_settings import ATTEMPTS, COPY_RECORD, DEAD_LETTER_TOPIC, TOPICS, author_keys
 from klamm.migration.group_settings import follow_group_settings
 from klamm.migration.ledger import Ledger
+from klamm.migration.survey import Selection
 
 
 class Queue:
@@ -32,7 +33,7 @@ class Queue:
             promoted_topics=lambda: self.promoted,
             group_offsets=dict,
         )
-        migration: Any = SimpleNamespace(source=source, target=target)
+        migration: Any = SimpleNamespace(source=source, target=target, topics=Selection())
         return follow_group_settings(migration, self._ledger)
 
 
