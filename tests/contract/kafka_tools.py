@@ -200,6 +200,15 @@ def connect_jars() -> Path:
     return _cached(CACHE / f"connect-worker-{kafka_version(pom)}", pom)
 
 
+def mirror_jars() -> Path:
+    """The folder with MirrorMaker 2.
+
+    :raises NoKafkaToolsError: it is not available
+    """
+    pom = POM.parent / "mirror" / "pom.xml"
+    return _cached(CACHE / f"mirror-{kafka_version(pom)}", pom)
+
+
 def avro_jars() -> Path:
     """The folder with Apache Avro's Java library.
 

@@ -1,23 +1,30 @@
-"""docs/operations/migration.md to the letter: from Apache Kafka and a registry into Klamm, all with TLS and logins."""
+"""docs/operations/migration.md to the letter: from Apache Kafka and a registry into Klamm, all with TLS and logins,
+and back through MirrorMaker.
+"""
 
 from __future__ import annotations
 
 import os
+import shlex
 import subprocess
 import time
 from contextlib import ExitStack, closing
+from itertools import product
 from pathlib import Path
 
 import pytest
 from benchmarks.apache_kafka import HOST, LOGINS, PROTOCOLS, ApacheKafka
+from confluent_kafka import TopicPartition
+from confluent_kafka.admin import OffsetSpec
 from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
-from contract.kafka_tools import KafkaTools, NoKafkaToolsError
+from contract.kafka_tools import JAVA, KafkaTools, NoKafkaToolsError, mirror_jars
 from harness.klamm_command import KLAMM
 from harness.migration import KafkaSide
 from harness.samples import run_shell, sample
-from harness.waiting import WAIT_S
-from klamm.client import Admin, Consumer
+from harness.waiting import WAIT_S, wait_for
+from klamm.client import Admin, Consumer, Producer
 from klamm.deploy.local import LocalCluster
+from klamm.proto.queues import KEEPS_JOBS
 from klamm.transport.tls.authority import CertificateAuthority
 
 pytestmark = [pytest.mark.job("java"), pytest.mark.timeout(600)]
@@ -27,6 +34,16 @@ PERMISSIONS = (
     "--operation Describe --operation DescribeConfigs --group * --cluster",
     "--operation Describe --transactional-id *",
 )
+REPLICATED = (
+    "",
+    "checkpoints.topic.",
+    "heartbeats.topic.",
+    "offset-syncs.topic.",
+    "offset.storage.",
+    "status.storage.",
+    "config.storage.",
+)
+"""The prefixes of MirrorMaker's settings that ask for more than one broker by default."""
 
 
 def secure_kafka(folder: Path, authority: CertificateAuthority) -> ApacheKafka:
@@ -120,3 +137,73 @@ def test_the_page(tmp_path: Path) -> None:
         with Admin(**login) as admin:
             assert [each.entity for each in admin.describe_client_quotas()] == [{"user": "app"}]
         assert ours.get_schema(last_id).schema_str == '"long"'
+
+
+@pytest.mark.parametrize("in_files", [{}, {"log.retention.hours": "2160"}], ids=["no retention", "90 days"])
+def test_the_way_back_keeps_old_records(in_files: dict[str, str], tmp_path: Path) -> None:
+    """The records are older than the week that Kafka keeps by default, and Kafka checks its retention all the time."""
+    eager = {"log.retention.check.interval.ms": "100", "log.initial.task.delay.ms": "0"}
+    values = [b"%d" % number for number in range(10)]
+    month_ago_ms = int(1000 * time.time()) - 30 * 86_400_000
+    with ExitStack() as stack:
+        try:
+            class_path = f"{mirror_jars()}/*"
+            kafka = stack.enter_context(closing(ApacheKafka(1, starts_quickly=True, settings=eager)))
+        except NoKafkaToolsError as error:
+            pytest.skip(str(error))
+        kafka.start()
+        klamm = stack.enter_context(LocalCluster(1, 1, combined=True, spare=False, settings=in_files))
+        ours, theirs = KafkaSide(klamm.kafka_bootstrap_servers), KafkaSide(kafka.servers)
+        ours.create("orders", settings={KEEPS_JOBS: "true"})  # Kafka would refuse this setting
+        ours.create("payments", settings={"cleanup.policy": "compact"})
+        theirs.create("payments")  # as if a client had created it again
+        with Producer(bootstrap_servers=klamm.bootstrap_servers, transactional_id="shop") as producer:
+            with producer.transaction():
+                for topic, value in product(("orders", "payments"), values):
+                    producer.send(topic, value, key=value, timestamp_ms=month_ago_ms)
+            producer.begin_transaction()
+            producer.send("orders", b"aborted", timestamp_ms=month_ago_ms).get()
+            producer.abort_transaction()
+        ours.commit("billing", "orders", 7)
+
+        if in_files:
+            run_shell(
+                sample("migration-back-retention"), tmp_path, {"KLAMM_BOOTSTRAP_SERVERS": klamm.bootstrap_servers}
+            )
+        addresses = {"klamm1:9092": ours.servers, "kafka1:9092": theirs.servers}
+        one_broker = "".join(f"{prefix}replication.factor=1\n" for prefix in REPLICATED)
+        (tmp_path / "back.properties").write_text(sample("migration-back-properties", addresses) + one_broker)
+        java = shlex.join([*JAVA, "-cp", class_path, "org.apache.kafka.connect.mirror.MirrorMaker"])
+        command = ["bash", "-c", sample("migration-back", {"connect-mirror-maker.sh": f"exec {java}"})]
+        log = stack.enter_context((tmp_path / "mirror-maker.log").open("w"))
+        mirror_maker = stack.enter_context(subprocess.Popen(command, cwd=tmp_path, stdout=log, stderr=log))
+        stack.callback(mirror_maker.kill)
+
+        def has_arrived(topic: str) -> bool:
+            assert mirror_maker.poll() is None
+            if topic not in theirs.admin.list_topics(timeout=WAIT_S).topics:
+                return False
+            (end,) = theirs.admin.list_offsets({TopicPartition(topic, 0): OffsetSpec.latest()}).values()
+            return end.exception(WAIT_S) is None and end.result().offset >= len(values)  # a new topic has no leader yet
+
+        def offset_of_billing() -> int:
+            with closing(theirs.consumer("billing")) as consumer:
+                return consumer.committed([TopicPartition("orders", 0)], WAIT_S)[0].offset
+
+        wait_for(lambda: has_arrived("orders") and has_arrived("payments"), timeout_s=240)
+        theirs.create("witness")
+        witness = theirs.producer()
+        witness.produce("witness", b"old", timestamp=month_ago_ms)
+        assert witness.flush(WAIT_S) == 0
+        wait_for(lambda: not theirs.read("witness"))
+
+        for topic in ("orders", "payments"):
+            assert [(record[1][1], record[3]) for record in theirs.read(topic)] == [(month_ago_ms, v) for v in values]
+        wait_for(lambda: offset_of_billing() >= 0, timeout_s=240)
+        assert offset_of_billing() <= 7
+
+        _, *reset = shlex.split(sample("migration-back-queues", {"kafka1:9092": theirs.servers}))
+        tools = KafkaTools()
+        tools.run("kafka-share-groups", *reset)
+        described = tools.run("kafka-share-groups", *reset[:4], "--describe", "--offsets")
+        assert ["billers", "orders", "0", "10"] in [line.split()[:4] for line in described.splitlines()], described
