@@ -91,7 +91,7 @@ class BackupCuts(LeaderCuts):
         responses = await self._maker.ask_all(leaders, request, RoundRequest.LIST_CUT)
         if not await self._refresh.wait():
             raise RestorePointError("no controller confirms the leaders")
-        if obstacles := changed(image, self._metadata.image):
+        if obstacles := changed(image, self._metadata.image, with_deleted=False):  # the client leaves those out
             raise RestorePointError(obstacles[0].reason)
         cut = await _joined(image, responses)
         cut.broker_id = self._partitions.broker_id

@@ -106,9 +106,11 @@ def leaderless(image: MetadataImage) -> Iterator[TiedPartitions]:
             yield obstacle(f"{topic.name}-{partition.partition}", "has no leader")
 
 
-def changed(image: MetadataImage, newer: MetadataImage) -> list[TiedPartitions]:
+def changed(image: MetadataImage, newer: MetadataImage, *, with_deleted: bool = True) -> list[TiedPartitions]:
     """Returns the partitions whose ends may not have come from their real leaders."""
-    names = {name for name, _, _ in _epochs(image) ^ _epochs(newer)}
+    before = _epochs(image)
+    now = _epochs(newer)
+    names = {name for name, _, _ in (before ^ now if with_deleted else now - before)}
     return [obstacle(name, "was created, deleted or given a new leader during the backup") for name in sorted(names)]
 
 

@@ -104,7 +104,7 @@ async def back_up(
         if topics and before is not None:
             _check_none_left_behind(folder, before, topics, visible, may_be_hidden=hidden_topics > 0)
         reader = Reader(admin, consumer, uncommitted)
-        logs, unreadable = await _logs(reader, cut, [*chain.from_iterable(sources.values()), *chosen])
+        logs, unreadable = await _logs(reader, watch, [*chain.from_iterable(sources.values()), *chosen])
 
         comparable = [topic for topic in chosen if not topic.delays_for and topic.name in logs]
         cut_back, unchecked = await compare(archive, before, uncommitted, comparable, logs, watch)
@@ -203,17 +203,18 @@ def _with_advice(error: ClusterAuthorizationFailedError) -> ClusterAuthorization
 
 
 async def _logs(
-    reader: Reader, cut: TakeCutResponse | None, topics: list[TopicInfo]
+    reader: Reader, watch: TopicWatch, topics: list[TopicInfo]
 ) -> tuple[dict[str, Logs], dict[str, KafkaError]]:
     """Returns what to copy of each topic, and why that is unknown for others. Inboxes and ladders must come first."""
-    logs = {} if cut is None else logs_in(cut, (topic for topic in topics if not topic.is_internal))
+    logs = {} if watch.cut is None else logs_in(watch.cut, (topic for topic in topics if not topic.is_internal))
     # A record may be younger than the cut's end of the schemas, because each broker notes its own ends.
     logs.pop(SCHEMAS_TOPIC, None)
     errors = {}
     for topic in topics:
         if topic.name not in logs:
             try:
-                logs[topic.name] = await reader.current_logs(topic)
+                async with watch.until_deleted(topic):
+                    logs[topic.name] = await reader.current_logs(topic)
             except KafkaError as error:
                 await reader.admin.check_connection()
                 errors[topic.name] = error

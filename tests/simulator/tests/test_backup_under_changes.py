@@ -6,8 +6,10 @@ import asyncio
 import json
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
+from klamm.broker.cuts.maker import CutMaker
 from klamm.client import AsyncAdmin, AsyncConsumer, AsyncProducer, ConfigResource, NewTopic, TopicPartition
 from klamm.client.admin.records import removal_marks
 from klamm.client.operations.archive import backup, topic_copier
@@ -17,7 +19,7 @@ from klamm.client.operations.archive.manifest import _checksum
 from klamm.client.operations.archive.reader import Reader
 from klamm.client.operations.archive.restore import restore
 from klamm.client.operations.archive.topic_watch import TopicWatch
-from klamm.proto.errors import KafkaConfigurationError
+from klamm.proto.errors import KafkaConfigurationError, KafkaError
 from simulator.worlds.folder_backup import ORDERS, Operator, manifest_in, run
 
 pytestmark = pytest.mark.job("recovery")
@@ -118,6 +120,47 @@ def test_a_backup_goes_on_if_a_topic_is_deleted(
             restored = await restore(tmp_path, ["customers"], **me.settings)
             assert (restored.records, restored.incomplete, restored.has_old_offsets) == (2, [], False)
             assert (await me.admin.list_consumer_group_offsets("billing"))[CUSTOMERS].offset == 1
+
+    run(tmp_path, test)
+
+
+def test_deletions_do_not_hold_up_the_cut(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    take = CutMaker.take
+    names = [f"old-{number}" for number in range(3)]
+
+    async def test(me: Operator) -> None:
+        async def take_and_delete(*arguments: Any) -> None:
+            await take(*arguments)
+            if names:
+                await me.admin.delete_topics([names.pop()])
+
+        await me.admin.create_topics([NewTopic(name, 1, 1) for name in names])
+        monkeypatch.setattr(CutMaker, "take", take_and_delete)
+
+        assert (await back_up(tmp_path, **me.settings)).skipped == []
+        assert [topic.name for topic in manifest_in(tmp_path).topics] == ["invoices", "old-0", "old-1", "orders"]
+
+    run(tmp_path, test)
+
+
+def test_a_backup_without_a_cut_does_not_wait_for_deleted_topics(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    current_logs = Reader.current_logs
+
+    async def test(me: Operator) -> None:
+        async def delete_and_wait(reader: Reader, topic: Any) -> Any:
+            if topic.name == "invoices":
+                await me.admin.delete_topics(["invoices"])
+                await asyncio.Event().wait()
+            return await current_logs(reader, topic)
+
+        monkeypatch.setattr(backup, "take_cut", AsyncMock(side_effect=KafkaError("no cut")))
+        monkeypatch.setattr(Reader, "current_logs", delete_and_wait)
+
+        copied = await back_up(tmp_path, **me.settings)
+
+        assert (copied.deleted, copied.skipped) == (["invoices"], ["the offsets of groups: no cut"])
 
     run(tmp_path, test)
 
