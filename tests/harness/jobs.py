@@ -92,6 +92,11 @@ def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line("markers", "job(name, keep=0): this job of CI runs the test, except its first `keep` cases")
 
 
+def pytest_collect_directory(path: Path, parent: pytest.Collector) -> pytest.Dir | None:
+    """The root is the package klamm. pytest would import it a second time, by the name of the clone's folder."""
+    return pytest.Dir.from_parent(parent, path=path) if path == parent.config.rootpath else None
+
+
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
     job = config.getoption("--job")
     if job is None or not collection_path.is_relative_to(config.rootpath / "tests"):

@@ -68,6 +68,14 @@ def test_every_job_with_tests_is_a_job_of_ci() -> None:
     assert set(JOBS) <= declared
 
 
+def test_tests_run_in_a_clone_whose_name_is_no_identifier(tmp_path: Path) -> None:
+    clone = tmp_path / "klamm-main"
+    write(clone / "__init__.py", "from . import compiled")
+    write(clone / "tests/smoke/test_any.py", "def test_any(): ...")
+    done = run_pytest(clone, "--import-mode=importlib")
+    assert done.returncode == 0, done.stdout
+
+
 @pytest.mark.job("tools")
 @pytest.mark.timeout(600)
 def test_the_jobs_together_collect_every_test_once() -> None:
