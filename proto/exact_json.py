@@ -30,10 +30,6 @@ class RepeatedNameError(ValueError):
     """An object has the same name twice."""
 
 
-class RoundedNumberError(ValueError):
-    """A number has more digits than the float that is to hold it."""
-
-
 def parse_json(data: str | bytes, *, unique_names: bool = False, allow_nan: bool = True) -> Any:
     """Parses JSON. A whole number becomes an `int`, and any other a `JsonNumber`. A byte order mark is dropped.
 

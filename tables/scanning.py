@@ -23,13 +23,12 @@ from .column_warnings import ColumnWarnings
 from .connection import Connection, ConnectionArguments
 from .contents import JSON_OBJECT
 from .decoding import NO_REGISTRY, Decoder, OnError, seem_to_name_schemas
-from .formats.json_choices import leaf_types
 from .formats.json_types import EXTRA
 from .interfaces import RecordSource
 from .pandas_types import with_nullable_integers
 from .progress import progress_bar
 from .raw import RAW
-from .rounding import refuse_rounding
+from .rounding import has_floats, refuse_rounding
 from .selection import checked_names, columns_named
 from .source import Ranges, length_of, read_ranges, within
 from .sources import source_of
@@ -50,6 +49,7 @@ def scan(
     schema: Any = None,
     raw: bool = False,
     on_error: OnError = "raise",
+    round_fractions: bool = False,
     prefix: str = "_",
     timezone: str | None = None,
     sample_size: int = 1000,
@@ -77,6 +77,7 @@ def scan(
         The decimals and timestamps of an Arrow schema also apply to the records of a JSON Schema
     :param raw: keep keys and values as bytes
     :param on_error: "keep" makes a bad record a row with `_error` and `_value`, instead of an `InvalidRecordError`
+    :param round_fractions: a fraction in JSON that no float holds becomes the nearest one, instead of an error
     :param prefix: begins the names of the columns that are not fields of the value, such as `_offset`
     :param timezone: such as "UTC", for JSON times that should have a zone and lack it
     :param sample_size: about this many records from both ends show the fields of plain JSON, and the schemas in use.
@@ -117,7 +118,7 @@ def scan(
     reader = ChangeReader(decoder, has_envelopes=has_envelopes, unwrap=unwrap and not has_text_rows(decoder))
     log_starts = {name.partition: starts[name] for name in chosen if wanted.start == START}
     log_ends = {name.partition: end for name, end in topic_ends.items()}
-    rows = _Rows(reader, on_error, names_of_columns, log_starts, log_ends)
+    rows = _Rows(reader, on_error, names_of_columns, log_starts, log_ends, round_fractions=round_fractions)
     return Scan(topic, ranges, wanted.times, link, rows, topic_id, restores, ranges if latest else None, progress)
 
 
@@ -184,7 +185,9 @@ def _read_limited(source: RecordSource, ranges: Ranges, times: range | None) -> 
 class Scan:
     """The result of `scan`. It holds no records and no connection, so it can be read many times, and pickled.
 
-    Reading raises `InvalidRecordError` for a bad record, or with `latest` if a database's primary key has changed.
+    Reading raises `InvalidRecordError` for a bad record, and for a fraction in JSON that a float would change. With
+    `latest`, it also does if a database's primary key has changed.
+
     It raises `OffsetOutOfRangeError` if records were deleted since, or lost in a restore. With `latest`, it also does
     if retention has deleted the start of a database's snapshot.
 
@@ -210,7 +213,6 @@ class Scan:
     _latest_in: Ranges | None
     """With `latest`, the ranges before any split: a record of one part may be replaced by one of any other part."""
     _shows_progress: bool
-    _refuses_rounding: bool = False
 
     @property
     def schema(self) -> pa.Schema:
@@ -256,7 +258,7 @@ class Scan:
 
             def read(ranges: Ranges) -> Iterator[pa.RecordBatch]:
                 for raw in within(self._times, read_ranges(source, ranges, advance)):
-                    yield from rows.slices(refuse_rounding(raw) if self._refuses_rounding else raw)
+                    yield from rows.slices(raw)
 
             self._check_restores(source)  # or it could wait for offsets that no longer exist
             yield from rows.of(read(self.ranges), partial(read, all_ranges) if self._latest_in else None)
@@ -277,12 +279,6 @@ class Scan:
                 )
 
 
-def without_rounding(table: Scan) -> Scan:
-    """Returns a scan that raises `RoundedNumberError` at a fraction in JSON that its column of floats would change."""
-    has_floats = any(leaf == pa.float64() for _, leaf in leaf_types(pa.struct(table.schema), ()))
-    return replace(table, _refuses_rounding=has_floats)
-
-
 class _Rows:
     """Turns records into the rows of a scan, with the options that `scan` describes.
 
@@ -298,14 +294,17 @@ class _Rows:
         columns: list[str] | None,
         log_starts: dict[int, int],
         ends: dict[int, int],
+        *,
+        round_fractions: bool,
     ) -> None:
         self._reader = reader
         self._log_starts = log_starts
         self._ends = ends
         self._on_error: OnError = on_error
         schema = reader.schema if columns is None else self._schema_with(columns)
-        never_null = [f"{reader.decoder.prefix}{name}" for name in ("partition", "offset")]
-        self.schema = with_nullable_integers(schema, never_null)
+        self._place_names = [f"{reader.decoder.prefix}{name}" for name in ("partition", "offset")]
+        self.schema = with_nullable_integers(schema, self._place_names)
+        self._refuses_rounding = not round_fractions and has_floats(schema)
         chosen_names = set(self.schema.names)
         fields = [field for field in reader.fields if field.name in chosen_names]
         if columns is not None and EXTRA.name not in columns:
@@ -345,6 +344,9 @@ class _Rows:
                 rows = pa.table(decoded.rows)
             else:
                 rows = latest.rows_in(raw, self._on_error)
+            places = rows.select(self._place_names)
             rows = rows.select(self.schema.names).replace_schema_metadata(self.schema.metadata)
+            if self._refuses_rounding and self._reader.decoder.value.has_json:
+                refuse_rounding(raw, rows, places)
             self._warnings.check_extra(rows, is_limited=self._reader.decoder.value.is_limited)
             yield from filter(len, rows.to_batches())

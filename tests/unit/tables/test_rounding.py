@@ -1,30 +1,69 @@
-"""A saved table has no number that a float has rounded."""
+"""A scan has no fraction that a float has rounded."""
 
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from decimal import Decimal
+from typing import Any
+
+import pyarrow as pa
 import pytest
-from klamm.proto.exact_json import RoundedNumberError
-from klamm.tables.raw import from_lists
-from klamm.tables.rounding import refuse_rounding
+from harness.memory_source import Source
+from harness.registry_api import InlineClient, RegistryApi
+from klamm.schemas.wire_format import frame
+from klamm.tables import InvalidRecordError, scan
+from klamm.tables.connection import Connection
+
+AMOUNT = "90071992547409.93"
+Read = Callable[..., pa.Table]
 
 
-def records(value):
-    return from_lists([0, 0, 3], [0, 1, 7], [0] * 3, [None] * 3, [[]] * 3, [b'{"total": 1.5}', None, value])
+@pytest.fixture
+def read(monkeypatch: pytest.MonkeyPatch) -> Read:
+    """Scans values that all have the same key."""
+
+    def rows(*values: str | bytes | None, registry: Any = None, **options: Any) -> pa.Table:
+        source = Source([(b"k", value.encode() if isinstance(value, str) else value) for value in values])
+        monkeypatch.setattr(Connection, "source", lambda _, **__: source)
+        monkeypatch.setattr(Connection, "registry", lambda _: registry)
+        return scan("t", **options).reader().read_all()
+
+    return rows
 
 
-@pytest.mark.parametrize("number", ["90071992547409.93", "-3.14159265358979323846", "1.00000000000000001e5"])
-@pytest.mark.parametrize("record", ['{"total": %s}', '{"items": [{"price":%s}]}', '\0\0\0\0\7{"total": %s}'])
-def test_a_number_that_a_float_cannot_hold_is_refused(number, record):
-    with pytest.raises(RoundedNumberError, match=f"partition 3, offset 7.* {number}"):
-        refuse_rounding(records((record % number).encode()))
+@pytest.mark.parametrize("latest", [False, True])
+@pytest.mark.parametrize("number", [AMOUNT, "-3.14159265358979323846", "1.00000000000000001e5", "9007199254740993e-2"])
+@pytest.mark.parametrize("record", ['{"total": %s}', '{"items": [{"price":%s}]}'])
+def test_a_number_that_a_float_cannot_hold_is_refused(read: Read, number: str, record: str, latest: bool) -> None:
+    with pytest.raises(InvalidRecordError, match=f"partition 0, offset 4.* {number}.*decimal128.*round_fractions=True"):
+        read(*[record % 1.5] * 3, None, record % number, latest=latest)
 
 
-@pytest.mark.parametrize(
-    "value",
-    [
-        b'{"as_python_prints": 0.30000000000000004, "as_c_prints": 0.10000000000000001}',
-        b'{"padded": 12.50000000000000000000, "small": 0.00000000000000000001, "odd": NaN}',
-        b'{"text": "90071992547409.93", "id": 12345678901234567890}',
-        b"\xff90071992547409.93",
-    ],
-)
-def test_other_records_pass_unchanged(value):
-    assert refuse_rounding(records(value)) == records(value)
+@pytest.mark.parametrize("is_object", [False, True])
+def test_a_number_of_a_json_schema_is_refused_too(read: Read, is_object: bool) -> None:
+    schema = {"type": "object", "additionalProperties": {"type": "number"}} if is_object else {"type": "number"}
+    with RegistryApi() as api:
+        schema_id, _ = api.register("t-value", json.dumps(schema), schemaType="JSON")
+        value = frame(schema_id, (f'{{"total": {AMOUNT}}}' if is_object else AMOUNT).encode())
+        with pytest.raises(InvalidRecordError, match=AMOUNT):
+            read(value, registry=InlineClient(api))
+
+
+@pytest.mark.parametrize("number", ["0.30000000000000004", "0.10000000000000001", "12.50000000000000000000", "1e-20"])
+def test_a_float_may_be_printed_with_many_digits(read: Read, number: str) -> None:
+    assert read(f'{{"total": {number}, "id": 12345678901234567890}}')["total"].to_pylist() == [float(number)]
+
+
+def test_the_error_names_two_ways_that_work(read: Read) -> None:
+    record = f'{{"total": {AMOUNT}, "share": 0.5}}'
+    assert read(record, round_fractions=True)["total"].to_pylist() == [float(AMOUNT)]
+    schema = pa.schema({"total": pa.decimal128(38, 2), "share": pa.float64()})
+    assert read(record, schema=schema)["total"].to_pylist() == [Decimal(AMOUNT)]
+
+
+def test_only_the_floats_of_the_result_count(read: Read) -> None:
+    record = f'{{"total": {AMOUNT}, "share": 0.5}}'
+    assert read(record, columns=["share"]).to_pylist() == [{"share": 0.5}]
+    assert read(record, '{"total": 1.5}', latest=True)["total"].to_pylist() == [1.5]
+    assert read(f'{{"text": "{AMOUNT}", "total": 90071992547409.94}}')["text"].to_pylist() == [AMOUNT]
