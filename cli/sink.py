@@ -44,6 +44,9 @@ def sink(
     skip_missing: Annotated[
         bool, _option("Go on if records or tombstones were deleted unread.", "--skip-missing")
     ] = False,
+    accept_differences: Annotated[
+        bool, _option("Go on if rows differ from the database of Debezium's events.", "--accept-differences")
+    ] = False,
     columns: Annotated[str | None, _option("Only these fields of the values.", metavar="NAME,...")] = None,
     schema: Annotated[
         str | None, _option("For values without a schema id: a .avsc, .proto or .json file.", metavar="FILE")
@@ -86,7 +89,7 @@ def sink(
     else:
         options |= {"kafka": read_properties(kafka_config), "registry_url": registry_url}
     options |= {"table": table, "upsert": upsert, "upkeep": upkeep, "prefix": prefix, "metrics": metrics}
-    options |= {"raw": raw, "unwrap": unwrap}
+    options |= {"raw": raw, "unwrap": unwrap, "accept_differences": accept_differences}
     if columns is not None:
         options["columns"] = [name.strip() for name in columns.split(",")]
     if schema is not None:

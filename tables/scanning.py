@@ -46,6 +46,7 @@ def scan(
     columns: Sequence[str] | None = None,
     latest: bool = False,
     unwrap: bool = True,
+    accept_differences: bool = False,
     schema: Any = None,
     raw: bool = False,
     on_error: OnError = "raise",
@@ -73,6 +74,7 @@ def scan(
     :param columns: only these columns, such as ["price", "_offset"]. Other fields of JSON are then not decoded
     :param latest: only the last record of each key, and none for a key that was deleted
     :param unwrap: with `latest`, the events of Debezium give the database's rows; False keeps their envelopes
+    :param accept_differences: with `latest`, only warn if rows differ from the database, as after a column was renamed
     :param schema: for values without a schema id: an Arrow schema (of JSON), an Avro schema, or a Protobuf class.
         The decimals and timestamps of an Arrow schema also apply to the records of a JSON Schema
     :param raw: keep keys and values as bytes
@@ -118,7 +120,15 @@ def scan(
     reader = ChangeReader(decoder, has_envelopes=has_envelopes, unwrap=unwrap and not has_text_rows(decoder))
     log_starts = {name.partition: starts[name] for name in chosen if wanted.start == START}
     log_ends = {name.partition: end for name, end in topic_ends.items()}
-    rows = _Rows(reader, on_error, names_of_columns, log_starts, log_ends, round_fractions=round_fractions)
+    rows = _Rows(
+        reader,
+        on_error,
+        names_of_columns,
+        log_starts,
+        log_ends,
+        round_fractions=round_fractions,
+        accept_differences=accept_differences,
+    )
     return Scan(topic, ranges, wanted.times, link, rows, topic_id, restores, ranges if latest else None, progress)
 
 
@@ -186,7 +196,7 @@ class Scan:
     """The result of `scan`. It holds no records and no connection, so it can be read many times, and pickled.
 
     Reading raises `InvalidRecordError` for a bad record, and for a fraction in JSON that a float would change. With
-    `latest`, it also does if a database's primary key has changed.
+    `latest`, it also does if rows would differ from the database of Debezium's events.
 
     It raises `OffsetOutOfRangeError` if records were deleted since, or lost in a restore. With `latest`, it also does
     if retention has deleted the start of a database's snapshot.
@@ -296,10 +306,12 @@ class _Rows:
         ends: dict[int, int],
         *,
         round_fractions: bool,
+        accept_differences: bool,
     ) -> None:
         self._reader = reader
         self._log_starts = log_starts
         self._ends = ends
+        self._accepts_differences = accept_differences
         self._on_error: OnError = on_error
         schema = reader.schema if columns is None else self._schema_with(columns)
         self._place_names = [f"{reader.decoder.prefix}{name}" for name in ("partition", "offset")]
@@ -336,7 +348,11 @@ class _Rows:
 
     def of(self, batches: Iterator[pa.RecordBatch], read_all: Records | None) -> Iterator[pa.RecordBatch]:
         """Yields the rows of records. With `read_all`, only of those that are the last of their key there."""
-        latest = None if read_all is None else Latest(self._reader, read_all, self._ends, self._log_starts)
+        latest = None
+        if read_all is not None:
+            latest = Latest(
+                self._reader, read_all, self._ends, self._log_starts, accept_differences=self._accepts_differences
+            )
         for raw in batches:
             if latest is None:
                 decoded = self._reader.decoder.decode(raw, self._on_error)

@@ -6,13 +6,14 @@ After a restore, a stored row and a new record can have the same offset. The row
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Mapping
 from enum import IntEnum
 from typing import Any, Final
 
 import pyarrow as pa
 import pyarrow.compute as pc
+
+from .differences import Differences
 
 FACTS: Final = pa.schema(
     {
@@ -31,16 +32,14 @@ FACTS: Final = pa.schema(
         "old_key": pa.large_binary(),  # for the record that creates the row again: the id of the key that it had
     }
 )
-_OVERWRITTEN_ADVICE: Final = (
-    "The copy may differ from the database, because %d rows of %s still had their key when a row was moved to it. One "
-    "of them is from partition %d, offset %d. If the table's replica identity is another index than its primary key, "
-    "deleted rows stay in the copy, so set REPLICA IDENTITY DEFAULT. If its primary key is deferrable, rows may be "
-    "missing, so make it immediate. Then take a new snapshot into a new topic."
+_OVERWRITTEN: Final = (
+    "%d rows of %s still had their key when a row was moved to it. One of them is from partition %d, offset %d. If the "
+    "table's replica identity is another index than its primary key, deleted rows stay in the copy, so set REPLICA "
+    "IDENTITY DEFAULT. If its primary key is deferrable, rows may be missing, so make it immediate"
 )
-_DOUBTFUL_ADVICE: Final = (
-    "%d rows of %s stay although a TRUNCATE may have removed them, because it is not certain that they are from the "
-    "truncated table, or that they came first. One of them is from partition %d, offset %d. If the database no longer "
-    "has them, take a new snapshot into a new topic."
+_DOUBTFUL: Final = (
+    "a TRUNCATE may have removed %d rows of %s, but it is not certain that they are from the truncated table, or that "
+    "they came first. One of them is from partition %d, offset %d"
 )
 _SEPARATOR: Final = "/"
 _BYTES_OF_BINLOG_MAX: Final = 1 << 32
@@ -174,8 +173,8 @@ def _is_contradictory(facts: pa.Table, truncates: pa.Table) -> pa.ChunkedArray:
     return pc.and_(are_opposite, pc.and_(is_same_server, is_other_partition)).fill_null(False)
 
 
-def warn_of_doubtful(facts: pa.Table, kept: pa.Array, name: str) -> None:
-    """Warns of those of the `kept` rows that stay only because it is not certain that a truncate has removed them.
+def check_truncates(facts: pa.Table, kept: pa.Array, name: str, differences: Differences) -> None:
+    """Reports those of the `kept` rows that stay only because it is not certain that a truncate has removed them.
 
     The rows that earlier versions of the sink stored have no source. And MySQL spells a truncated table as the
     statement did, which can be in another case if the server ignores that.
@@ -192,7 +191,7 @@ def warn_of_doubtful(facts: pa.Table, kept: pa.Array, name: str) -> None:
         last_without_source = pc.index_in(pa.scalar(None, pa.string()), sources)
         suspects = last_first.take(pc.coalesce(last_of_any, alike, last_without_source))
         is_doubtful = pc.or_(is_doubtful, pc.or_(_is_before(rows, suspects), _is_contradictory(rows, suspects)))
-    _warn_of(rows.filter(is_doubtful), _DOUBTFUL_ADVICE, name)
+    differences.report(_problem_of(rows.filter(is_doubtful), _DOUBTFUL, name))
 
 
 def surviving(facts: pa.Table) -> pa.Array:
@@ -218,18 +217,27 @@ def overwritten(facts: pa.Table) -> pa.Table:
     later = history[1:]
     has_same_key = pc.and_(pc.equal(earlier["key"], later["key"]), pc.equal(earlier["partition"], later["partition"]))
     is_taken = pc.and_(has_same_key, pc.and_not(later["old_key"].is_valid(), earlier["is_delete"]))
-    is_repeated = pc.less_equal(later["lsn"], earlier["lsn"]).fill_null(False)  # as after a crash of Debezium
+    is_repeated = pc.less_equal(positions_of(later), positions_of(earlier)).fill_null(False)  # as after a crash
     return earlier.filter(pc.and_not(is_taken, is_repeated))
 
 
-def warn_of_overwritten(rows: pa.Table, facts: pa.Table, name: str) -> None:
-    """Warns of the result of `overwritten`, except for the rows that a truncate among `facts` has removed anyway."""
+def check_overwritten(rows: pa.Table, facts: pa.Table, name: str, differences: Differences) -> None:
+    """Reports the result of `overwritten`, except for the rows that a truncate among `facts` has removed anyway.
+
+    Without positions in the database's log, the same change may only have been sent twice.
+    """
     if len(rows):
         rows = rows.filter(pc.invert(is_truncated(rows, facts.filter(facts["is_truncate"]))))
-    _warn_of(rows, _OVERWRITTEN_ADVICE, name)
+        differences.report(_problem_of(rows, _OVERWRITTEN, name), is_certain=positions_of(rows).null_count < len(rows))
 
 
-def _warn_of(rows: pa.Table, advice: str, name: str) -> None:
-    if len(rows):
-        (first,) = rows[:1].to_pylist()
-        logging.getLogger(__name__).warning(advice, len(rows), name, first["partition"], first["offset"])
+def positions_of(facts: pa.Table) -> pa.ChunkedArray:
+    """Returns the position of each event in its database's log, or null."""
+    return pc.coalesce(facts["lsn"], facts["binlog"])
+
+
+def _problem_of(rows: pa.Table, text: str, name: str) -> str | None:
+    if not len(rows):
+        return None
+    (first,) = rows[:1].to_pylist()
+    return text % (len(rows), name, first["partition"], first["offset"])

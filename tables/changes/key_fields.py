@@ -41,7 +41,7 @@ def changed_key_problem(topic: str, descriptions: Sequence[str]) -> str:
     first, second, *_ = descriptions
     return (
         f"the keys of {topic} have the fields ({first}) and also ({second}), so rows with the old key cannot be "
-        "updated or deleted; if a primary key has changed, take a new snapshot into a new topic"
+        "updated or deleted"
     )
 
 

@@ -9,12 +9,12 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from ...proto.errors import OffsetOutOfRangeError
-from ...schemas.schema import InvalidRecordError
 from ..column_warnings import ColumnWarnings
 from ..decoding import OnError
 from .deleted_start import DeletedStart
-from .facts import FACTS, last_in_each_partition, overwritten, surviving, warn_of_doubtful, warn_of_overwritten
-from .history import history_of, warn_of_changes
+from .differences import Differences
+from .facts import FACTS, check_overwritten, check_truncates, last_in_each_partition, overwritten, surviving
+from .history import Layout, check_changes, history_of
 from .key_fields import changed_key_problem
 from .placeholders import filled, warn_of_lost
 from .reader import ChangeReader
@@ -30,15 +30,23 @@ class Latest:
     :param read_all: reads the whole range. It is called a second time if a last record has a placeholder.
     :param ends: the end offsets of all partitions of the topic, also of those that are not in the range
     :param log_starts: the first offsets of the partitions, if the range begins with their oldest records
-    :raises InvalidRecordError: the primary key of a database's table has changed within the range
+    :raises DifferenceError: some rows would differ from the database, and `accept_differences` is False
     :raises OffsetOutOfRangeError: the start of that table's snapshot was deleted
     """
 
     def __init__(
-        self, reader: ChangeReader, read_all: Records, ends: Mapping[int, int], log_starts: Mapping[int, int]
+        self,
+        reader: ChangeReader,
+        read_all: Records,
+        ends: Mapping[int, int],
+        log_starts: Mapping[int, int],
+        *,
+        accept_differences: bool = False,
     ) -> None:
         self._reader = reader
         self._warnings = ColumnWarnings(reader.decoder.topic)
+        self._differences = Differences(self._warnings, are_accepted=accept_differences)
+        self._layouts: list[Layout] = []
         self._key_fields: list[str] = []
         self._old_keys: dict[bytes, set[bytes]] = defaultdict(set)
         self._snapshots = Snapshots()
@@ -47,6 +55,7 @@ class Latest:
         if reader.has_envelopes and (problem := self._deleted_start.problem()):
             raise OffsetOutOfRangeError(f'{problem}, or ask only for recent changes, as with offset="@-1d:end"')
         last = self._surviving_facts(facts, ends)
+        check_changes(history_of(self._layouts), last, reader.decoder.topic, self._warnings, self._differences)
         offset_lists = last.group_by("partition").aggregate([("offset", "list")])
         self._offsets = {number.as_py(): offsets.values for number, offsets in zip(*offset_lists.columns, strict=True)}
         unfilled = last.filter(last["has_placeholder"])
@@ -55,7 +64,7 @@ class Latest:
 
     def _surviving_facts(self, facts: pa.Table, ends: Mapping[int, int]) -> pa.Table:
         kept = surviving(facts)
-        warn_of_doubtful(facts, kept, self._reader.decoder.topic)
+        check_truncates(facts, kept, self._reader.decoder.topic, self._differences)
         last = facts.take(kept)
         replaced, is_in_doubt = self._snapshots.decide(ends)
         if is_in_doubt:
@@ -74,13 +83,12 @@ class Latest:
         kept = FACTS.append(pa.field("has_placeholder", pa.bool_())).empty_table()
         rows_max = 0
         overwritten_rows = []
-        layouts = []
         for raw in read_all():
             rows, facts, _ = self._reader.read(raw)
             self._check_keys(raw, rows)
             if self._reader.has_envelopes:
                 self._observe_snapshots(rows, facts)
-            layouts += self._reader.layouts(raw, facts)
+            self._layouts += self._reader.layouts(raw, facts)
             has_placeholder = self._reader.has_placeholder(rows)
             for move in facts.filter(pc.and_(facts["old_key"].is_valid(), has_placeholder)).to_pylist():
                 self._old_keys[move["key"]].add(move["old_key"])
@@ -91,20 +99,17 @@ class Latest:
                 kept = pa.concat_tables([kept.filter(kept["is_truncate"]), kept.take(last_in_each_partition(kept))])
                 rows_max = 2 * len(kept)
         overwritten_rows.append(overwritten(kept))
-        warn_of_overwritten(pa.concat_tables(overwritten_rows), kept, self._reader.decoder.topic)
-        warn_of_changes(history_of(layouts), self._warnings)
+        check_overwritten(pa.concat_tables(overwritten_rows), kept, self._reader.decoder.topic, self._differences)
         return kept
 
     def _check_keys(self, raw: pa.RecordBatch, rows: pa.Table) -> None:
-        """Refuses envelopes whose keys have different fields. Other topics may mix keys on purpose."""
+        """Refuses Debezium's events if their keys have different fields. Other topics may mix keys on purpose."""
         if len(self._key_fields) > 1:  # it has already warned
             return
         self._key_fields = list(dict.fromkeys(self._key_fields + self._reader.key_fields(raw, rows)))
         if len(self._key_fields) > 1:
             problem = changed_key_problem(self._reader.decoder.topic, self._key_fields)
-            if self._reader.has_envelopes:
-                raise InvalidRecordError(problem)
-            self._warnings.warn("Going on although %s", problem)
+            self._differences.report(problem, is_certain=self._reader.are_from_debezium(raw))
 
     def _fill(self, read_all: Records, unfilled: pa.Table) -> pa.Table:
         """Returns the rows for these facts, with the values that their placeholders stand for."""

@@ -5,6 +5,7 @@ Source: "Data change events" in the documentation of Debezium's connector for Po
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Callable, Collection
 from functools import reduce
@@ -13,14 +14,16 @@ from typing import Final, NamedTuple
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from ...schemas.schema import Schema
 from ..decoding import Decoder
+from ..formats.casts import type_name
 from ..formats.json_types import EXTRA, is_json_text
 from ..formats.json_values import dump, parse
 from ..formats.plain_json import ENVELOPE_FIELDS
 from ..formats.times_of_day import LostTimes
 from ..framing import last_header
 from ..sources import source_of, with_free_names
-from .facts import binlog_positions, marks_of, new_facts, source_names
+from .facts import binlog_positions, marks_of, new_facts, positions_of, source_names
 from .history import Layout, fraction_digits
 from .key_fields import key_fields
 from .keys import id_in_header, key_ids
@@ -29,6 +32,10 @@ from .placeholders import has_placeholder_in_json, placeholders_in
 NO_KEY: Final = "the change has no key; give the database's table a primary key, or set message.key.columns"
 _OLD_KEY_HEADER: Final = "__debezium.oldkey"
 _NEW_KEY_HEADER: Final = "__debezium.newkey"
+_HEADER_PREFIX: Final = "__debezium."
+_KEY_IN_JSON: Final = r'"name":\s*"[^"]+\.Key"'
+_KEY_IN_REGISTRY: Final = re.compile(r'"(?:connect\.name|title)":\s*"[^"]+\.Key"')
+"""Debezium names the schema of a table's keys as in "shop.public.orders.Key"."""
 _DELETE_MARK: Final = "__deleted"
 """A flattened delete is a row with this field if `delete.tombstone.handling.mode` is `rewrite`. It is a boolean
 for MongoDB, and otherwise a text."""
@@ -167,19 +174,33 @@ class ChangeReader:
         keys = raw.drop_columns("_value")  # filtering the values would copy them
         return key_fields(self.decoder.key, keys.filter(pc.and_(has_value, raw["_key"].is_valid())))
 
+    def are_from_debezium(self, raw: pa.RecordBatch) -> bool:
+        """Returns True for envelopes, and for flattened events that show their origin."""
+        schemas = [writer.schema for writer in self.decoder.key.writers if isinstance(writer.schema, Schema)]
+        header_names = pc.list_flatten(raw["_headers"]).flatten()[0]
+        return bool(
+            self.has_envelopes
+            or _DELETE_MARK in map(source_of, self.fields)
+            or pc.starts_with(header_names, _HEADER_PREFIX).true_count
+            or pc.match_substring_regex(raw["_key"], _KEY_IN_JSON).true_count
+            or any(_KEY_IN_REGISTRY.search(schema.text) for schema in schemas)
+        )
+
     def layouts(self, raw: pa.RecordBatch, facts: pa.Table) -> list[Layout]:
         """Returns the selected columns of a database in the first and last unwrapped envelope of each schema."""
         if not self.unwraps:
             return []
         layouts = []
+        places = facts.select(["time_ms", "offset"]).append_column("position", positions_of(facts))
         for envelope, row_numbers in self.decoder.value.types_in(raw):
             after = _column_for(envelope, "after", pa.types.is_struct)
             if after is None:
                 continue
             columns = {field.name: fraction_digits(field.type) for field in after.type if self._is_selected(field.name)}
-            positions = facts.select(["time_ms", "offset"]).take(row_numbers).sort_by("time_ms")
-            ends = positions.take([0, len(positions) - 1]).to_pylist()
-            layouts += [Layout(end["time_ms"], end["offset"], columns) for end in ends]
+            types = {field.name: type_name(field.type) for field in after.type if field.name in columns}
+            events = places.take(row_numbers).sort_by("time_ms")
+            ends = events.take([0, len(events) - 1]).to_pylist()
+            layouts += [Layout(end["time_ms"], end["offset"], columns, types, end["position"]) for end in ends]
         return layouts
 
     def placeholders_in(self, rows: pa.Table) -> dict[str, pa.Array]:

@@ -18,7 +18,7 @@ from typing import Any, Final, NamedTuple
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from .facts import Mark, offset_for_each, server_of
+from .facts import Mark, offset_for_each, positions_of, server_of
 
 STARTS: Final = frozenset({Mark.FIRST, Mark.FIRST_IN_DATA_COLLECTION})
 _ENDS: Final = frozenset({Mark.LAST, Mark.LAST_IN_DATA_COLLECTION})
@@ -122,7 +122,7 @@ class Snapshots:
 
     def observe(self, facts: pa.Table) -> bool:
         """Takes note of the next good records. Returns False if a snapshot starts in them for which it has no room."""
-        position = pc.coalesce(facts["lsn"], facts["binlog"])
+        position = positions_of(facts)
         records = facts.select(["partition", "offset", "time_ms", "source", "mark"]).append_column("position", position)
         records = records.sort_by([("partition", "ascending"), ("offset", "ascending")])
         for event in _first_of_each_kind(records).to_pylist():
@@ -218,7 +218,7 @@ def is_within(place: Place, ends: Mapping[int, int]) -> bool:
 def is_left_behind(facts: pa.Table, replaced: list[Replaced]) -> pa.Array:
     """Returns true for each row that is from one of these snapshots."""
     is_left = pa.chunked_array([pa.repeat(False, len(facts))])
-    positions = pc.coalesce(facts["lsn"], facts["binlog"])
+    positions = positions_of(facts)
     for source, position, ends in replaced:
         has_source = pc.is_in(facts["source"], pa.array([source], pa.string()))
         has_position = pc.equal(positions, position)

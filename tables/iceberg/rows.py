@@ -16,7 +16,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from ...schemas.registry_client import RegistryClient
-from ..changes.history import Layout, history_of, warn_of_changes
+from ..changes.facts import surviving
+from ..changes.history import Layout, check_changes, history_of
 from ..changes.key_fields import changed_key_problem
 from ..changes.reader import NO_KEY, ChangeReader, Changes, are_envelopes, has_text_rows, is_event
 from ..column_warnings import ColumnWarnings
@@ -38,6 +39,8 @@ _HAS_TEXT: Final = "klamm.text"
 _HAS_TEXT_ROWS: Final = "klamm.text-rows"
 _KEY_FIELDS: Final = "klamm.key-fields"
 _DATABASE_LAYOUT: Final = "klamm.database-layout"
+_DATABASE_DETAILS: Final = "klamm.database-layout-details"
+"""The fields of a `Layout` after the first three. Earlier versions can read only those."""
 _INFERRED_FIELDS: Final = "klamm.inferred-fields"
 _OWN: Final = os.urandom(16).hex()
 """The decoder's prefix. No field begins with it, so `_with_table_names` can tell the fields from the own columns."""
@@ -102,7 +105,6 @@ class RowMaker:
         self._options = options
         self._decoder: Decoder | None = None
         self._warnings = ColumnWarnings(topic)
-        self._has_mixed_keys = False
         Decoder(topic, None, schema=options.schema, timezone=options.timezone, prefix=_OWN)
 
     def check_registry(self, table: SinkTable) -> None:
@@ -173,16 +175,16 @@ class RowMaker:
         """Decodes the records. An upsert's table may get wider columns for them.
 
         :param changes: from `reader.read`, if the caller has them
-        :raises SinkError: they are events of a database's table that has no key, or whose key or types have changed
+        :raises SinkError: they are events of a database's table that has no key, or that has changed its earlier rows
         """
         facts = None
         layouts = []
         properties = _properties(reader, table.properties)
         if isinstance(table, UpsertTable):
             decoded, facts, lost_times = changes or reader.read(raw)
-            properties |= self._check_keys(reader.key_fields(raw, decoded), reader, table)
+            properties |= self._check_keys(raw, decoded, reader, table)
             layouts = reader.layouts(raw, facts)
-            properties |= self._check_envelopes(layouts, reader, table)
+            properties |= self._check_envelopes(layouts, facts, reader, table)
         else:
             batch, _, lost_in_fields = reader.decoder.decode(raw, "keep")
             decoded = pa.table(batch)
@@ -231,33 +233,41 @@ class RowMaker:
                 "earlier rows; take a new snapshot into a new topic, or leave the column out with --columns (columns=)"
             )
 
-    def _check_keys(self, key_fields: list[str], reader: ChangeReader, table: SinkTable) -> dict[str, str]:
-        """Returns the property for the keys' fields. Topics without envelopes may mix keys, and get only a warning.
+    def _check_keys(
+        self, raw: pa.RecordBatch, decoded: pa.Table, reader: ChangeReader, table: UpsertTable
+    ) -> dict[str, str]:
+        """Returns the property for the keys' fields. Other topics than Debezium's may mix keys, and get only a warning.
 
-        :raises SinkError: the keys of envelopes have got other fields
+        :raises SinkError: the keys of Debezium's events have got other fields
         """
         if _keys_lack_schema(reader, table):  # these records are rejected, so they must not stop the sink
             return {}
+        key_fields = reader.key_fields(raw, decoded)
         if stored := table.properties.get(_KEY_FIELDS):
             key_fields = list(dict.fromkeys([stored, *key_fields]))
         if len(key_fields) > 1:
             problem = changed_key_problem(self._topic, key_fields)
-            if reader.has_envelopes:
-                raise SinkError(problem)
-            if not self._has_mixed_keys:
-                self._has_mixed_keys = True
-                self._warnings.warn("Going on although %s", problem)
+            table.differences.report(problem, is_certain=reader.are_from_debezium(raw))
         return {_KEY_FIELDS: key_fields[0]} if key_fields else {}
 
-    def _check_envelopes(self, layouts: list[Layout], reader: ChangeReader, table: SinkTable) -> dict[str, str]:
-        """Warns if the database's columns have changed, and returns the properties for the envelopes' rows."""
+    def _check_envelopes(
+        self, layouts: list[Layout], facts: pa.Table, reader: ChangeReader, table: UpsertTable
+    ) -> dict[str, str]:
+        """Returns the properties for the envelopes' rows.
+
+        :raises SinkError: the database has changed a column of its earlier rows
+        """
         if reader.has_envelopes and self._options.unwrap and not reader.unwraps:
             return {_HAS_TEXT_ROWS: "true"}
         stored = table.properties.get(_DATABASE_LAYOUT)
-        earlier = [Layout(*json.loads(stored))] if stored else []
+        earlier = [_stored_layout(stored, table.properties.get(_DATABASE_DETAILS))] if stored else []
         history = history_of([*earlier, *layouts])
-        warn_of_changes(history, self._warnings)
-        return {_DATABASE_LAYOUT: json.dumps(history[-1])} if history else {}
+        if len(history) > 1:
+            rows = None if stored or not table.is_empty() else facts.take(surviving(facts))
+            check_changes(history, rows, self._topic, self._warnings, table.differences)
+        if not history:
+            return {}
+        return {_DATABASE_LAYOUT: json.dumps(history[-1][:3]), _DATABASE_DETAILS: json.dumps(history[-1][3:])}
 
     def _wanted_columns(self, rows: pa.Table, raw: pa.RecordBatch, reader: ChangeReader, table: SinkTable) -> pa.Table:
         unwanted = []
@@ -295,6 +305,15 @@ class RowMaker:
 def has_had_fields(table: SinkTable) -> bool:
     """Returns True if the table has committed a record whose value has fields."""
     return _HAS_ENVELOPES in table.properties
+
+
+def _stored_layout(layout: str, details: str | None) -> Layout:
+    """Returns a table's layout. Earlier versions do not update the details, so those may be of another one."""
+    time_ms, offset, columns = json.loads(layout)
+    types, position = json.loads(details) if details else ({}, None)
+    if types.keys() != columns.keys():
+        return Layout(time_ms, offset, columns, {}, None)
+    return Layout(time_ms, offset, columns, types, position)
 
 
 def _without_unused_second_columns(rows: pa.Table, table: SinkTable) -> pa.Table:

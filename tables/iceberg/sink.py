@@ -48,7 +48,7 @@ from .pending import COMMIT_BYTES, Part, Pending
 from .rows import RowMaker, RowOptions, Rows, has_had_fields
 from .table import TableSettings
 from .tables import SinkTables
-from .tombstones import BEGINNING, Beginning, has_all_offsets
+from .tombstones import BEGINNING, Beginning, has_all_offsets, warn_of_long_pause
 from .upsert import UpsertTable
 from .waiting import without_waiting
 
@@ -70,6 +70,7 @@ def sink(
     until_end: bool = False,
     upkeep: bool = True,
     skip_missing: bool = False,
+    accept_differences: bool = False,
     columns: Sequence[str] | None = None,
     schema: Any = None,
     raw: bool = False,
@@ -100,6 +101,7 @@ def sink(
     :param upkeep: merge small files, expire old snapshots, and delete unused files
     :param skip_missing: go on with a warning if records were deleted before they were read. For an upsert, that
         includes tombstones, and the start of a database's snapshot.
+    :param accept_differences: in an upsert, only warn if rows differ from the database, as after a column was renamed
     :param columns: only these fields of the values. The table always has `_offset` and the like.
     :param schema: for values without a schema id: an Arrow schema (of JSON), an Avro schema, or a Protobuf class
     :param raw: keep keys and values as bytes. It excludes `schema` and `columns`.
@@ -111,8 +113,8 @@ def sink(
     :param stop: when it is set, the sink commits what it has read, and returns
     :param arguments: keyword arguments, such as `bootstrap_servers` and `registry_url`. `ConnectionArguments` describes
         each one.
-    :raises SinkError: records or the registry are missing, a database's primary key or a column's type has changed, or
-        the table is from another topic or cannot be written
+    :raises SinkError: records or the registry are missing, rows would differ from the database of Debezium's events,
+        or the table is from another topic or cannot be written
     :raises KafkaConfigurationError: names the argument that is not valid
     :raises KafkaError: the topic cannot be read
     """
@@ -138,6 +140,7 @@ def sink(
         every_s=every_s,
         upkeep=upkeep,
         skip_missing=skip_missing,
+        accept_differences=accept_differences,
     )
     with nullcontext() if metrics is None else progress.served_at(metrics):
         while True:
@@ -167,6 +170,7 @@ class Sink(ConsumerRebalanceListener):
         every_s: float,
         upkeep: bool,
         skip_missing: bool,
+        accept_differences: bool,
     ) -> None:
         self._connection = connection
         self._progress = progress
@@ -177,6 +181,7 @@ class Sink(ConsumerRebalanceListener):
         self._every_s = every_s
         self._upkeep = upkeep
         self._skip_missing = skip_missing
+        self._accepts_differences = accept_differences
         self._warnings = ColumnWarnings(self._topic)
 
         # The held rows and then the pending records are exactly those from `_begun` to `_reached`, which have the same
@@ -311,14 +316,7 @@ class Sink(ConsumerRebalanceListener):
             return
         ends = self._source.end_offsets(names)
         if any(stored.get(name.partition, 0) < end for name, end in ends.items()):
-            logger.warning(
-                "%s was last written %.1f hours ago, which is longer than the delete.retention.ms of %s. If no sink "
-                "ran in that time, the table may keep rows that were deleted. To be sure, copy the topic into a new "
-                "table, and raise that setting above the sink's longest pause",
-                self._progress.table,
-                pause_ms / 3_600_000,
-                self._topic,
-            )
+            warn_of_long_pause(self._progress.table, self._topic, pause_ms)
 
     def _open_tables(self) -> None:
         settings = TableSettings(
@@ -329,6 +327,7 @@ class Sink(ConsumerRebalanceListener):
             raw=self._row_options.raw,
             earlier_ids=self._earlier_ids,
             restores=self._restores,
+            accepts_differences=self._accepts_differences,
         )
         self._tables = SinkTables(self._catalog, self._progress.table, settings, upsert=self._upsert)
         self._table = self._tables.main

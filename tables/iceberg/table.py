@@ -73,6 +73,8 @@ class TableSettings(NamedTuple):
     sinks, because those topics may have got other records at the same offsets."""
     restores: str = ""
     """The topic's `klamm.restores`."""
+    accepts_differences: bool = False
+    """An upsert goes on although it knows that rows differ from the database. This one may change."""
     keeps_reserved_names: bool = False
     """A new table gets `_partition`, because it belongs to a table that has this column."""
 

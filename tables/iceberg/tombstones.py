@@ -7,6 +7,7 @@ harm if the deleted records were gone before the table began.
 from __future__ import annotations
 
 import json
+import logging
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
@@ -51,3 +52,15 @@ def has_all_offsets(raw: pa.RecordBatch, partition: int, start: int, end: int) -
 
 def _by_partition(offsets: Mapping[str, int]) -> dict[int, int]:
     return {int(partition): offset for partition, offset in offsets.items()}
+
+
+def warn_of_long_pause(table: str, topic: str, pause_ms: int) -> None:
+    """Warns that tombstones may have expired while no sink ran."""
+    logging.getLogger(__name__).warning(
+        "%s was last written %.1f hours ago, which is longer than the delete.retention.ms of %s. If no sink ran in "
+        "that time, the table may keep rows that were deleted. To be sure, copy the topic into a new table, and raise "
+        "that setting above the sink's longest pause",
+        table,
+        pause_ms / 3_600_000,
+        topic,
+    )

@@ -15,14 +15,15 @@ import pyarrow.compute as pc
 from pyiceberg.catalog import Catalog
 from pyiceberg.table import FileScanTask
 
+from ..changes.differences import Differences
 from ..changes.facts import (
+    check_overwritten,
+    check_truncates,
     last_of_each_key,
     new_facts,
     offset_for_each,
     overwritten,
     surviving,
-    warn_of_doubtful,
-    warn_of_overwritten,
 )
 from ..changes.placeholders import filled, may_have_placeholders, placeholders_in, warn_of_lost
 from ..changes.snapshots import Decision, Place, Replaced, Snapshots, is_left_behind
@@ -78,6 +79,7 @@ class UpsertTable(SinkTable):
         super().__init__(catalog, name, settings)
         self._deleted_keys = deleted_keys
         self._warnings = ColumnWarnings(settings.topic)
+        self.differences = Differences(self._warnings, are_accepted=settings.accepts_differences, error=SinkError)
         self.lost_values = 0
         """How many placeholders in its commits have become null."""
         if "klamm.mode" not in self.properties and not self.is_empty():
@@ -104,6 +106,7 @@ class UpsertTable(SinkTable):
             nonlocal plan
             placed = change.with_columns_for(rows, self.own_names)
             plan = _Plan(self, change, placed, facts, self._deleted_keys(False), offsets)
+            plan.check_differences()
             deletes = plan.deletes_to_keep(keeps_all=partition_count > 1)
             if len(deletes) and (deleted_keys := self._deleted_keys(True)):  # first, so that a crash cannot lose them
                 deleted_keys.commit(deletes, {}, {})
@@ -114,7 +117,7 @@ class UpsertTable(SinkTable):
         is_committed = self._commit(stage if len(rows) else None, begun, reached, properties or {})
         if is_committed and plan is not None:
             self.lost_values += plan.lost_counts.total()
-            plan.warn_of_losses()
+            warn_of_lost(plan.lost_counts, self.name)
         return is_committed
 
     def _observe_snapshots(self, change: Change, facts: pa.Table) -> None:
@@ -276,11 +279,11 @@ class _Plan:
             logger.warning("%d rows are left out, because a required value is lost", is_incomplete.true_count)
         return rows.filter(pc.invert(is_incomplete))
 
-    def warn_of_losses(self) -> None:
-        """Logs the values and rows that the table lacks, or should not have, after this commit."""
-        warn_of_lost(self.lost_counts, self._table.name)
-        warn_of_doubtful(self._facts, self._surviving, self._table.name)
-        warn_of_overwritten(overwritten(self._facts), self._facts, self._table.name)
+    def check_differences(self) -> None:
+        """Reports the rows that the table would lack, or should not have, after this commit."""
+        table = self._table
+        check_truncates(self._facts, self._surviving, table.name, table.differences)
+        check_overwritten(overwritten(self._facts), self._facts, table.name, table.differences)
 
     def replaced_positions(self) -> list[tuple[FileScanTask, pa.Array]]:
         """Returns the rows to delete."""

@@ -57,8 +57,11 @@ ALTERATIONS: Final = {
     ),
     "added": Alteration("alter table {table} add rating int default 5", ("rating",)),
     "dropped": Alteration("alter table {table} drop item", ("item",)),
-    "renamed": Alteration("alter table {table} rename column item to article", ("item", "article")),
     "long_time": Alteration("update {table} set spent = if(id = 4, '25:30', '-1:00'), item = 'late'", ("spent",)),
+}
+REFUSED: Final = {
+    "renamed": Alteration("alter table {table} rename column item to article", ("item", "article")),
+    "rounded": Alteration("alter table {table} modify price decimal(10, 1)", ("price",)),
 }
 NEW_KEYS: Final = {
     "wider_key": Alteration("alter table {table} drop primary key, add primary key (id, tenant)"),
@@ -69,7 +72,7 @@ NEW_TYPES: Final = {
     "to_text": Alteration("alter table {table} modify amount varchar(10)", ("amount",)),
     "to_datetime": Alteration("alter table {table} modify day datetime", ("day",)),
 }
-TABLES: Final = ALTERATIONS | NEW_KEYS | NEW_TYPES
+TABLES: Final = ALTERATIONS | REFUSED | NEW_KEYS | NEW_TYPES
 
 
 @dataclass(frozen=True)
@@ -151,6 +154,15 @@ def test_a_column_is_equal_or_a_warning_names_it(
         assert repr(name) not in caplog.text
     for name in differing:
         assert repr(name) in caplog.text
+
+
+@pytest.mark.parametrize("copy", [Shop.scan, Shop.sink])
+@pytest.mark.parametrize("table", REFUSED)
+def test_a_change_of_the_earlier_rows_stops_the_copies(
+    shop: Shop, table: str, copy: Callable[[Shop, str], pa.Table]
+) -> None:
+    with pytest.raises((InvalidRecordError, SinkError), match=".*".join(map(repr, REFUSED[table].differing))):
+        copy(shop, table)
 
 
 @pytest.mark.parametrize("table", NEW_TYPES)

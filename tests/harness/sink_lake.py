@@ -28,11 +28,13 @@ class SinkLake:
         self._upsert = upsert
         self._partition_count = partition_count
         self._registry = options.pop("registry", None)
+        self._accepts_differences = options.pop("accept_differences", False)
         defaults = {"schema": None, "columns": None, "raw": False, "unwrap": True, "timezone": None}
         self._options = RowOptions(**defaults | options)
 
     def open(self) -> SinkTables:
         settings = TableSettings("t", "id", unwrap=self._options.unwrap, raw=self._options.raw, restores=self.restores)
+        settings = settings._replace(accepts_differences=self._accepts_differences)
         return SinkTables(self.catalog, "default.t", settings, upsert=self._upsert)
 
     def commit(self, *records: Record | dict[str, Any] | bytes | None, tables: SinkTables | None = None) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import uuid
 from collections.abc import Callable
+from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
 
@@ -25,6 +26,7 @@ TENANT = field("tenant", "int32")
 DAY = field("id", "int32", name_="io.debezium.time.Date")
 INSTANT = field("id", "int64", name_="io.debezium.time.Timestamp")
 SPENT = field("spent", "int64", name_="io.debezium.time.MicroTime")
+REFUSALS = (SinkError, InvalidRecordError)
 
 
 def event(operation: str, columns: list[Any], *values: Any, key_length: int = 1, lsn: int = 1, **more: Any) -> Record:
@@ -60,14 +62,15 @@ def new_topic(cluster: LocalCluster, records: list[Record]) -> str:
 
 @pytest.fixture(params=["scan", "one commit", "several commits"])
 def copy(request: pytest.FixtureRequest, tmp_path: Path, plain_cluster: LocalCluster) -> Copy:
-    def latest(*parts: list[Record], columns: list[str] | None = None) -> dict[str, list[Any]]:
+    def latest(*parts: list[Record], columns: list[str] | None = None, **options: Any) -> dict[str, list[Any]]:
         records = [record for part in parts for record in part]
         if request.param == "scan":
             topic = new_topic(plain_cluster, records)
             with_offset = None if columns is None else [*columns, "_offset"]
-            rows = scan(topic, latest=True, columns=with_offset, **link_to(plain_cluster)).reader().read_all()
+            options |= link_to(plain_cluster)
+            rows = scan(topic, latest=True, columns=with_offset, **options).reader().read_all()
         else:
-            lake = SinkLake(tmp_path, upsert=True, columns=columns)
+            lake = SinkLake(tmp_path / uuid.uuid4().hex, upsert=True, columns=columns, **options)
             for part in [records] if request.param == "one commit" else parts:
                 lake.commit(*part)
                 lake.catch_up()
@@ -87,12 +90,34 @@ def copy(request: pytest.FixtureRequest, tmp_path: Path, plain_cluster: LocalClu
         (event("c", [DAY], 0), event("u", [INSTANT], 0)),
         (plain_event("c", {"id": 'a":1'}, {"n": 1}), plain_event("u", {"code": 'a":1'}, {"n": 2})),
         (plain_event("c", {"id": 1}, {"id": 1}), plain_event("d", {"id": "1"}, None)),
+        [Record({"n": 1, "__deleted": "false"}, {name: 1}) for name in ("id", "code")],
+        [Record({"n": 1}, {name: 1}, headers=[("__debezium.context.taskId", b"0")]) for name in ("id", "code")],
+        [
+            Record({"n": 1}, with_schema(struct(column) | {"name": "shop.public.orders.Key"}, {column["field"]: 1}))
+            for column in (ID, TENANT)
+        ],
     ],
-    ids=["wider", "narrower", "renamed", "another form", "without schemas", "text without schemas"],
+    ids=[
+        "wider",
+        "narrower",
+        "renamed",
+        "another form",
+        "without schemas",
+        "text without schemas",
+        "flattened",
+        "flattened with headers",
+        "flattened with schemas",
+    ],
 )
 def test_another_primary_key_stops_the_copy(copy: Copy, old: Record, new: Record) -> None:
-    with pytest.raises((SinkError, InvalidRecordError), match="new topic"):
+    with pytest.raises(REFUSALS, match="new topic"):
         copy([old], [new])
+
+
+def test_another_primary_key_can_be_accepted(copy: Copy, caplog: pytest.LogCaptureFixture) -> None:
+    old = event("c", [ID, TENANT], 1, 7)
+    assert copy([old], [event("u", [ID, TENANT], 1, 7, key_length=2)], accept_differences=True)["id"] == [1, 1]
+    assert "(id, tenant)" in caplog.text
 
 
 def test_a_null_in_a_key_and_another_order_are_no_new_primary_key(copy: Copy) -> None:
@@ -187,13 +212,64 @@ def test_a_second_column_within_a_list_is_reported(copy: Copy, caplog: pytest.Lo
     assert "items.code_double" in caplog.text
 
 
-@pytest.mark.parametrize(("scales", "is_reported"), [((4, 2), True), ((2, 4), False), ((4, 2, 4), True)])
-def test_a_type_that_rounds_the_old_rows_is_reported(
-    copy: Copy, scales: tuple[int, ...], is_reported: bool, caplog: pytest.LogCaptureFixture
-) -> None:
-    prices = [decimal_field("price", 8 + scale, scale) for scale in scales]
-    copy(*([event("c", [ID, price], key, "AQ==")] for key, price in enumerate(prices)))
-    assert ("'price'" in caplog.text) == is_reported
+def prices(*scales: int) -> list[list[Record]]:
+    return [
+        [event("c", [ID, decimal_field("price", 8 + scale, scale)], key, "AQ==")] for key, scale in enumerate(scales)
+    ]
+
+
+@pytest.mark.parametrize("scales", [(4, 2), (4, 2, 4)])
+def test_a_type_that_rounds_the_old_rows_stops_the_copy(copy: Copy, scales: tuple[int, ...]) -> None:
+    with pytest.raises(REFUSALS, match=r"'price'.*fewer digits.*new snapshot.*--accept-differences"):
+        copy(*prices(*scales))
+
+
+def test_a_type_with_more_digits_is_no_problem(copy: Copy, caplog: pytest.LogCaptureFixture) -> None:
+    assert copy(*prices(2, 4))["id"] == [0, 1]
+    assert not caplog.records
+
+
+@pytest.mark.parametrize("after", [[], [SPENT]], ids=["last", "in the middle"])
+def test_a_renamed_column_stops_the_copy_unless_it_is_left_out(copy: Copy, after: list[Any]) -> None:
+    old = event("c", [ID, TENANT, *after], 1, 7, *[0] * len(after))
+    new = event("c", [ID, field("owner", "int32"), *after], 2, 8, *[0] * len(after))
+    with pytest.raises(REFUSALS, match=r"'tenant'.*'owner'.*new snapshot.*--accept-differences"):
+        copy([old], [new])
+    assert copy([old], [new], columns=["id"])["id"] == [1, 2]
+
+
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        ([ID, TENANT, SPENT], [ID, SPENT, field("owner", "int32")]),
+        ([ID, SPENT, TENANT], [ID, SPENT, field("n", "int64")]),
+    ],
+    ids=["another place", "another type"],
+)
+def test_one_column_may_be_dropped_and_another_added(copy: Copy, old: list[Any], new: list[Any]) -> None:
+    assert copy([event("c", old, 1, 7, 7)], [event("c", new, 2, 8, 8)])["tenant"] == [7, None]
+
+
+def test_a_change_does_no_harm_once_all_earlier_rows_are_replaced(copy: Copy) -> None:
+    records = [event("c", [ID, TENANT], 1, 7), event("u", [ID, field("owner", "int32")], 1, 7)]
+    assert copy(records)["owner"] == [7]
+
+
+def test_a_sink_goes_on_without_the_option_after_it_has_accepted_a_change(tmp_path: Path) -> None:
+    (first,), (second,), (third,) = prices(4, 2, 2)
+    lake = SinkLake(tmp_path, upsert=True)
+    lake.commit(first)
+    with pytest.raises(SinkError):
+        lake.commit(second)
+    SinkLake(tmp_path, upsert=True, accept_differences=True).commit(second)
+    lake.commit(third)
+    assert lake.read("id") == [(0,), (1,), (2,)]
+
+
+def test_an_event_that_is_sent_again_does_not_look_like_a_narrower_type(copy: Copy) -> None:
+    old = event("c", [ID, decimal_field("price", 10, 2)], 1, "AQ==", lsn=1)
+    new = event("c", [ID, decimal_field("price", 12, 4)], 2, "AQ==", lsn=2)
+    assert copy([old], [new], [old._replace(time_ms=1)])["id"] == [2, 1]
 
 
 def test_a_partition_that_lags_does_not_look_like_a_narrower_type(
@@ -227,31 +303,35 @@ def test_a_new_column_is_not_taken_for_a_generated_one(copy: Copy, caplog: pytes
 def test_a_renamed_column_and_its_lost_large_value_are_reported(copy: Copy, caplog: pytest.LogCaptureFixture) -> None:
     old = event("c", [ID, field("text", "string")], 1, "long")
     new = event("u", [ID, field("body", "string")], 1, PLACEHOLDER)
-    assert copy([old], [new])["body"] == [None]
+    assert copy([old], [new], accept_differences=True)["body"] == [None]
     assert "'text'" in caplog.text
     assert any("'body'" in warning and "ReselectColumnsPostProcessor" in warning for warning in caplog.messages)
 
 
-@pytest.mark.parametrize(("order", "is_reported"), [((1, 2), True), ((2, 1), False)])
-def test_a_key_that_two_rows_have_at_once_is_reported(
-    copy: Copy, order: tuple[int, ...], is_reported: bool, caplog: pytest.LogCaptureFixture
-) -> None:
+@pytest.mark.parametrize(("order", "is_refused"), [((1, 2), True), ((2, 1), False)])
+def test_a_key_that_two_rows_have_at_once_stops_the_copy(copy: Copy, order: tuple[int, ...], is_refused: bool) -> None:
     moves = []
     for lsn, key in enumerate(order, start=2):
         moves.append(event("d", [ID], key, lsn=lsn, headers=[("__debezium.newkey", b'{"id":%d}' % (key + 1))]))
         moves.append(event("c", [ID], key + 1, lsn=lsn, headers=[("__debezium.oldkey", b'{"id":%d}' % key)]))
     repeated = moves[-2:]
-    keys = copy([event("c", [ID], key) for key in order], moves, repeated)["id"]
-    assert ("deferrable" in caplog.text) == is_reported
-    assert is_reported or sorted(keys) == [2, 3]
+    with pytest.raises(REFUSALS, match="deferrable") if is_refused else nullcontext():
+        assert sorted(copy([event("c", [ID], key) for key in order], moves, repeated)["id"]) == [2, 3]
 
 
-def test_an_index_as_the_replica_identity_is_reported(copy: Copy, caplog: pytest.LogCaptureFixture) -> None:
+@pytest.mark.parametrize("source", [{"file": "binlog.000001", "pos": 4}, {}], ids=["MySQL", "no position"])
+def test_a_change_of_a_key_that_is_sent_twice_does_not_stop_the_copy(copy: Copy, source: dict[str, Any]) -> None:
+    envelope = {"before": None, "after": {"id": 2}, "source": source | {"db": "shop"}, "op": "c"}
+    create = Record(envelope, {"id": 2}, headers=[("__debezium.oldkey", b'{"id":1}')])
+    assert copy([create], [create])["id"] == [2]
+
+
+def test_an_index_as_the_replica_identity_stops_the_copy(copy: Copy) -> None:
     """An update of the index's column looks like a change of the primary key from 0."""
     delete = event("d", [ID], 0, lsn=2, headers=[("__debezium.newkey", b'{"id":1}')])
     create = event("c", [ID], 1, lsn=2, headers=[("__debezium.oldkey", b'{"id":0}')])
-    copy([event("c", [ID], 1), delete, create])
-    assert "REPLICA IDENTITY DEFAULT" in caplog.text
+    with pytest.raises(REFUSALS, match="REPLICA IDENTITY DEFAULT"):
+        copy([event("c", [ID], 1), delete, create])
 
 
 def test_a_long_time_loses_only_its_own_value(copy: Copy, caplog: pytest.LogCaptureFixture) -> None:

@@ -15,7 +15,7 @@ from harness.raw_records import Record, raw_batch
 from harness.sink_lake import SinkLake
 from klamm.client import Admin, NewTopic, Producer
 from klamm.deploy.local import LocalCluster
-from klamm.tables import scan, sink
+from klamm.tables import InvalidRecordError, SinkError, scan, sink
 from klamm.tables.changes import snapshots
 from klamm.tables.changes.latest import Latest
 from klamm.tables.changes.reader import ChangeReader
@@ -47,9 +47,9 @@ INTERRUPTED = snapshot(100, {1: "first", 2: "true", 3: "true"})
 REPEATED = snapshot(200, {1: "first", 3: "true", 4: "last"})
 
 
-def scanned(raw: pa.RecordBatch, ends: dict[int, int]) -> list[int]:
+def scanned(raw: pa.RecordBatch, ends: dict[int, int], **options: Any) -> list[int]:
     reader = ChangeReader(Decoder("t", None, sample=raw), has_envelopes=True, unwrap=True)
-    latest = Latest(reader, lambda: (raw[start : start + 2] for start in range(0, len(raw), 2)), ends, {})
+    latest = Latest(reader, lambda: (raw[start : start + 2] for start in range(0, len(raw), 2)), ends, {}, **options)
     return sorted(latest.rows_in(raw, "keep")["id"].drop_null().to_pylist())
 
 
@@ -61,11 +61,11 @@ def ids_in(lake: SinkLake) -> list[int]:
 def copy(request: pytest.FixtureRequest, tmp_path: Path) -> Copy:
     """The sink is restarted after every second record."""
 
-    def ids(*records: Record) -> list[int]:
+    def ids(*records: Record, **options: Any) -> list[int]:
         if request.param == "scan":
-            return scanned(raw_batch(records), Counter(record.partition for record in records))
+            return scanned(raw_batch(records), Counter(record.partition for record in records), **options)
         ordered = sorted(records, key=lambda record: record.partition, reverse=request.param != "sink")
-        lake = SinkLake(tmp_path, upsert=True, partition_count=3)
+        lake = SinkLake(tmp_path / uuid.uuid4().hex, upsert=True, partition_count=3, **options)
         for start in range(0, len(ordered), 2):
             lake.commit(*ordered[start : start + 2])
         lake.catch_up()
@@ -93,10 +93,13 @@ def test_each_source_has_its_own_last_truncate_and_positions(copy: Copy) -> None
 
 
 @pytest.mark.parametrize("source", [dict.fromkeys(ORDERS), {"table": "ORDERS"}], ids=["none", "other case"])
-def test_a_row_that_may_be_from_the_truncated_table_stays_with_a_warning(
+def test_a_row_that_may_be_from_the_truncated_table_stops_the_copy(
     copy: Copy, source: dict[str, Any], caplog: pytest.LogCaptureFixture
 ) -> None:
-    assert copy(event("c", 1, **source), event("c", 2), event("t"), event("c", 3, **source)) == [1, 3]
+    records = [event("c", 1, **source), event("c", 2), event("t"), event("c", 3, **source)]
+    with pytest.raises((SinkError, InvalidRecordError), match=r"TRUNCATE.*new snapshot.*--accept-differences"):
+        copy(*records)
+    assert copy(*records, accept_differences=True) == [1, 3]
     assert "1 rows" in caplog.text
 
 
@@ -121,11 +124,14 @@ def test_after_a_failover_the_time_decides(copy: Copy, caplog: pytest.LogCapture
 
 
 @pytest.mark.parametrize(("time_ms", "file"), [(1, 90), (3, 1)])
-def test_a_row_stays_with_a_warning_if_its_time_contradicts_the_binlog(
+def test_a_row_stops_the_copy_if_its_time_contradicts_the_binlog(
     copy: Copy, time_ms: int, file: int, caplog: pytest.LogCaptureFixture
 ) -> None:
     row = event("c", 1, partition=1, time_ms=time_ms, **binlog(file, 4))
-    assert copy(event("t", time_ms=2, **binlog(50, 4)), row) == [1]
+    truncate = event("t", time_ms=2, **binlog(50, 4))
+    with pytest.raises((SinkError, InvalidRecordError), match="TRUNCATE"):
+        copy(truncate, row)
+    assert copy(truncate, row, accept_differences=True) == [1]
     assert "TRUNCATE" in caplog.text
 
 
