@@ -83,6 +83,8 @@ class SinkTables:
     def maintain(self) -> bool:
         """Does the upkeep of each table for which it is due. Returns True if it was for the main table."""
         was_due = self.main.maintain()
+        if was_due and isinstance(self.main, UpsertTable):
+            self._deleted_keys(create=False)  # opens it, so that its snapshots expire even if no key is deleted now
         for table in self._beside.values():
             table.maintain()
         return was_due

@@ -35,12 +35,17 @@ SNAPSHOTS_KEPT: Final = "history.expire.min-snapshots-to-keep"
 """The sink never sets it, because Amazon's S3 Tables expires no snapshot of a table that has it."""
 _SNAPSHOT_AGE_MS: Final = "history.expire.max-snapshot-age-ms"
 _LAST_UPKEEP: Final = "klamm.upkeep.sequence-number"
+_LAST_UPKEEP_MS: Final = "klamm.upkeep.time-ms"
+_LAST_PURGE_MS: Final = "klamm.upkeep.purge-time-ms"
+"""When all files with deleted rows were last rewritten."""
 _SNAPSHOTS_BETWEEN: Final = 20
 _FILE_BYTES: Final = 256 << 20
 """The size in memory up to which files are merged."""
 _DELETED_SHARE_MAX: Final = 0.25
 """A file is rewritten once this share of its rows is deleted."""
 _DAY_S: Final = 24 * 3600
+_PURGE_AFTER_S: Final = 6 * _DAY_S
+"""A delete may be meant to erase a row. The upkeep runs at least daily, so it leaves its file within a week."""
 
 
 class _SameRefs(NamedTuple):
@@ -66,26 +71,43 @@ class Upkeep:
         self._next_search_s = 0.0
 
     def run_if_due(self) -> bool:
-        """Returns True if it was due."""
+        """Returns True if it was due, which it is after some snapshots, and after a day even if nothing is written."""
         table = self._table
-        if table.metadata.last_sequence_number < int(table.properties.get(_LAST_UPKEEP, 0)) + _SNAPSHOTS_BETWEEN:
+        if table.current_snapshot() is None:
             return False
+        now_ms = int(time.time() * 1000)
+        new_snapshots = table.metadata.last_sequence_number - int(table.properties.get(_LAST_UPKEEP, 0))
+        if new_snapshots < _SNAPSHOTS_BETWEEN and now_ms - self._time_of(_LAST_UPKEEP_MS) < _DAY_S * 1000:
+            return False
+        purged_ms = self._time_of(_LAST_PURGE_MS)
+        purges = now_ms - purged_ms >= _PURGE_AFTER_S * 1000
         try:
-            self._compact()
+            if self._compact(purges=purges) and purges:
+                purged_ms = now_ms
         finally:  # pyiceberg cannot read every file of other tools, but the snapshots must not pile up
-            self._expire()
+            self._expire({_LAST_UPKEEP_MS: str(now_ms), _LAST_PURGE_MS: str(purged_ms)})
         if self._may_delete() and time.time() > self._next_search_s:
             self._next_search_s = time.time() + _DAY_S
             self._delete_orphans()
         return True
 
-    def _compact(self) -> None:
-        """Merges small files, rewrites those with many deleted rows, and merges the deletes of the others."""
+    def _time_of(self, name: str) -> int:
+        """Returns the time in a property, or until there is one, that of the oldest snapshot."""
+        oldest_ms = min(snapshot.timestamp_ms for snapshot in self._table.snapshots())
+        return int(self._table.properties.get(name, oldest_ms))
+
+    def _compact(self, *, purges: bool) -> bool:
+        """Merges small files, rewrites those with many deleted rows, and merges the deletes of the others.
+
+        Returns False if another writer has prevented that.
+
+        :param purges: one deleted row is enough to rewrite a file
+        """
         reader = Change(self._table.refresh())
         tasks = reader.files()
         deleted_positions = reader.deleted_positions(tasks)
         deleted_counts = {path: len(positions) for path, positions in deleted_positions.items()}
-        groups = _groups_to_rewrite(tasks, deleted_counts, _bytes_in_memory(self._table))
+        groups = _groups_to_rewrite(tasks, deleted_counts, _bytes_in_memory(self._table), purges=purges)
         rewritten = [task for group in groups for task in group]
         old = {task.file for task in rewritten}
         new = [file for group in groups for file in reader.write(reader.read(group))]
@@ -107,14 +129,16 @@ class Upkeep:
         if old and not commit(self._table, prepare):
             name = ".".join(self._table.name())
             logger.warning("The files of %s are merged later, because another writer has changed the table", name)
+            return False
+        return True
 
-    def _expire(self) -> None:
+    def _expire(self, properties: Mapping[str, str]) -> None:
         expired: list[Any] = []
 
         def prepare(change: Change) -> bool:
             metadata = self._table.metadata
             expired[:] = _expirable(metadata)
-            change.set_properties({_LAST_UPKEEP: str(metadata.last_sequence_number)})
+            change.set_properties({_LAST_UPKEEP: str(metadata.last_sequence_number), **properties})
             if expired:
                 removal = RemoveSnapshotsUpdate(snapshot_ids=[snapshot.snapshot_id for snapshot in expired])
                 change.stage(removal, self._unchanged_refs())
@@ -180,7 +204,7 @@ class Upkeep:
 
 
 def _groups_to_rewrite(
-    tasks: list[FileScanTask], deleted_counts: Mapping[str, int], size: Callable[[FileScanTask], int]
+    tasks: list[FileScanTask], deleted_counts: Mapping[str, int], size: Callable[[FileScanTask], int], *, purges: bool
 ) -> list[list[FileScanTask]]:
     """Returns the files that each become one new file."""
     by_partition = defaultdict(list)
@@ -198,7 +222,8 @@ def _groups_to_rewrite(
     merged_files = {task.file for group in groups for task in group}
     for task in tasks:
         deleted_count = deleted_counts[task.file.file_path]
-        if task.file not in merged_files and deleted_count >= _DELETED_SHARE_MAX * task.file.record_count:
+        deleted_max = 1 if purges else _DELETED_SHARE_MAX * task.file.record_count
+        if task.file not in merged_files and deleted_count >= deleted_max:
             groups.append([task])
     return groups
 

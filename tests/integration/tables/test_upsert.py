@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import time
 from collections import Counter
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from decimal import Decimal
 from pathlib import Path
 from random import Random
+from types import SimpleNamespace
 from typing import Any
 
 import pyarrow as pa
+import pyarrow.parquet
 import pytest
 from harness.change_events import LARGE_COLUMNS, PLACEHOLDER, Database, decimal_field, field, struct, with_schema
 from harness.raw_records import Record, raw_batch
@@ -103,6 +106,37 @@ def test_a_commit_writes_only_what_it_changes_and_the_upkeep_rewrites_worn_files
     lake.open().maintain()
     assert files() == [(1, 0), (48, 0)]
     assert sorted(lake.read("id", "count")) == expected[:49]
+
+
+@pytest.mark.parametrize("is_busy", [False, True])
+def test_a_single_deleted_row_leaves_its_file_within_a_week(
+    tmp_path: Path, is_busy: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def stored_ids(paths: Iterable[Path]) -> set[int]:
+        files = [pyarrow.parquet.read_table(path) for path in paths if "deletes" not in path.name]
+        return {key for file in files for key in file["id"].to_pylist()}
+
+    def current_files() -> list[Path]:
+        return [Path(task.file.file_path.removeprefix("file://")) for task in lake.table().scan().plan_files()]
+
+    def pass_days(count: int) -> None:
+        for _ in range(count):
+            clock.days += 1
+            if is_busy:
+                lake.commit(row(2, clock.days))
+            lake.open().maintain()
+
+    clock = SimpleNamespace(days=0, time=lambda: time.time() + clock.days * 86_400)
+    monkeypatch.setattr(upkeep, "time", clock)
+    lake = SinkLake(tmp_path, upsert=True)
+    lake.commit(*(row(key, 0) for key in range(100)))
+    lake.table().transaction().set_properties({upkeep.SNAPSHOTS_KEPT: "1"}).commit_transaction()
+    lake.commit(row(1, None))
+    pass_days(2)
+    assert 1 in stored_ids(current_files())  # a large file is not rewritten for each delete
+    pass_days(5)
+    assert stored_ids(current_files()) == stored_ids((tmp_path / "t").rglob("*.parquet")) == set(range(100)) - {1}
+    assert len(lake.read("id")) == 99
 
 
 @pytest.mark.parametrize("slow_work", ["commit", "upkeep"])
