@@ -53,6 +53,7 @@ class Contents:
     :param sample: records that show which further schemas are used, and the fields of plain JSON
     :param known: the columns that a table has for them
     :param inferred_count: how many fields of those were inferred from plain JSON
+    :param messages: the Protobuf messages that a table's earlier records have used
     :param earlier: one for the same subject, whose work on the registry's schemas is used again
     """
 
@@ -65,6 +66,7 @@ class Contents:
         timezone: str | None = None,
         known: pa.StructType | None = None,
         inferred_count: int = 0,
+        messages: Collection[str] = (),
         earlier: Contents | None = None,
     ) -> None:
         self.subject = subject
@@ -72,6 +74,7 @@ class Contents:
         self.given = given
         self._timezone = timezone
         self._known = known
+        self._messages = messages
         self.inferred_count = inferred_count
         self._selected: Collection[str] | None = None
         self._inferred: PlainJson | None = None
@@ -95,6 +98,13 @@ class Contents:
     def writers(self) -> Collection[Writer]:
         """Those whose records have columns."""
         return cast(Collection[Writer], self.union.sources)
+
+    @property
+    def versions(self) -> list[Writer]:
+        """The given schema and the versions of the subject, beginning with the oldest. Records choose none of them."""
+        schemas = set(self.subject.versions.values())
+        registered = [writer for writer in self.writers if writer.is_registered]
+        return [writer for writer in registered if writer == self.given or writer.schema in schemas]
 
     @property
     def has_json(self) -> bool:
@@ -193,7 +203,7 @@ class Contents:
 
     def _add_versions(self, sample: pa.RecordBatch) -> None:
         """Adds the columns of all versions. For Protobuf, it takes the messages that records use, or else the first."""
-        used_names = {writer.message for _, writer in self._named_writers(sample)}
+        used_names = {writer.message for _, writer in self._named_writers(sample)}.union(self._messages)
         for number, schema in sorted(self.subject.versions.items()):
             used_indexes = [indexes for indexes, name in messages_of(schema).items() if name in used_names]
             for indexes in used_indexes or [(0,)]:

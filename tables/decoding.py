@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Sequence
 from typing import Any, Final, Literal, NamedTuple
 
 import pyarrow as pa
@@ -43,6 +44,8 @@ class KnownColumns(NamedTuple):
     """How many fields of `value` were inferred from plain JSON."""
     has_text: bool
     """The table began with values that have no format. Further ones are not bad, even if it has got columns since."""
+    messages: Sequence[str] = ()
+    """The Protobuf messages that its records have used."""
 
 
 class Decoded(NamedTuple):
@@ -88,6 +91,7 @@ class Decoder:
             sample,
             timezone=timezone,
             known=known.key if known else None,
+            messages=known.messages if known else (),
             earlier=earlier.key if earlier else None,
         )
         self.value: Contents = Contents(
@@ -97,6 +101,7 @@ class Decoder:
             timezone=timezone,
             known=known.value if known else None,
             inferred_count=known.inferred_count if known else 0,
+            messages=known.messages if known else (),
             earlier=earlier.value if earlier else None,
         )
         has_schema = schema is not None or any(writer.is_registered for writer in self.value.writers)

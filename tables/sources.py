@@ -27,6 +27,11 @@ def source_of(column: pa.Field) -> str:
     return str(column.name)
 
 
+def is_note(comment: str | None) -> bool:
+    """Returns True for a comment that names a column's field."""
+    return bool(comment and _NOTE.fullmatch(comment.encode()))
+
+
 def note_of(column: pa.Field) -> str:
     """Returns the comment of a column whose name is not that of its field."""
     return str(column.metadata[_COMMENT].decode())

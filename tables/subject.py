@@ -41,6 +41,10 @@ class Subject:
                     self.versions[number] = schema
         self._was_fetched = True
 
+    def expire(self) -> None:
+        """Makes the next `update` look for new versions."""
+        self._was_fetched = False
+
     def schema(self, schema_id: SchemaId) -> Schema | None:
         """Returns the schema that a record names, or None if there is none that the user may read."""
         try:

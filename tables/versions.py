@@ -14,14 +14,14 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from ..schemas.schema import InvalidRecordError
-from .formats import ALIASES, BRANCH, DEFAULT, DEFAULT_FOR, NUMBER, RECORD
+from .formats import ALIASES, BRANCH, DEFAULT, DEFAULT_FOR, NULLABLE, NUMBER, RECORD
 from .formats.casts import family, type_suffix
 from .sources import source_of, with_source
 
 _DIGITS_MAX: Final = 38  # polars and DuckDB refuse decimal256
 LEFTOVERS: Final = ("_extra", "_unknown")
 """The columns for what a schema does not name. They come last."""
-_OF_ONE_VERSION: Final = (NUMBER, ALIASES, RECORD, BRANCH, DEFAULT, DEFAULT_FOR)
+_OF_ONE_VERSION: Final = (NUMBER, ALIASES, RECORD, BRANCH, DEFAULT, DEFAULT_FOR, NULLABLE)
 """The metadata that relates a field to other versions, and is no part of its type."""
 
 
@@ -41,6 +41,16 @@ class Version(NamedTuple):
     """The defaults of its fields apply to the versions before it that lack them."""
 
 
+class Default(NamedTuple):
+    """The value of a field in a version that lacks it."""
+
+    value: pa.Array
+    giver: Hashable
+    """The key of the later version that has this default."""
+    first_giver: Hashable
+    """That of the first version that had any."""
+
+
 class Column:
     """A field at any depth, with its name in each version that has it."""
 
@@ -55,8 +65,11 @@ class Column:
         """The field's name in each version, by the version's key."""
         self._numbers: dict[str, bytes] = {}
         """The field's newest number in each Protobuf message that has it."""
-        self._defaults: dict[Hashable, tuple[Hashable, pa.Array]] = {}
-        """For a version that lacks the field: the key of a later version, and the default there."""
+        self.aliases: list[str] = []
+        self.may_be_null = False
+        """True if an Avro version allows null for the field."""
+        self.defaults: dict[Hashable, Default] = {}
+        """By the keys of the versions that lack the field."""
         self._record_names: dict[Hashable, set[str]] = {}
         """For each version of this struct, the names of its Avro record."""
         self._is_branch = _is_branch(field)
@@ -70,6 +83,16 @@ class Column:
     @property
     def _full_name(self) -> str:
         return self.name + self._suffix
+
+    @property
+    def versions(self) -> list[Hashable]:
+        """The keys of this struct's versions, as its children know them."""
+        return list(self._record_names)
+
+    def default_for(self, key: Hashable) -> pa.Array:
+        """Returns the field's value in a version that lacks it, with the united type."""
+        default = self.defaults[key]
+        return self.convert(default.value, default.giver, self._united_type())
 
     def field(self) -> pa.Field:
         """Returns the united field, which is nullable at any depth."""
@@ -90,6 +113,8 @@ class Column:
     def add(self, field: pa.Field, version: Version) -> None:
         """Adds a version of this field, which must fit."""
         self.sources[version.key] = field.name
+        self.aliases += _aliases(field)
+        self.may_be_null |= NULLABLE in (field.metadata or {})
         if number := (field.metadata or {}).get(NUMBER):
             self._numbers[version.message] = number
         if pa.types.is_struct(field.type):
@@ -157,7 +182,9 @@ class Column:
                 lacking -= child.sources.keys()
         if lacking:
             batch = pa.ipc.read_record_batch(pa.py_buffer(field.metadata[DEFAULT]), pa.schema({"": field.type}))
-            column._defaults |= dict.fromkeys(lacking, (key, batch[0]))
+            for older in lacking:
+                first_giver = column.defaults[older].first_giver if older in column.defaults else key
+                column.defaults[older] = Default(batch[0], key, first_giver)
 
     def _forget_reused_numbers(self, version: Version) -> None:
         """Takes a Protobuf number from a dropped field if this version has given it to a field of another name."""
@@ -239,8 +266,8 @@ class Column:
                 for own_key, values in by_key.items()
                 if own_key in child.sources
             ]
-            for own_key in by_key.keys() & child._defaults.keys():
-                later_key, default = child._defaults[own_key]
+            for own_key in by_key.keys() & child.defaults.keys():
+                default, later_key, _ = child.defaults[own_key]
                 default = child.convert(default, later_key, field.type, f"{path}.{child.name}")
                 pieces.append(default.take(pc.if_else(branches.get(own_key, structs).is_valid(), 0, None)))
             if len(pieces) > 1:

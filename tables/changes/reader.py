@@ -23,6 +23,7 @@ from ..formats.plain_json import ENVELOPE_FIELDS
 from ..formats.times_of_day import LostTimes
 from ..framing import last_header
 from ..sources import source_of, with_free_names
+from ..versions import Column
 from .facts import binlog_positions, marks_of, new_facts, positions_of, source_names
 from .history import Layout, fraction_digits
 from .key_fields import key_fields
@@ -106,6 +107,21 @@ class ChangeReader:
         fields = [] if after is None else list(after.type)
         has_extra = self._extra is not None and EXTRA.name not in {field.name for field in fields}
         return with_free_names([*fields, *[EXTRA] * has_extra], {field.name for field in self._own})
+
+    def row_struct(self) -> Column | None:
+        """Returns the versions of the struct that has `fields`, or None if envelopes have had no row."""
+        union = self.decoder.value.union
+        if not self.unwraps:
+            return union
+        afters = [child for child in union.children if child.name == "after"]
+        return next((after for after in afters if pa.types.is_struct(after.field().type)), None)
+
+    def current_names(self, names: Collection[str]) -> list[str]:
+        """Returns names of fields, with the new name for each that was renamed."""
+        fields = struct.children if (struct := self.row_struct()) else []
+        renamed = {name: field.name for field in fields for name in field.sources.values()}
+        renamed |= {field.name: field.name for field in fields}
+        return [renamed.get(name, name) for name in names]
 
     def select(self, names: Collection[str]) -> None:
         """Says that only these fields are needed. The others may then be null."""

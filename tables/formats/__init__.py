@@ -21,6 +21,8 @@ DEFAULT: Final = b"klamm.default"
 """In a field's metadata: its default in Avro, unless that is null, as a serialized batch of one row."""
 DEFAULT_FOR: Final = b"klamm.default-for"
 """Beside `DEFAULT`: the names of the records that get it, which are its own record and the aliases of that."""
+NULLABLE: Final = b"klamm.nullable"
+"""In a field's metadata: its type in Avro allows null."""
 BRANCH: Final = b"klamm.branch"
 """In a field's metadata: it is a branch of an Avro union, and no field of a record."""
 

@@ -28,7 +28,7 @@ from ...schemas.avro.parser import parse
 from ...schemas.avro.records import EMPTY_ITEMS_MAX, AvroCodec
 from ...schemas.avro.scalars import expectation, json_of, notation, raw_of, shown
 from ...schemas.schema import InvalidRecordError, InvalidSchemaError, Schema, SchemaType
-from . import ALIASES, BRANCH, DEFAULT, DEFAULT_FOR, RECORD, BadRecordsError, Columns
+from . import ALIASES, BRANCH, DEFAULT, DEFAULT_FOR, NULLABLE, RECORD, BadRecordsError, Columns
 from .avro_bytes import BareBytes
 from .avro_reader import Blocks, Branches, Cursor, Longs, Node, Spans, Texts
 from .binary import are_utf8, content_and_offsets
@@ -189,7 +189,9 @@ def _avro_column(schema: Type, path: str, outer: tuple[Type, ...], depth: int, b
             pairs = zip(schema.fields.values(), children, strict=True)
             owner = {RECORD: f"{schema.name},{schema.branch_name}"}
             fields = [
-                _field(field.name, child.type, field.aliases, owner | _default_of(schema, field, child))
+                _field(
+                    field.name, child.type, field.aliases, owner | _nullable(field) | _default_of(schema, field, child)
+                )
                 for field, child in pairs
             ]
             return new_column(pa.struct(fields) if fields else pa.bool_(), children)  # Parquet has no empty struct
@@ -219,6 +221,11 @@ def _scalar_type(schema: Type) -> pa.DataType:
 
 def _field(name: str, arrow_type: pa.DataType, aliases: Sequence[str], metadata: dict[bytes, Any]) -> pa.Field:
     return pa.field(name, arrow_type, metadata=metadata | {ALIASES: ",".join(aliases)} if aliases else metadata)
+
+
+def _nullable(field: Field) -> dict[bytes, Any]:
+    members = field.type.members if field.type.kind == "union" else [field.type]
+    return {NULLABLE: "true"} if any(member.kind == "null" for member in members) else {}
 
 
 def _default_of(record: Type, field: Field, column: _Column) -> dict[bytes, Any]:

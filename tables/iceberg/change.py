@@ -32,7 +32,7 @@ from pyiceberg.table.update import (
 )
 from pyiceberg.table.update.schema import UpdateSchema
 
-from ..sources import note_of
+from ..sources import is_note, note_of, source_of
 from .catalog import file_id
 from .columns import arrow_columns, conformed, fitted, split_columns
 from .key_bounds import bounds_properties, may_have_any
@@ -148,12 +148,21 @@ class Change(OpenTransaction):
             for path, column in split_columns(arrow_columns(schema), placed)
             if path[0] not in own_names and not schema.find_field(".".join(path)).required  # that has no nulls
         ]
-        if renamed:
-            with self.update_schema() as update:
-                for path, column in renamed:
-                    update.update_column(path, doc=note_of(column))
-                    update.rename_column(path, column.name)
+        self.rename_columns(renamed)
         return bool(renamed)
+
+    def rename_columns(self, renamed: Sequence[tuple[tuple[str, ...], pa.Field]]) -> None:
+        """Stages the name of each column at these paths, and the note of its field. Other comments stay if they can."""
+        if not renamed:
+            return
+        schema = self.table_metadata.schema()
+        with self.update_schema() as update:
+            for path, column in renamed:
+                if source_of(column) != column.name:
+                    update.update_column(path, doc=note_of(column))
+                elif is_note(schema.find_field(".".join(path)).doc):
+                    update.update_column(path, doc="")
+                update.rename_column(path, column.name)
 
     def can_replace_column(self, name: str) -> bool:
         """Returns True if neither the partitions nor the order nor a constraint of the table refer to the column."""

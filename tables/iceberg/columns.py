@@ -107,32 +107,33 @@ def split_columns(
     placed_by_name = {field.name: field for field in placed}
     all_columns = placed_by_name | {column.name: column for column in columns}
     counts = Counter(map(source_of, all_columns.values()))
-    spellings = set(map(_spelling, all_columns))
+    spellings = set(map(spelling, all_columns))
     for column in columns:
         path = (*outer, column.name)
         source = source_of(column)
-        if counts[source] > 1 and column.name == _column_name(source) and source not in LEFTOVERS:
+        if counts[source] > 1 and column.name == column_name(source) and source not in LEFTOVERS:
             name = column.name
-            while _spelling(name) in spellings:
+            while spelling(name) in spellings:
                 name += type_suffix(column.type)
-            spellings.add(_spelling(name))
+            spellings.add(spelling(name))
             yield path, with_source(column.with_name(name), source)
-        steps, inner_columns = _struct_in(column.type)
-        _, inner_placed = _struct_in(placed_by_name.get(column.name, column).type)
+        steps, inner_columns = struct_in(column.type)
+        _, inner_placed = struct_in(placed_by_name.get(column.name, column).type)
         yield from split_columns(inner_columns, inner_placed, (*path, *steps))
 
 
-def _struct_in(kind: pa.DataType, steps: tuple[str, ...] = ()) -> tuple[tuple[str, ...], list[pa.Field]]:
+def struct_in(kind: pa.DataType, steps: tuple[str, ...] = ()) -> tuple[tuple[str, ...], list[pa.Field]]:
     """Returns Iceberg's names for the lists and maps around a struct, and its fields. A scalar has none."""
     if pa.types.is_map(kind):
-        return _struct_in(kind.item_type, (*steps, "value"))
+        return struct_in(kind.item_type, (*steps, "value"))
     if isinstance(kind, LISTS):
-        return _struct_in(kind.value_type, (*steps, "element"))
+        return struct_in(kind.value_type, (*steps, "element"))
     return steps, list(kind) if pa.types.is_struct(kind) else []
 
 
-def _column_name(field_name: str) -> str:
-    return field_name.replace(".", "_")  # in Iceberg, dots are for nested fields
+def column_name(field_name: str) -> str:
+    """Returns the name without dots, which in Iceberg are for nested fields."""
+    return field_name.replace(".", "_")
 
 
 def wider_columns(rows: pa.Table, columns: pa.Schema) -> dict[str, pa.DataType]:
@@ -230,7 +231,7 @@ def _fitted_fields(
     spellings = set()
     for column in columns:
         by_source[source_of(column)].append(column)
-        spellings.add(_spelling(column.name))
+        spellings.add(spelling(column.name))
     field_names = {field.name for field in fields}
 
     placed: dict[str, pa.Array] = {}
@@ -242,12 +243,12 @@ def _fitted_fields(
         candidates = [column for column in by_source[source] if has_text.get(column.name, is_text) == is_text]
         name = _place(values, sorted(candidates, key=lambda column: column.name != field.name), placed)
         if name is None:
-            name = _column_name(field.name)
-            if by_source[source] and name == _column_name(source):  # the earlier rows are in other columns
+            name = column_name(field.name)
+            if by_source[source] and name == column_name(source):  # the earlier rows are in other columns
                 name += f"_{type_name(values.type)}"
-            while not name or _spelling(name) in spellings or (name != field.name and name in field_names):
+            while not name or spelling(name) in spellings or (name != field.name and name in field_names):
                 name += f"_{type_name(values.type)}"
-            spellings.add(_spelling(name))
+            spellings.add(spelling(name))
             placed[name] = _fitted(values, None)
         sources[name] = source
         has_text[name] = is_text
@@ -278,7 +279,7 @@ def _place(values: pa.Array, candidates: list[pa.Field], placed: dict[str, pa.Ar
     return None
 
 
-def _spelling(name: str) -> str:
+def spelling(name: str) -> str:
     """Returns what must differ between the names of columns.
 
     DuckDB and Spark ignore the case, and in Parquet files, "a b" is named "a_x20b".

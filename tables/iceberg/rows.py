@@ -10,6 +10,7 @@ import os
 import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, Final, NamedTuple
 
 import pyarrow as pa
@@ -30,6 +31,7 @@ from ..sources import FIELD_SUFFIX, source_of, with_source
 from . import SinkError
 from .change import DAY_PARTITION
 from .columns import lacks_required, split_columns, storable
+from .evolution import Evolution, has_followed, stored_messages
 from .table import SinkTable
 from .upsert import UpsertTable
 
@@ -121,6 +123,9 @@ class RowMaker:
 
         :raises SinkError: the records seem to need a registry that the sink does not have
         """
+        if self._decoder is not None and not has_followed(table, self._decoder):
+            self._decoder.key.subject.expire()
+            self._decoder.value.subject.expire()
         has_envelopes = isinstance(table, UpsertTable) and self._has_envelopes(raw, table)
         unwrap = has_envelopes and self._options.unwrap and not self._has_text_rows(raw, table)
         known = _known_columns(table, raw, is_unwrapped=unwrap)
@@ -133,7 +138,7 @@ class RowMaker:
 
         reader = ChangeReader(decoder, has_envelopes=has_envelopes, unwrap=unwrap)
         if self._options.columns is not None:
-            reader.select([*self._options.columns, EXTRA.name])
+            reader.select([*reader.current_names(self._options.columns), EXTRA.name])
         return reader
 
     def facts_of(self, raw: pa.RecordBatch, table: SinkTable) -> Iterator[pa.Table]:
@@ -172,7 +177,7 @@ class RowMaker:
     def rows_of(
         self, raw: pa.RecordBatch, reader: ChangeReader, table: SinkTable, changes: Changes | None = None
     ) -> Rows:
-        """Decodes the records. An upsert's table may get wider columns for them.
+        """Decodes the records. The table follows their schemas first, and that of an upsert may get wider columns.
 
         :param changes: from `reader.read`, if the caller has them
         :raises SinkError: they are events of a database's table that has no key, or that has changed its earlier rows
@@ -190,6 +195,8 @@ class RowMaker:
             decoded = pa.table(batch)
             lost_times = reader.by_column(lost_in_fields)
         named = _with_table_names(self._wanted_columns(decoded, raw, reader, table), table)
+        evolution = Evolution(table, reader, partial(_column_named, table=table))
+        evolution.rename_columns()
         if isinstance(table, UpsertTable):
             table.widen_for(named)
         rows = storable(named, raw["_value"], table.own_name, table.columns())
@@ -222,6 +229,7 @@ class RowMaker:
         rows = _without_unused_second_columns(rows, table)
         if layouts:
             self._refuse_new_types(rows, table)
+        properties |= evolution.fill_rows(rows)
         self._warnings.check_types([*table.value_columns(), *table.value_columns(rows.schema)])
         return Rows(rows, facts, rejected, len(problems) - problems.null_count, lost_times.total(), properties)
 
@@ -273,7 +281,7 @@ class RowMaker:
         unwanted = []
         if self._options.columns is not None:
             wanted = {EXTRA.name}
-            for name in self._options.columns:
+            for name in reader.current_names(self._options.columns):
                 columns = columns_named(name, reader.fields)
                 wanted |= {column.name for column in columns}
                 if not columns and reader.fields:
@@ -394,7 +402,7 @@ def _known_columns(table: SinkTable, raw: pa.RecordBatch, *, is_unwrapped: bool)
     inferred_count = int(table.properties.get(_INFERRED_FIELDS, FIELDS_MAX if columns else 0))
     begins_with_text = not columns and 2 * is_text(raw["_value"]).true_count > raw["_value"].is_valid().true_count
     has_text = begins_with_text or table.properties.get(_HAS_TEXT) == "true"
-    return KnownColumns(pa.struct(key_columns), value, inferred_count, has_text)
+    return KnownColumns(pa.struct(key_columns), value, inferred_count, has_text, stored_messages(table))
 
 
 def _with_table_names(rows: pa.Table, table: SinkTable) -> pa.Table:
@@ -417,6 +425,10 @@ def _with_table_names(rows: pa.Table, table: SinkTable) -> pa.Table:
                 source += FIELD_SUFFIX
         fields.append(with_source(field.with_name(name), source))
     return pa.table(rows.columns, pa.schema(fields))
+
+
+def _column_named(name: str, table: SinkTable) -> pa.Field:
+    return _with_table_names(pa.table({name: pa.nulls(0)}), table).field(0)
 
 
 def _is_like_own(name: str, table: SinkTable) -> bool:

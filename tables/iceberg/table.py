@@ -15,10 +15,11 @@ from typing import Any, Final, NamedTuple
 import pyarrow as pa
 from pyiceberg.catalog import Catalog
 from pyiceberg.conversions import from_bytes
-from pyiceberg.exceptions import NoSuchTableError
+from pyiceberg.exceptions import CommitFailedException, NoSuchTableError
 from pyiceberg.manifest import DataFile
 from pyiceberg.partitioning import PartitionField, PartitionSpec
 from pyiceberg.schema import Schema
+from pyiceberg.table import FileScanTask
 from pyiceberg.table.snapshots import ancestors_of
 from pyiceberg.transforms import DayTransform
 from pyiceberg.types import IntegerType, LongType, NestedField, TimestamptzType
@@ -35,7 +36,9 @@ from .upkeep import ARROW_BYTES, OFFSETS, Upkeep, has_offsets
 logger = logging.getLogger(__name__)
 
 REWRITTEN_AT: Final = "klamm.rewritten.sequence-number"
-"""A property: the snapshot in which a column was replaced. The files of earlier ones lack the new column."""
+"""A property: the snapshot in which a column was replaced or filled. The files of earlier ones lack its values."""
+NAMES_OF: Final = "klamm.names-of"
+"""A property: the versions of the schemas whose names the columns have. Rows of other versions are refused."""
 _FORMAT_KEY: Final = "klamm.format"
 _FORMAT: Final = "1"
 """The layout of the sink's own columns and properties. A sink refuses to continue a table with any other."""
@@ -196,7 +199,9 @@ class SinkTable:
         metadata = self.iceberg.metadata
         current = metadata.current_snapshot()
         if current and current.sequence_number < int(metadata.properties.get(REWRITTEN_AT, 0)):
-            raise SinkError(f"{self.name} was rolled back to before a column got a wider type; choose a later snapshot")
+            raise SinkError(
+                f"{self.name} was rolled back to before a column got a wider type or a default; choose a later snapshot"
+            )
         oldest = 0
         for snapshot in ancestors_of(current, metadata):
             if has_offsets(snapshot):
@@ -247,6 +252,8 @@ class SinkTable:
             before = self._offsets()
             if any(before.get(partition, 0) != begun.get(partition, 0) for partition in reached):
                 return False
+            if NAMES_OF in properties and properties[NAMES_OF] != self.properties.get(NAMES_OF):
+                raise CommitFailedException("the table has followed another version of the schema")
             after = {**before, **reached}
             staged = Staged([], 0) if stage is None else stage(change, before)
             change.snapshot(staged.files, (), self._summary(after) | {ARROW_BYTES: str(staged.arrow_bytes)})
@@ -256,6 +263,16 @@ class SinkTable:
         if commit(self.iceberg, prepare):
             return True
         return reached.items() <= self._offsets().items()  # an earlier attempt may have succeeded unnoticed
+
+    def stage_rewrite(
+        self, change: Change, tasks: Sequence[FileScanTask], rewritten: Mapping[DataFile, list[DataFile]]
+    ) -> None:
+        """Stages new files for some of `tasks`, which are all files of the table, because their columns change."""
+        old_files = {file for task in tasks if task.file in rewritten for file in (task.file, *task.delete_files)}
+        old_files -= {file for task in tasks if task.file not in rewritten for file in task.delete_files}
+        new_files = [file for files in rewritten.values() for file in files]
+        change.snapshot(new_files, old_files, self._summary(self._offsets()))
+        change.set_properties({REWRITTEN_AT: str(change.table_metadata.last_sequence_number)})
 
     def _stage_properties(self, change: Change, offsets: Mapping[int, int], more: Mapping[str, str]) -> None:
         """Stages the offsets and settings as properties, and removes the offsets that a rollback has undone."""
@@ -304,7 +321,7 @@ class SinkTable:
         commit(self.iceberg, lambda change: change.rename_split_columns(pa.schema([]), self.own_names))
 
     def maintain(self) -> bool:
-        """Merges small files, expires snapshots and deletes unused files, after every 20 snapshots.
+        """Merges small files, expires snapshots and deletes unused files, after 20 snapshots or a day.
 
         Returns True if that was due.
         """

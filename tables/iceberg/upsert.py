@@ -31,7 +31,7 @@ from ..column_warnings import ColumnWarnings
 from . import SinkError
 from .change import Change, commit
 from .columns import arrow_columns, conformed, fitted, lacks_required, wider_columns
-from .table import REWRITTEN_AT, SinkTable, Staged, TableSettings
+from .table import SinkTable, Staged, TableSettings
 
 logger = logging.getLogger(__name__)
 
@@ -206,10 +206,8 @@ class UpsertTable(SinkTable):
         for name, kind in wider_types.items():
             change.replace_column(name, kind)
         columns = arrow_columns(change.table_metadata.schema())
-        files = [file for task in tasks for file in change.write(conformed(reader.read([task]), columns))]
-        old_files = {file for task in tasks for file in (task.file, *task.delete_files)}
-        change.snapshot(files, old_files, self._summary(self._offsets()))
-        change.set_properties({REWRITTEN_AT: str(change.table_metadata.last_sequence_number)})
+        rewritten = {task.file: change.write(conformed(reader.read([task]), columns)) for task in tasks}
+        self.stage_rewrite(change, tasks, rewritten)
         return True
 
 
