@@ -52,7 +52,7 @@ class ColumnWarnings:
     """Logs each warning about a topic once."""
 
     def __init__(self, topic: str) -> None:
-        self._topic = topic
+        self.topic = topic
         self._logged: set[tuple[str, ...]] = set()
 
     def check_types(self, columns: Iterable[pa.Field], outer: str = "") -> None:
@@ -63,7 +63,7 @@ class ColumnWarnings:
         for source, siblings in by_source.items():
             names = sorted({outer + _split_name(column) for column in siblings})
             if len({column.name for column in siblings}) > 1:
-                self.warn(_SPLIT, outer + source, self._topic, " and ".join(map(repr, names)))
+                self.warn(_SPLIT, outer + source, self.topic, " and ".join(map(repr, names)))
             self.check_types([inner for column in siblings for inner in _fields_in(column.type)], f"{outer}{source}.")
 
     def check_extra(self, rows: pa.Table | pa.RecordBatch, *, is_limited: bool) -> None:
@@ -78,30 +78,30 @@ class ColumnWarnings:
         if len(extras) and self._is_first(_IN_EXTRA, advice):
             members = parse(extras[0].as_py().encode())
             if isinstance(members, dict) and members:  # a schema can have a field of this name too
-                logger.warning(_IN_EXTRA, self._topic, next(iter(members))[:100], advice)
+                logger.warning(_IN_EXTRA, self.topic, next(iter(members))[:100], advice)
 
     def warn_of_values_without_fields(self) -> None:
         """Warns that the columns of some schemas' fields lack the records of others."""
-        self.warn(_WITHOUT_FIELDS, self._topic)
+        self.warn(_WITHOUT_FIELDS, self.topic)
 
     def warn_of_altered(self, names: Iterable[str], change: str) -> None:
         """Warns of columns that a database has altered. `change` says how, as in "was added"."""
         for name in sorted(names):
-            self.warn(_ALTERED, name, self._topic, change)
+            self.warn(_ALTERED, name, self.topic, change)
 
     def warn_of_missing(self, names: Iterable[str]) -> None:
         """Warns of columns that earlier events had. The events do not say whether they are generated or gone."""
         for name in sorted(names):
-            self.warn(_MISSING, name, self._topic)
+            self.warn(_MISSING, name, self.topic)
 
     def warn_of_second_snapshot(self) -> None:
         """Warns that the copy may have rows that the database has deleted."""
-        self.warn(_SECOND_SNAPSHOT, self._topic)
+        self.warn(_SECOND_SNAPSHOT, self.topic)
 
     def warn_of_lost_times(self, names: Iterable[str]) -> None:
         """Warns of the columns in which times have become null."""
         for name in names:
-            self.warn(_LOST_TIMES, name, self._topic)
+            self.warn(_LOST_TIMES, name, self.topic)
 
     def warn(self, message: str, *arguments: str) -> None:
         """Logs a warning, unless it was logged with these arguments before."""

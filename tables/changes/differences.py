@@ -25,7 +25,7 @@ class Differences:
     def __init__(
         self, warnings: ColumnWarnings, *, are_accepted: bool, error: Callable[[str], Exception] = DifferenceError
     ) -> None:
-        self._warnings = warnings
+        self.warnings = warnings
         self._are_accepted = are_accepted
         self._error = error
 
@@ -35,4 +35,4 @@ class Differences:
             return
         if is_certain and not self._are_accepted:
             raise self._error(f"{problem}. {_ADVICE}, or go on with {_OPTION}")
-        self._warnings.warn("Going on although %s", problem)
+        self.warnings.warn("Going on although %s", problem)

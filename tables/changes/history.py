@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import pairwise
 from typing import Final, NamedTuple
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from ..column_warnings import ColumnWarnings
 from .differences import Differences
 
+_STALE: Final = "the column %r of %s %s, so the rows that have not changed since differ from the database"
 _DIGITS_OF_UNITS: Final = {"s": 0, "ms": 3, "us": 6, "ns": 9}
 _DIGITS_OF_FLOATS: Final = {pa.float32(): 9, pa.float64(): 17}
 
@@ -57,20 +57,22 @@ def _form(layout: Layout) -> list[tuple[str, int | None, str | None]]:
 
 
 def check_changes(
-    history: list[Layout], rows: pa.Table | None, topic: str, warnings: ColumnWarnings, differences: Differences
+    history: list[Layout], rows: pa.Table | None, is_selected: Callable[..., bool], differences: Differences
 ) -> None:
     """Reports each column in which older rows differ from the database, and warns of those in which they may.
 
     :param rows: the facts of all rows of the copy, or None if it has more than are known
+    :param is_selected: returns True if the copy has a column with one of these names
     """
+    warnings = differences.warnings
     for earlier, later in map(_in_order_of_log, pairwise(history)):
-        old = earlier.columns
-        new = later.columns
-        problems = [f"the column {a!r} of {topic} was renamed to {b!r}" for a, b in _renamed(earlier, later)]
-        problems += [f"the column {name!r} of {topic} has fewer digits after the point" for name in _rounded(old, new)]
-        if problems and (rows is None or _has_rows_before(rows, later)):
-            for problem in problems:
-                differences.report(f"{problem}, and the rows that have not changed since differ from the database")
+        old = {name: digits for name, digits in earlier.columns.items() if is_selected(name)}
+        new = {name: digits for name, digits in later.columns.items() if is_selected(name)}
+        changes = {name: f"was renamed to {to!r}" for name, to in _renamed(earlier, later) if is_selected(name, to)}
+        changes |= dict.fromkeys(_rounded(old, new), "now has fewer digits after the point")
+        if changes and (rows is None or _has_rows_before(rows, later)):
+            for name, change in changes.items():
+                differences.report(_STALE % (name, warnings.topic, change))
         warnings.warn_of_missing(old.keys() - new.keys())
         warnings.warn_of_altered(new.keys() - old.keys(), "was added or renamed")
         warnings.warn_of_altered(_moved_back(old, new), "was moved, or dropped and added again")

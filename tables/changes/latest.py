@@ -55,7 +55,7 @@ class Latest:
         if reader.has_envelopes and (problem := self._deleted_start.problem()):
             raise OffsetOutOfRangeError(f'{problem}, or ask only for recent changes, as with offset="@-1d:end"')
         last = self._surviving_facts(facts, ends)
-        check_changes(history_of(self._layouts), last, reader.decoder.topic, self._warnings, self._differences)
+        check_changes(history_of(self._layouts), last, reader.is_selected, self._differences)
         offset_lists = last.group_by("partition").aggregate([("offset", "list")])
         self._offsets = {number.as_py(): offsets.values for number, offsets in zip(*offset_lists.columns, strict=True)}
         unfilled = last.filter(last["has_placeholder"])

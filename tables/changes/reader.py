@@ -177,10 +177,11 @@ class ChangeReader:
         """Returns those of the decoder's counts that are for the selected columns, by names such as "shift.length"."""
         if self.unwraps:
             lost_times = Counter({path[1:]: count for path, count in lost_times.items() if path[0] == "after"})
-        selected = {field.name for field in self.fields if self._is_selected(field.name, source_of(field))}
+        selected = {field.name for field in self.fields if self.is_selected(field.name, source_of(field))}
         return Counter({".".join(path): count for path, count in lost_times.items() if path and path[0] in selected})
 
-    def _is_selected(self, *names: str) -> bool:
+    def is_selected(self, *names: str) -> bool:
+        """Returns True if a field with one of these names is needed."""
         return self._selected is None or any(name in self._selected for name in names)
 
     def key_fields(self, raw: pa.RecordBatch, rows: pa.Table) -> list[str]:
@@ -203,7 +204,7 @@ class ChangeReader:
         )
 
     def layouts(self, raw: pa.RecordBatch, facts: pa.Table) -> list[Layout]:
-        """Returns the selected columns of a database in the first and last unwrapped envelope of each schema."""
+        """Returns the columns of a database in the first and last unwrapped envelope of each schema."""
         if not self.unwraps:
             return []
         layouts = []
@@ -212,8 +213,8 @@ class ChangeReader:
             after = _column_for(envelope, "after", pa.types.is_struct)
             if after is None:
                 continue
-            columns = {field.name: fraction_digits(field.type) for field in after.type if self._is_selected(field.name)}
-            types = {field.name: type_name(field.type) for field in after.type if field.name in columns}
+            columns = {field.name: fraction_digits(field.type) for field in after.type}
+            types = {field.name: type_name(field.type) for field in after.type}
             events = places.take(row_numbers).sort_by("time_ms")
             ends = events.take([0, len(events) - 1]).to_pylist()
             layouts += [Layout(end["time_ms"], end["offset"], columns, types, end["position"]) for end in ends]

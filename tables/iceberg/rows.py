@@ -272,7 +272,7 @@ class RowMaker:
         history = history_of([*earlier, *layouts])
         if len(history) > 1:
             rows = None if stored or not table.is_empty() else facts.take(surviving(facts))
-            check_changes(history, rows, self._topic, self._warnings, table.differences)
+            check_changes(history, rows, reader.is_selected, table.differences)
         if not history:
             return {}
         return {_DATABASE_LAYOUT: json.dumps(history[-1][:3]), _DATABASE_DETAILS: json.dumps(history[-1][3:])}

@@ -235,6 +235,8 @@ def test_a_renamed_column_stops_the_copy_unless_it_is_left_out(copy: Copy, after
     new = event("c", [ID, field("owner", "int32"), *after], 2, 8, *[0] * len(after))
     with pytest.raises(REFUSALS, match=r"'tenant'.*'owner'.*new snapshot.*--accept-differences"):
         copy([old], [new])
+    with pytest.raises(REFUSALS, match="renamed"):
+        copy([old], [new], columns=["id", "tenant"])
     assert copy([old], [new], columns=["id"])["id"] == [1, 2]
 
 
@@ -253,6 +255,14 @@ def test_one_column_may_be_dropped_and_another_added(copy: Copy, old: list[Any],
 def test_a_change_does_no_harm_once_all_earlier_rows_are_replaced(copy: Copy) -> None:
     records = [event("c", [ID, TENANT], 1, 7), event("u", [ID, field("owner", "int32")], 1, 7)]
     assert copy(records)["owner"] == [7]
+
+
+def test_choosing_another_column_is_no_rename(tmp_path: Path) -> None:
+    columns = [ID, TENANT, field("owner", "int32")]
+    for key, name in enumerate(["tenant", "owner"]):
+        lake = SinkLake(tmp_path, upsert=True, columns=["id", name])
+        lake.commit(event("c", columns, key, 7, 8))
+    assert lake.read("tenant", "owner") == [(7, None), (None, 8)]
 
 
 def test_a_sink_goes_on_without_the_option_after_it_has_accepted_a_change(tmp_path: Path) -> None:
