@@ -45,7 +45,7 @@ def _owners(level: Level) -> dict[str, Column]:
         return _guessed_owners(level)
     old_names = {field: name for field in level.fields if (name := level.followed_name(field))}
     counts = Counter(old_names.values())
-    owners = {}
+    owners: dict[str, Column] = {}
     for field, name in old_names.items():
         if name != field.name:
             columns = level.columns_of(name)
@@ -70,4 +70,4 @@ def _guessed_owners(level: Level) -> dict[str, Column]:
 def can_merge(column: pa.Field, target: pa.Field) -> bool:
     """Returns True if the values of one column can be copied into another without a change."""
     is_float = pa.types.is_floating
-    return is_float(column.type) == is_float(target.type) and widened(target.type, column.type) == target.type
+    return bool(is_float(column.type) == is_float(target.type) and widened(target.type, column.type) == target.type)
