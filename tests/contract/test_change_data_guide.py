@@ -113,8 +113,11 @@ class Guide:
         wait_for(lambda: not self.sql("select slot_name from pg_replication_slots where active"))
         self.sql(quoted("SELECT pg_drop_replication_slot('debezium')"))
 
-    def scan(self, topic: str) -> list[Row]:
-        latest = scan(topic, latest=True, progress=False, bootstrap_servers=self.cluster.bootstrap_servers)
+    def scan(self, topic: str, *, accept_differences: bool = False) -> list[Row]:
+        servers = self.cluster.bootstrap_servers
+        latest = scan(
+            topic, latest=True, accept_differences=accept_differences, progress=False, bootstrap_servers=servers
+        )
         return list(pa.table(latest).to_pylist())
 
     def losses(self, table: str, copy: Sequence[Row]) -> set[str]:
@@ -210,7 +213,10 @@ def copy_and_change(guide: Guide) -> Outcome:
                 write_errors[table.name] = error
         guide.wait_for_changes(worker)
 
-    losses = {table.name: guide.losses(table.name, guide.scan(f"shop.public.{table.name}")) for table in published}
+    losses = {
+        table.name: guide.losses(table.name, guide.scan(f"shop.public.{table.name}", accept_differences=True))
+        for table in published
+    }
     return Outcome(guide, refusals, write_errors, guide.sql(sample("cdc-risks")), losses)
 
 
@@ -301,8 +307,6 @@ def test_the_warning_about_a_generated_column_names_that_cause(
     assert "generated" in warning
 
 
-def test_the_warning_about_an_index_as_the_replica_identity_names_that_cause(
-    outcome: Outcome, caplog: pytest.LogCaptureFixture
-) -> None:
-    outcome.guide.scan("shop.public.index_later")
-    assert "REPLICA IDENTITY DEFAULT" in caplog.text
+def test_the_error_about_an_index_as_the_replica_identity_names_that_cause(outcome: Outcome) -> None:
+    with pytest.raises(ValueError, match="REPLICA IDENTITY DEFAULT"):
+        outcome.guide.scan("shop.public.index_later")
