@@ -354,7 +354,7 @@ class Cleaning:
                 records_invalid += cleaned.records_invalid
                 if cleaned.is_expired:
                     removed_below = header.next_offset
-                elif cleaned.is_withheld:
+                if cleaned.is_withheld:  # also beside expired ones, if a group is within the batch
                     withheld_below = header.next_offset
                 last = header
         if last is not None and writer.next_offset != last.next_offset:

@@ -29,6 +29,7 @@ from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.log_table import UNREPLICATED
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.producers.producer_state import ANY_PRODUCER
+from klamm.broker.log.storage.log_events import LogCompacted, LogEvent
 from klamm.broker.log.upkeep.compaction.cleanable import Cleanable
 from klamm.broker.log.upkeep.compaction.offset_map import BYTES_PER_KEY
 from klamm.broker.log.upkeep.log_retention import delete_expired_segments
@@ -89,6 +90,24 @@ def test_tombstones_may_be_kept_for_ever() -> None:
     assert disk.clean()
     assert disk.log.compaction.uncleanable is None
     assert (records(disk.log)[0].key, records(disk.log)[0].value) == (b"key", None)
+
+
+@pytest.mark.rules("41")
+def test_a_group_in_the_middle_of_a_batch_is_reported_as_holding_its_tombstones() -> None:
+    async def passed_below(_key: TopicIdPartition, _hold_ms: int) -> int:
+        return 1
+
+    disk = CleanedDisk()
+    events: list[LogEvent] = []
+    disk.manager.logs.attach_replicas(None, lambda _, event: events.append(event), passed_below)
+    append_keyed(disk.log, (b"ann", None), (b"bob", None))
+    for _ in range(2):
+        disk.clock.advance(disk.config.delete_retention_ms)
+        for index in range(30):
+            append_keyed(disk.log, (b"filler", b"%d" % index * 20))
+        assert disk.clean()
+    assert [record.key for record in records(disk.log) if record.value is None] == [b"bob"]
+    assert events[-1] == LogCompacted(withheld_below=2)
 
 
 @pytest.mark.parametrize("timestamp", [-1, 1, 2**50])
