@@ -20,6 +20,8 @@ from ....proto.operating_system import lock_file, sync_fully
 from ....proto.records.batch import (
     HEADER_SIZE,
     OFFSET_DELTA_MAX,
+    RETRY_FLAG,
+    RecordBatchHeader,
     batches,
     check_batch,
     parse_header,
@@ -38,6 +40,7 @@ from ...admin.security import StoredCredential
 from ...structs import ConsumerRecord
 from .confinement import check_plain, check_tree
 from .manifest import ArchivedTopic, Damage, Manifest, manifest_text, read_manifest
+from .retries import RetryRecord, Run, with_retry_flag
 from .scan import DamagedPart, IntactBatch, belongs_to, scan_file
 
 MANIFEST: Final = "cluster.json"
@@ -237,6 +240,7 @@ class ArchivedPartition:
         self._builder: Any = None
         self._base_offset = 0
         self._leader_epoch = 0
+        self._are_retries = False
 
     def files(self) -> list[Path]:
         """Returns the finished files in order, without those that somebody has added from another partition."""
@@ -312,9 +316,14 @@ class ArchivedPartition:
 
     def batches(self, since: int = 0) -> Iterator[list[DecodedRecord]]:
         """Yields the records of each intact batch, in order, from this offset on."""
+        return (run.records for run in self.runs(since))
+
+    def runs(self, since: int) -> Iterator[Run]:
+        """Like `batches`, but also says which of them have retries."""
         for data, batch in self._intact_batches():
             if batch.header.next_offset > since:
-                yield [record for record in _records_of(data, batch) if record.offset >= since]
+                records = [record for record in _records_of(data, batch) if record.offset >= since]
+                yield Run(records, bool(batch.header.attributes & RETRY_FLAG))
 
     def records(self, since: int = 0) -> Iterator[DecodedRecord]:
         """Yields the intact records, in order, from this offset on."""
@@ -351,7 +360,7 @@ class ArchivedPartition:
         data = path.read_bytes()
         for position, header in batches(data):
             for record in _records_of(data, IntactBatch(position, header)):
-                yield consumer_record(partition, header.partition_leader_epoch, record)
+                yield consumer_record(partition, header, record)
 
     # --- writing ---
 
@@ -362,11 +371,14 @@ class ArchivedPartition:
     def add(self, record: ConsumerRecord) -> None:
         """Adds the next record. Call `finish` after the last one."""
         epoch = record.leader_epoch or 0
-        if self._builder is None or epoch != self._leader_epoch or not self._append(record):
+        is_retry = isinstance(record, RetryRecord)
+        is_alike = epoch == self._leader_epoch and is_retry == self._are_retries
+        if self._builder is None or not is_alike or not self._append(record):
             self._write_batch()
             self._builder = new_builder(BATCH_BYTES)
             self._base_offset = record.offset
             self._leader_epoch = epoch
+            self._are_retries = is_retry
             self._append(record)
         self.end_offset_written = record.offset + 1
 
@@ -409,6 +421,8 @@ class ArchivedPartition:
         if self._builder is None:
             return
         batch = build_batch(self._builder, compression_number("zstd"))
+        if self._are_retries:
+            batch = with_retry_flag(batch)
         set_producer(batch, self._owner_id, NONE_ID, NONE_ID)
         set_offset_and_epoch(batch, self._base_offset, self._leader_epoch)
         self._builder = None
@@ -446,11 +460,12 @@ class ArchivedPartition:
             self._file = self._builder = None
 
 
-def consumer_record(partition: TopicPartition, leader_epoch: int, record: DecodedRecord) -> ConsumerRecord:
+def consumer_record(partition: TopicPartition, header: RecordBatchHeader, record: DecodedRecord) -> ConsumerRecord:
     """Returns a decoded record as a consumer would, with the fields that a backup keeps."""
-    return ConsumerRecord(
+    kind = RetryRecord if header.attributes & RETRY_FLAG else ConsumerRecord
+    return kind(
         *partition,
-        leader_epoch,
+        header.partition_leader_epoch,
         record.offset,
         record.timestamp,
         record.timestamp_type,

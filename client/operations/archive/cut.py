@@ -122,7 +122,7 @@ async def committed_records(
         if header.record_count and not header.is_control and (not header.is_transactional or is_committed(header)):
             for record in read_batch(data):
                 if record.offset in wanted:
-                    yield consumer_record(partition, header.partition_leader_epoch, record)
+                    yield consumer_record(partition, header, record)
 
 
 async def _batches(

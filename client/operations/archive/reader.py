@@ -16,6 +16,7 @@ from ...structs import ConsumerRecord, TopicInfo
 from .comparison import SILENT_S_MAX
 from .copied import Copied
 from .cut import LogCut, Logs, committed_records
+from .retries import with_retries_marked
 
 _POLL_MS: Final = 1_000
 _RECORDS_A_POLL: Final = 5_000
@@ -43,7 +44,8 @@ class Reader:
         """Yields the records from `begins` up to the first open transaction of each partition."""
         ends = {partition: logs[partition].stable for partition in begins}
         begins = {partition: begin for partition, begin in begins.items() if begin < ends[partition]}
-        return read_range(self.admin, self.consumer, topic, begins, ends, copied)
+        records = read_range(self.admin, self.consumer, topic, begins, ends, copied)
+        return records if topic.delays_for else with_retries_marked(self.admin, topic, records)
 
     def committed(
         self, topic: TopicInfo, partition: TopicPartition, wanted: range, log: LogCut, copied: Copied

@@ -11,9 +11,13 @@ from ....proto.copies import RESTORE_PREFIX
 from ....proto.identifiers import TopicPartition
 from ....proto.records.batch import OFFSET_DELTA_MAX, set_offset_and_epoch
 from ....proto.records.codec import DecodedRecord, build_batch, compression_number, new_builder
-from .archive import Archive
+from .archive import BATCH_BYTES, Archive
 from .manifest import ArchivedTopic, Damage
+from .retries import Run, with_retry_flag
 from .schema_log import is_schema_log, without_lost_races
+
+_OVERHEAD_BYTES: Final = 100
+"""More than a record needs beyond its content, even in a batch of its own."""
 
 
 class SavedTopic:
@@ -84,21 +88,47 @@ class SavedTopic:
             return "gzip"
         return None if setting == "uncompressed" else setting
 
-    def chunks(self, partition: TopicPartition, *, since: int) -> Iterator[list[DecodedRecord]]:
-        """Yields the records to restore from this offset on, in lists that are never empty."""
-        for stored in self.files[partition].batches(since=max(since, self.offsets[partition].start)):
-            records = without_lost_races(stored, self._topic) if self.has_schemas else stored
-            if records:
-                yield records
+    def chunks(self, partition: TopicPartition, *, since: int) -> Iterator[list[Run]]:
+        """Yields the records to restore from this offset on, as many as one request takes. No list or run is empty."""
+        chunk: list[Run] = []
+        size_bytes = 0
+        for run in self._runs(partition, max(since, self.offsets[partition].start)):
+            # Retries cut a log into short batches, which should not need a request each.
+            if chunk and run.are_retries != chunk[-1].are_retries:
+                size_bytes = (size_bytes or _size_bytes(chunk[0])) + _size_bytes(run)
+                if size_bytes <= BATCH_BYTES:
+                    chunk.append(run)
+                    continue
+            if chunk:
+                yield chunk
+            chunk, size_bytes = [run], 0
+        if chunk:
+            yield chunk
 
-    def encode(self, records: list[DecodedRecord], batch_bytes_max: int) -> bytes:
+    def _runs(self, partition: TopicPartition, since: int) -> Iterator[Run]:
+        for stored, are_retries in self.files[partition].runs(since):
+            if records := without_lost_races(stored, self._topic) if self.has_schemas else stored:
+                yield Run(records, are_retries)
+
+    def encode(self, runs: list[Run], batch_bytes_max: int) -> bytes:
         """Returns the records in batches without a producer id. A record that is too large gets a batch of its own."""
         codec = compression_number(self.compression_type)
-        remaining = deque(records)
         batches = []
-        while remaining:
-            batches.append(_take_batch(remaining, batch_bytes_max, codec))
+        for run in runs:
+            remaining = deque(run.records)
+            while remaining:
+                batch = _take_batch(remaining, batch_bytes_max, codec)
+                batches.append(with_retry_flag(batch) if run.are_retries else batch)
         return b"".join(batches)
+
+
+def _size_bytes(run: Run) -> int:
+    """Returns about the size of these records without compression."""
+    size_bytes = 0
+    for record in run.records:
+        size_bytes += _OVERHEAD_BYTES + len(record.key or b"") + len(record.value or b"")
+        size_bytes += sum(len(name) + len(value or b"") for name, value in record.headers)
+    return size_bytes
 
 
 def _take_batch(records: deque[DecodedRecord], size_bytes_max: int, codec: int) -> bytearray:

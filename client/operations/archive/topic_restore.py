@@ -165,8 +165,9 @@ class TopicRestore:
         """
         offsets = self._saved.offsets[partition]
         count = 0
-        for records in self._saved.chunks(partition, since=end):
-            batches = self._saved.encode(records, batch_bytes_max)
+        for runs in self._saved.chunks(partition, since=end):
+            records = [record for run in runs for record in run.records]
+            batches = self._saved.encode(runs, batch_bytes_max)
             end = await self._admin.append_copy(partition, topic_id, end, batches, start_offset=offsets.start)
             count += sum(record.offset < end for record in records)
             if end != records[-1].offset + 1:
