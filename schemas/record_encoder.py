@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import NamedTuple
 
+from ..proto.exact_json import dump_json, parse_json
 from .registry_client import RegistryClient, RegistryError
 from .resolver import get_version
 from .rules import check_writable
@@ -63,3 +65,25 @@ def choose_schema(client: RegistryClient, subject: str, choice: str | None) -> C
     warnings = tuple(warning for registered in done for warning in registered.warnings)
     # The registry's form can have added rules, and another registry's can have other indexes for Protobuf's messages.
     return ChosenSchema(schema_id, writable_schema(client, schema_id, subject), warnings)
+
+
+def key_as_json(key: bytes) -> bytes:
+    """Returns the JSON of a key that a user has typed. Keys are often strings, and need no quotes then.
+
+    :raises ValueError: it is not UTF-8
+    """
+    try:
+        parse_json(key)
+    except UnicodeDecodeError:
+        raise ValueError("the key has a schema, but is not UTF-8") from None
+    except ValueError:
+        return dump_json(key.decode()).encode()
+    return key
+
+
+def other_key_reading(key: bytes) -> bytes:
+    """Turns 12345 into "12345", and back. Only the key's schema can tell which of them is meant."""
+    with suppress(ValueError):
+        if isinstance(content := parse_json(key), str):
+            return content.encode()
+    return dump_json(key.decode()).encode()

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterable, Iterator, Mapping
-from contextlib import suppress
 from typing import Annotated, Any, Final, NamedTuple
 
 import typer
@@ -13,14 +12,15 @@ from ...client.operations.record_json import NewRecord, ParsedLine
 from ...client.structs import ConsumerRecord
 from ...proto.exact_json import JsonNumber, dump_json, parse_json
 from ...schemas.record_decoder import Content, decode_all
-from ...schemas.record_encoder import Encoder, choose_schema
+from ...schemas.record_encoder import Encoder, choose_schema, other_key_reading
 from ...schemas.registry_client import RegistryClient, RegistryError
 from ...schemas.resolver import Resolver
 from ...schemas.sandbox import BlockingSandbox, Encoded
-from ...schemas.wire_format import Part, header_name, subject_of
+from ...schemas.wire_format import Part, header_name, subject_of, unframe
 from ..terminal.output import say
 
 _PARTS: Final[tuple[Part, ...]] = ("key", "value")
+_FOR_STRINGS: Final = "Write JSON without quotes around it, or use --raw to store the text without a schema"
 
 
 def _schema_option(part: str) -> Any:
@@ -90,6 +90,20 @@ class Encoding:
         """
         return self._encoder(part) is not None
 
+    def with_strings_to_encode(self, line: ParsedLine) -> ParsedLine:
+        """Turns a line's strings into JSON where the topic has a schema, unless they name a schema already.
+
+        A key that stayed bare text would differ from the same key with a schema, and its tombstone would miss.
+
+        :raises ValueError: the registry does not answer, or the schema cannot be used
+        """
+        for part in _PARTS:
+            content = getattr(line.record, part)
+            if part in line.text_parts and not unframe(content, line.record.headers, part) and self.has_schema(part):
+                as_json: dict[str, Any] = {part: dump_json(content.decode()).encode()}
+                line = line._replace(record=line.record._replace(**as_json), json_parts=[*line.json_parts, part])
+        return line
+
     def complete(self, parsed_lines: Iterable[ParsedLine | None]) -> Iterator[NewRecord | None]:
         """Yields the record of each line. They go to the sandbox together, as a request costs much more than a record.
 
@@ -128,12 +142,13 @@ class Encoding:
         distinct = list(dict.fromkeys(texts))
         results = dict(zip(distinct, encoder.encode(distinct), strict=True))
         if part == "key" and (refused := [text for text in distinct if results[text].problem]):
-            retried = encoder.encode([_other_reading(text) for text in refused])
+            retried = encoder.encode([other_key_reading(text) for text in refused])
             results |= {text: result for text, result in zip(refused, retried, strict=True) if not result.problem}
         for text in texts:
             if problem := results[text].problem:
                 # The record may not be at fault: a package may be missing.
-                raise ValueError(f"the {part} cannot be encoded with schema {encoder.schema_id}: {problem}")
+                reason = f"the {part} cannot be encoded with schema {encoder.schema_id}: {problem}"
+                raise ValueError(f"{reason.rstrip('.')}. {_FOR_STRINGS}" if text.startswith(b'"') else reason)
             yield results[text]
 
     def _decode_all(self, lines: list[ParsedLine | None], part: Part) -> Iterator[Content | None]:
@@ -174,14 +189,6 @@ def _with_encoded(record: NewRecord, part: Part, encoded: Encoded) -> NewRecord:
     if part == "key":
         return record._replace(key=encoded.data, headers=headers)
     return record._replace(value=encoded.data, headers=headers)
-
-
-def _other_reading(key: bytes) -> bytes:
-    """Turns 12345 into "12345", and back. Only the key's schema can tell which of them is meant."""
-    with suppress(ValueError):
-        if isinstance(content := parse_json(key), str):
-            return content.encode()
-    return dump_json(key.decode()).encode()
 
 
 def _check_copy(part: Part, expected: Any, content: Content | None) -> None:

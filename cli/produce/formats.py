@@ -13,8 +13,9 @@ import typer
 
 from ...client.operations.record_json import NewRecord, ParsedLine, parse_json_line, parse_object
 from ...client.operations.times import parse_time_ms
-from ...proto.exact_json import dump_json, parse_json
+from ...proto.exact_json import dump_json
 from ...proto.spelling import did_you_mean
+from ...schemas.record_encoder import key_as_json
 from .encoding import Encoding
 
 Record = tuple[bytes | None, bytes | None, tuple[tuple[str, bytes | None], ...], int | None, int | None]
@@ -93,7 +94,9 @@ class LineParser:
     def _parse_record(self, line: bytes) -> ParsedLine | None:
         if not line.strip():
             return None
-        return parse_json_line(line, can_encode=self._encoding.can_encode, always=self._encoding.parts_with_option)
+        encoding = self._encoding
+        parsed = parse_json_line(line, can_encode=encoding.can_encode, always=encoding.parts_with_option)
+        return encoding.with_strings_to_encode(parsed) if encoding.can_encode else parsed
 
     def _parse_for_schemas(self, line: bytes) -> ParsedLine | None:
         form = self._form
@@ -108,7 +111,7 @@ class LineParser:
             return None
         key = record[0]
         if key is not None and "key" in self._json_parts and form.key_field is None:
-            key = _as_json(key)
+            key = key_as_json(key)
         return ParsedLine(NewRecord(key, *record[1:]), self._json_parts, {})
 
     def _split(self, line: bytes) -> Record | None:
@@ -164,17 +167,6 @@ def _timestamp_ms(document: dict[str, Any], path: str) -> int:
     if text.startswith("-") or (timestamp_ms == 0 and not text.startswith("1970") and text != "0"):
         raise ValueError(f"in its field {path!r}, {text!r} must be a time in 1970 or later")
     return timestamp_ms
-
-
-def _as_json(key: bytes) -> bytes:
-    """Keys are often strings, and need no quotes then."""
-    try:
-        parse_json(key)
-    except UnicodeDecodeError:
-        raise ValueError("the key has a schema, but is not UTF-8") from None
-    except ValueError:
-        return dump_json(key.decode()).encode()
-    return key
 
 
 def _unescaped(text: str) -> bytes:

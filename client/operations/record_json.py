@@ -43,6 +43,8 @@ class ParsedLine(NamedTuple):
     """The parts of the record that are JSON, and must be encoded."""
     decoded: Mapping[str, Any]
     """What the bytes of the other parts must decode to, if the line says it."""
+    text_parts: Collection[str] = ()
+    """The parts that are strings in a line that is not a copy. The topic decides whether they are encoded."""
 
 
 def json_line(record: ConsumerRecord, more: Mapping[str, str] | None = None) -> bytes:
@@ -67,7 +69,8 @@ def json_line(record: ConsumerRecord, more: Mapping[str, str] | None = None) -> 
 def parse_json_line(line: bytes, *, can_encode: bool = False, always: Collection[str] = ()) -> ParsedLine:
     """Reads what `json_line` returns. Only the value is required, so that a forgotten one makes no tombstone.
 
-    A string or Base64 is taken as the bytes. Any other JSON must be encoded.
+    A string or Base64 is taken as the bytes. Any other JSON must be encoded. A line with an offset is a copy, whose
+    strings are the exact bytes even if the topic has a schema.
 
     :param can_encode: there is a schema registry
     :param always: the parts for which also a string is encoded, or the decoded form if the line has it
@@ -81,6 +84,7 @@ def parse_json_line(line: bytes, *, can_encode: bool = False, always: Collection
         raise ValueError('the field "value" is missing; for a tombstone, write "value": null')
     contents: dict[str, bytes | None] = {}
     json_parts = []
+    text_parts = []
     decoded = {}
     for part in ("key", "value"):
         if field := _field_to_encode(document, part, can_encode, part in always):
@@ -92,6 +96,8 @@ def parse_json_line(line: bytes, *, can_encode: bool = False, always: Collection
         contents[part] = _from_base64(document[binary], binary) if is_binary else _from_text(document.get(part), part)
         if f"{part}_decoded" in document:
             decoded[part] = document[f"{part}_decoded"]
+        elif document.get(part) is not None and "offset" not in document:
+            text_parts.append(part)
     record = NewRecord(
         key=contents["key"],
         value=contents["value"],
@@ -99,7 +105,7 @@ def parse_json_line(line: bytes, *, can_encode: bool = False, always: Collection
         timestamp_ms=_number(document, "timestamp", range(-1, 2**63)),  # -1 is Kafka's "no timestamp"
         partition=_number(document, "partition", range(2**31)),
     )
-    return ParsedLine(record, json_parts, decoded)
+    return ParsedLine(record, json_parts, decoded, text_parts)
 
 
 def parse_object(line: bytes, example: str, *, unique_names: bool = False) -> dict[str, Any]:

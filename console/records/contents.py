@@ -13,6 +13,7 @@ from ...client import ConsumerRecord
 from ...client.operations.searched_text import searched_text
 from ...proto.exact_json import dump_json, parse_json
 from ...proto.identifiers import USUAL_BATCH_BYTES_MAX
+from ...schemas.record_encoder import key_as_json, other_key_reading
 from ...schemas.registry_client import RegistryError, RegistrySettings
 from ...schemas.resolver import get_version
 from ...schemas.rules import check_writable, reader_warning
@@ -170,10 +171,15 @@ class Contents:
         return frame(latest.id, await self._encoded(Job(latest.schema, text.encode(), message), part, name)), name
 
     async def _encoded(self, job: Job, part: Part, name: str) -> bytes:
-        [encoded] = await self.sandbox.encode([job])
-        if encoded.problem:
-            raise ValueError(f"the {part} cannot be encoded with {name}: {encoded.problem}")
-        return encoded.data
+        readings = [job.content]
+        if part == "key":
+            key = key_as_json(job.content)
+            readings = [key, other_key_reading(key)]
+        results = await self.sandbox.encode([job._replace(content=reading) for reading in readings])
+        for encoded in results:
+            if not encoded.problem:
+                return encoded.data
+        raise ValueError(f"the {part} cannot be encoded with {name}: {results[0].problem}")
 
     async def _decode(
         self, topic: str, records: Sequence[ConsumerRecord], part: Part, file: FileSchema | None

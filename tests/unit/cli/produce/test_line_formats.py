@@ -107,6 +107,7 @@ def test_json_to_encode_keeps_its_digits():
         (LineFormat(key_field="id"), b'{"id": 12}'),
         (LineFormat(key_field="id"), b'{"id": "12"}'),
         (RECORDS, b'{"key": 12, "value": "x"}'),
+        (RECORDS, b'{"key": "12", "value": null}'),
     ],
 )
 @pytest.mark.parametrize(("schema", "data"), [("string", b"\x0412"), ("long", b"\x18")])
@@ -171,3 +172,44 @@ def test_a_field_becomes_the_timestamp(time):
 def test_a_field_that_cannot_be_used_is_explained(line, message):
     with pytest.raises(ValueError, match=message):
         next(records(LineFormat(key_field="id", time_field="at"), line))
+
+
+def line_with(part, text, **fields):
+    return json.dumps({"value": None, part: text, **fields}).encode()
+
+
+@pytest.mark.parametrize("part", ["key", "value"])
+def test_a_string_is_encoded_if_the_topic_has_a_schema_for_it(part):
+    [record] = records(RECORDS, line_with(part, "ann"), client=registry("string", part=part))
+    assert getattr(record, part) == frame(7, b"\x06ann")
+
+
+@pytest.mark.parametrize("part", ["key", "value"])
+def test_a_string_that_does_not_fit_the_schema_is_refused(part):
+    with pytest.raises(ValueError, match=f"the {part} cannot be encoded .* must be a long.*--raw"):
+        next(records(RECORDS, line_with(part, "ann"), client=registry("long", part=part)))
+
+
+def test_json_inside_a_string_is_refused_with_the_spelling_that_works():
+    client = registry({"type": "array", "items": "int"})
+    with pytest.raises(ValueError, match="without quotes around it"):
+        next(records(RECORDS, line_with("value", "[1]"), client=client))
+
+
+@pytest.mark.parametrize("part", ["key", "value"])
+def test_the_bytes_of_a_copy_are_not_encoded_again(part):
+    framed = frame(7, b"\x06ann")
+    lines = {
+        line_with(part, "ann", offset=0): b"ann",
+        line_with(part, framed.decode()): framed,
+        line_with(part, "\x06ann", headers=[[f"__{part}_schema_id", "\1" * 17]]): b"\x06ann",
+        json.dumps({"key" if part == "value" else "value": None, f"{part}_base64": "YW5u"}).encode(): b"ann",
+    }
+    copies = records(RECORDS, *lines, client=registry("string", part=part))
+    assert [getattr(record, part) for record in copies] == list(lines.values())
+
+
+def test_a_string_stays_text_without_a_schema_or_with_raw():
+    line = b'{"key": "ann", "value": "paid"}'
+    assert next(records(RECORDS, line, client=registry("string", part="key"))).value == b"paid"
+    assert next(records(RECORDS, line, client=registry("string", part="key"), is_raw=True)).key == b"ann"
