@@ -13,6 +13,7 @@ from pathlib import Path, PurePosixPath
 from typing import Final, NamedTuple
 
 from ..proto.text_files import read_text
+from .mistaken_json import refuse_mistaken_json
 from .model_schema import BUILT_IN_FOLDERS, schema_of_model
 from .schema import Import, InvalidSchemaError, Schema, SchemaType
 
@@ -45,7 +46,7 @@ class SourceOptions(NamedTuple):
 def read_source(source: str, options: SourceOptions) -> Schema:
     """Reads a file, with the .proto files that it imports, or the schema of a type `module:Class`.
 
-    :raises InvalidSchemaError: its format is unknown, or an import or the model cannot be found
+    :raises InvalidSchemaError: it is no schema, its format is unknown, or an import or the model cannot be found
     :raises OSError: a file cannot be read
     """
     path = Path(source)
@@ -55,9 +56,10 @@ def read_source(source: str, options: SourceOptions) -> Schema:
     schema_type = options.type or _TYPES.get(path.suffix.lower())
     if schema_type is None:
         raise InvalidSchemaError(f"the name {source} must end with .avsc, .proto or .json, which tells the format")
+    if options.type is None and schema_type is SchemaType.JSON and re.search(r'"type"\s*:\s*"record"', text):
+        raise InvalidSchemaError(f"{source} looks like Avro, not JSON Schema; name it .avsc, or use --type")
+    refuse_mistaken_json(schema_type, text, source)
     if schema_type is not SchemaType.PROTOBUF:
-        if options.type is None and schema_type is SchemaType.JSON and re.search(r'"type"\s*:\s*"record"', text):
-            raise InvalidSchemaError(f"{source} looks like Avro, not JSON Schema; name it .avsc, or use --type")
         return Schema(schema_type, text)
     return Schema(
         schema_type, text, _read_imports(text, options.proto_paths or (path.parent, Path()), options.provided)
@@ -127,7 +129,7 @@ def schema_of(source: object, schema_type: str | None = None) -> Schema:
     """Reads a schema that a program gives as a dict, a text or the Path of a file, or a union of Avro as a list.
 
     :raises TypeError: it is none of these
-    :raises ValueError: there is no such `schema_type`
+    :raises ValueError: there is no such `schema_type`, or the source is JSON but no schema
     """
     if isinstance(source, os.PathLike):
         source = read_text(source)
@@ -138,7 +140,9 @@ def schema_of(source: object, schema_type: str | None = None) -> Schema:
     text = source if isinstance(source, str) else json.dumps(source)
     if schema_type is not None and schema_type.upper() not in SchemaType.__members__:
         raise ValueError(f"schema_type must be one of {', '.join(SchemaType)}, not {schema_type!r}")
-    return Schema(_type_of(text) if schema_type is None else SchemaType(schema_type.upper()), text)
+    schema = Schema(_type_of(text) if schema_type is None else SchemaType(schema_type.upper()), text)
+    refuse_mistaken_json(schema.type, text)
+    return schema
 
 
 def _type_of(text: str) -> SchemaType:

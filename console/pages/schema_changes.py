@@ -10,6 +10,7 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
+from ...schemas.mistaken_json import refuse_mistaken_json
 from ...schemas.registry_client import RegistryError, expected_shape, path_of
 from ...schemas.resolver import context_of, get_imports, get_version
 from ...schemas.schema import Reference, Schema, SchemaType
@@ -35,6 +36,7 @@ class _Draft:
         """
         lines = filter(str.strip, str(form.get("references", "")).splitlines())
         text = text_of(form, "schema").replace("\r\n", "\n")  # as browsers send every line
+        refuse_mistaken_json(SchemaType(text_of(form, "type")), text)
         return cls(_subject_in(form), SchemaType(text_of(form, "type")), text, tuple(map(_reference, lines)))
 
     @property

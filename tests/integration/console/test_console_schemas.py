@@ -220,3 +220,13 @@ def test_a_registry_that_is_missing_or_down_is_explained(cluster: LocalCluster) 
 
     visit(cluster, missing, None)
     visit(cluster, down, f"http://127.0.0.1:{free_range(1)}")
+
+
+def test_json_that_is_no_schema_is_not_registered(cluster: LocalCluster, registry: RegistryClient) -> None:
+    async def test(visitor: Visitor) -> None:
+        for path in ("/schemas/try", "/schemas/register"):
+            for text, reason in (('{"schema": "{}"}', "jq -r .schema"), ('{"item": "tea"}', "no keyword")):
+                assert reason in await visitor.send(path, subject="mistaken", type="JSON", schema=text)
+
+    visit(cluster, test)
+    assert "mistaken" not in registry.get("/subjects")
