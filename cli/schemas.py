@@ -99,7 +99,11 @@ def show(
             )
         for rule in rules_in(document):
             say(describe(rule), sys.stderr)
-        print(readable_text(SchemaType[kind], document["schema"]))
+        text = readable_text(SchemaType[kind], document["schema"])
+    if sys.stdout.isatty():
+        print(text)
+    else:  # the escapes that protect a terminal would change the schema, and so could the locale's encoding
+        sys.stdout.buffer.write(f"{text}\n".encode(errors="backslashreplace"))
 
 
 commands.command("register")(schema_changes.register)

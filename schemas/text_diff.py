@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import json
 from difflib import SequenceMatcher
 from typing import Any, Final, Literal, NamedTuple
 
+from ..proto.exact_json import dump_json, parse_json
 from .schema import SchemaType
 
 _WIDTH: Final = 100
@@ -28,7 +28,7 @@ def readable_text(schema_type: SchemaType, text: str) -> str:
     """Lays out Avro and JSON Schema, which are stored in one line, with about one field in each line."""
     if schema_type is not SchemaType.PROTOBUF:
         try:
-            return _laid_out(json.loads(text), 0)
+            return _laid_out(parse_json(text, unique_names=True), 0)
         except ValueError, RecursionError:
             pass  # a registry keeps what an earlier parser has accepted
     return text.rstrip("\n")
@@ -74,14 +74,12 @@ def _changes(before: list[str], after: list[str]) -> list[tuple[str, int, int, i
 
 
 def _laid_out(value: Any, depth: int, key: str = "") -> str:
-    flat = json.dumps(value, ensure_ascii=False)
+    flat = dump_json(value)
     is_short = len(flat) + len(key) + 2 * depth <= _WIDTH and depth > 0 and not _has_fields(key, flat)
     if is_short or not value or not isinstance(value, dict | list) or depth > _DEPTH_MAX:
         return key + flat
     if isinstance(value, dict):
-        items = [
-            _laid_out(member, depth + 1, f"{json.dumps(name, ensure_ascii=False)}: ") for name, member in value.items()
-        ]
+        items = [_laid_out(member, depth + 1, f"{dump_json(name)}: ") for name, member in value.items()]
     else:
         items = [_laid_out(element, depth + 1) for element in value]
     indent = "  " * depth

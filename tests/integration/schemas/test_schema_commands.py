@@ -354,3 +354,20 @@ def test_a_backup_brings_schemas_back_after_compaction(shell: Shell) -> None:
         other("restore saved")
         cluster.start_node("registry-1")
         assert other.export() == shell.export()
+
+
+@pytest.mark.parametrize(
+    ("file", "text"),
+    [
+        ("exact.json", '{"enum": ["soft\u00adhyphen\u200b", "日本語\U000e0001"]}'),
+        ("exact.proto", 'syntax = "proto2"; message Note { optional string text = 1 [default = "a\u200b"]; }'),
+    ],
+    ids=["json", "proto"],
+)
+def test_what_show_writes_registers_as_the_same_version(shell: Shell, file: str, text: str) -> None:
+    Path(file).write_text(text, encoding="utf-8")
+    shell(f"schemas register {file} {file}")
+    Path(file).write_text(shell.run(f"schemas show {file}")[0], encoding="utf-8")
+    assert "already version 1" in shell(f"schemas register {file} {file}")
+    Path("shown.json").write_text(shell.run(f"schemas show {file} --json")[0])
+    assert "jq -r .schema" in " ".join(shell("schemas register shown shown.json", code=1).split())
