@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import urllib.request
 from collections.abc import Mapping
 from http.client import HTTPException
 from pathlib import Path
@@ -17,6 +16,7 @@ from ..deploy.machine.errors import DeployError
 from ..deploy.machine.layout import ClusterLayout
 from ..deploy.machine.node_process import NodeProcess
 from ..deploy.machine.standing_cluster import StandingCluster, lock
+from ..transport.direct_http import get_directly
 from .watch.watcher import LocalNodes, Replicas
 
 logger = logging.getLogger(__name__)
@@ -98,8 +98,7 @@ class FolderNodes(LocalNodes):
 def _replicas_at(url: str, layout: ClusterLayout) -> Replicas:
     """Reads what one broker says in its metrics. Empty if it does not answer."""
     try:
-        request = urllib.request.Request(url, headers=layout.metrics_headers)
-        with urllib.request.urlopen(request, timeout=_RESPONSE_S_MAX) as response:
+        with get_directly(url, _RESPONSE_S_MAX, layout.metrics_headers) as response:
             lines = response.read().decode().splitlines()
     except HTTPError as error:
         error.close()  # it holds the connection

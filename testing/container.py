@@ -17,9 +17,9 @@ import uuid
 from http.client import HTTPException
 from typing import Any, Final
 from urllib.error import HTTPError
-from urllib.request import urlopen
 
 from ..proto.install_advice import install_advice
+from ..transport.direct_http import get_directly
 
 try:
     from testcontainers.core.container import DockerContainer
@@ -157,7 +157,7 @@ class KlammContainer(DockerContainer):
 def _missing(url: str) -> str | None:
     """Returns the reason why the node is not ready, or None."""
     try:
-        with urlopen(url, timeout=_RESPONSE_SECONDS):
+        with get_directly(url, _RESPONSE_SECONDS):
             return None
     except HTTPError as response:
         with response:
