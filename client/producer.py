@@ -534,6 +534,15 @@ def mark_internal(producer: Producer[Any, Any] | AsyncProducer[Any, Any]) -> Non
     producer._started().is_internal = True
 
 
+def stop_at_failures(producer: Producer[Any, Any]) -> None:
+    """Makes a producer leave no gap: after a record has failed, the later ones of its partition fail too.
+
+    If a broker refuses a batch because of one record, the records before that one are still written. This needs
+    idempotence, or only one request in flight.
+    """
+    producer._started().failures.stop_partitions = True
+
+
 def _report_in_flush(core: ProducerCore, caller: Owner) -> None:
     # Here and in `close`, the error of a record must not replace an exception that is on its way.
     if core.failures.count and core.reports_failures and sys.exception() is None:

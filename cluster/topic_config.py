@@ -20,9 +20,8 @@ from typing import Final, cast
 
 from ..proto.copies import COPY_OF, TOPIC_IDS
 from ..proto.delays import BINDING, PAUSED
-from ..proto.identifiers import RECORD_BATCH_BYTES_MAX, USUAL_BATCH_BYTES_MAX
 from ..proto.queues import KEEPS_JOBS
-from ..proto.records.compression import DECOMPRESSED_BYTES_MAX
+from ..proto.records.compression import NO_DECOMPRESSED_LIMIT, decompressed_batch_limit
 from ..proto.restores import RESTORES, SETTING_LENGTH_MAX, check_setting
 from . import frozen_settings
 from .config_key import (
@@ -47,8 +46,6 @@ from .topic_tuning import TUNING_KEYS, WITHOUT_EFFECT
 
 PARTITIONS_PER_TOPIC_MAX: Final = 10_000
 PARTITIONS_TOTAL_MAX: Final = 200_000
-NO_DECOMPRESSED_LIMIT: Final = 2**31 - 9
-"""Kafka's default of max.decompressed.message.bytes: the size of Java's largest array."""
 DEAD_LETTER_ENABLE: Final = "errors.deadletterqueue.group.enable"
 REMOTE_STORAGE_ENABLE: Final = "remote.storage.enable"
 TOPIC_MARKS: Final = frozenset({COPY_OF, TOPIC_IDS, RESTORES, PAUSED, BINDING, KEEPS_JOBS})
@@ -432,12 +429,8 @@ class TopicConfig:
 
     @property
     def decompressed_batch_bytes_max(self) -> int:
-        """How much the records of a produced batch may come to. It is more if one of the two limits asks for more."""
-        asks_for_more = (
-            self.max_message_bytes > USUAL_BATCH_BYTES_MAX
-            or DECOMPRESSED_BYTES_MAX < self.max_decompressed_message_bytes < NO_DECOMPRESSED_LIMIT
-        )
-        return RECORD_BATCH_BYTES_MAX if asks_for_more else DECOMPRESSED_BYTES_MAX
+        """How much the records of a produced batch may come to."""
+        return decompressed_batch_limit(self.max_message_bytes, self.max_decompressed_message_bytes)
 
     def effective_min_insync_replicas(self, replication_factor: int) -> int:
         """Returns min.insync.replicas for a partition with this many replicas, and at most that many, as in Kafka."""

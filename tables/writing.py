@@ -5,7 +5,7 @@ from __future__ import annotations
 import marshal
 import time
 from bisect import bisect_left
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, suppress
 from functools import cache, partial
 from tempfile import SpooledTemporaryFile
@@ -16,6 +16,7 @@ import pyarrow.compute as pc
 
 from ..client.arguments import FOR_ANY_RECORD
 from ..client.operations.key_placement import reason_not_to_write_keys
+from ..client.operations.topic_limits import TopicLimits
 from ..client.process import without_collector
 from ..client.producer import Producer, mark_internal
 from ..client.strategies.partitioner import DEFAULT_PARTITIONER, PartitionerName
@@ -40,7 +41,6 @@ from .formats.unknown_fields import UNKNOWN, split_unknown
 from .interfaces import RecordProducer
 from .raw import ICEBERG_NAMES, OWN, RAW
 from .scanning import scan
-from .topic_limits import TopicLimits
 
 _ROWS_MAX: Final = 20_000
 _BYTES_MAX: Final = 8 << 20
@@ -143,7 +143,7 @@ def write(
             _refuse_json_beside_schemas(topic, arguments)
         try:
             limits = cache(partial(_limits_of, topic, connection))
-            slices = _unexpired(_encoded_slices(reader, records), topic, limits)
+            slices = _unexpired(_encoded_slices(reader, records), limits)
             if no_tombstones is not None:
                 slices = _until_tombstone(slices, no_tombstones)
             if _is_in_memory(frame):
@@ -278,7 +278,7 @@ def _is_in_memory(frame: Any) -> bool:
 
 def _limits_of(topic: str, connection: Connection) -> TopicLimits:
     """Returns the limits. Writing needs no permission to see the topic's settings, so they can be missing."""
-    settings = None
+    settings: Mapping[str, str] = {}
     with suppress(UnknownTopicOrPartitionError, TopicAuthorizationFailedError), connection.source() as source:
         try:
             settings = source.topic_settings(topic)
@@ -286,15 +286,17 @@ def _limits_of(topic: str, connection: Connection) -> TopicLimits:
             with _producer(connection, None) as producer:
                 producer.partitions_for(topic)  # creates the topic, if the first record would
             settings = source.topic_settings(topic)
-    return TopicLimits(settings, connection.kafka, _PRODUCER["compression_type"], now_ms=int(time.time() * 1000))
+    return TopicLimits(
+        topic, settings, connection.kafka, _PRODUCER["compression_type"], lambda: int(time.time() * 1000)
+    )
 
 
-def _unexpired(slices: Iterable[_Encoded], topic: str, limits: Callable[[], TopicLimits]) -> Iterator[_Encoded]:
+def _unexpired(slices: Iterable[_Encoded], limits: Callable[[], TopicLimits]) -> Iterator[_Encoded]:
     """Stops at a record that retention would delete at once. Brokers accept those, so streams need this check too."""
     first = 0
     for rows in slices:
         has_times = rows.times_ms.count(None) < len(rows.times_ms)
-        if has_times and (expired := limits().expiry_of(topic, rows.times_ms)):
+        if has_times and (expired := limits().expiry_of(rows.times_ms)):
             index, refusal = expired
             refusal.add_note(f"Row {first + index} does not fit the topic.")
             raise refusal

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import sys
 import time
-from collections.abc import Iterable
 from contextlib import nullcontext
 from datetime import UTC, datetime
 from itertools import chain
@@ -17,7 +16,6 @@ import typer
 from ...client.operations.times import parse_time_ms
 from ...client.operations.units import parse_duration_ms
 from ...client.strategies.partitioner import CRC32_PARTITIONER, DEFAULT_PARTITIONER, PartitionerName
-from ...client.structs import SCHEMAS_TOPIC
 from ...proto.errors import KafkaError
 from ...schemas.sandbox import BlockingSandbox
 from ...schemas.wire_format import Part
@@ -25,9 +23,9 @@ from ..arguments import Topic
 from ..chosen_registry import RegistryUrl, known_registry, required_registry
 from ..terminal.output import BootstrapServers, client_errors, explained_waits, parse_pairs, reachable_servers
 from .encoding import Choice, Encoding, KeyMessage, KeySchema, KeySubject, ValueMessage, ValueSchema, ValueSubject
-from .formats import LineFormat, LineParser, Record, line_format
+from .formats import LineFormat, LineParser, line_format
 from .lines import file_progress, read_lines
-from .sending import Destination, InterruptedAtLine, LineError, all_or_none, report, report_interruption, send_all
+from .sending import Destination, LineError, Load, LoadInterrupted, all_or_none
 from .topic_checks import RecordCheck, check_keys, create_if_missing
 
 if TYPE_CHECKING:
@@ -156,15 +154,14 @@ def produce(
 ) -> None:
     """Write the lines of a file or of standard input to a topic.
 
-    Each line is one record. At a line that is not valid, or whose timestamp is older than the topic's retention, the
-    command stops and prints its number.
+    Each line is one record. At a line that is not valid, that the topic refuses, or whose timestamp is older than the
+    topic's retention, the command stops, names the line, and says which lines are stored.
     If the topic has a schema in a known registry, lines are JSON, and are encoded with it.
     Empty lines are skipped if lines must be JSON or have a key separator.
 
     If the topic is missing and another one has nearly the same name, the command asks before it creates the topic.
     If standard input is not a terminal, it stops instead.
     """
-    from ...client.produce.tally import Tally
     from ...client.producer import Producer  # here, because it imports grpc
 
     if keep_partitions and (partition is not None or not json_lines):
@@ -183,7 +180,6 @@ def produce(
         raise typer.BadParameter("--time-field cannot be used with --delay or --at, which give records a new timestamp")
     headers = tuple((name, value.encode()) for name, value in parse_pairs(header or [], "--header"))
     destination = Destination(topic, headers, partition, keep_partitions, *_when(delay, at))
-    is_delayed = delay is not None or at is not None
     form = line_format(key, key_separator, key_field, time_field, is_record=json_lines)
     choices: dict[Part, Choice] = {
         "key": Choice(key_schema, key_subject, key_message),
@@ -197,16 +193,16 @@ def produce(
     bootstrap_servers = reachable_servers(bootstrap_servers)
     checks_keys = form.has_keys and not (partitioner or keep_partitions or partition is not None)
     check_tombstone = check_keys(bootstrap_servers, topic) if checks_keys else None
-    check = RecordCheck(
-        bootstrap_servers, topic, check_tombstone, keeps_timestamps=not is_delayed, keeps_partitions=keep_partitions
-    )
-    tally = Tally()
+    compression_type = None if compression == "none" else cast("Compression", compression)
+    check = RecordCheck(bootstrap_servers, destination, check_tombstone, compression_type)
     producer = Producer(
         bootstrap_servers=bootstrap_servers,
         client_id="klamm-produce",
         partitioner=cast("PartitionerName", partitioner or DEFAULT_PARTITIONER),  # the keys are checked above
         acks=cast("Acks", int(acks) if acks in ("0", "1") else acks),
-        compression_type=None if compression == "none" else cast("Compression", compression),
+        compression_type=compression_type,
+        # Without idempotence, a broker would write the batches that were sent behind a failed one.
+        max_in_flight_requests_per_connection=1 if acks == "1" else 5,
         linger_ms=0 if sys.stdin.isatty() and file is None else 5,
         batch_size=65536,
         max_request_size=max_record_bytes,
@@ -217,34 +213,30 @@ def produce(
         transaction_timeout_ms=_TRANSACTION_TIMEOUT_MS,
     )
     with explained_waits(), producer:
-        is_new = not is_delayed and create_if_missing(bootstrap_servers, producer, topic, is_wanted=create_topic)
+        is_new = not destination.is_delayed and create_if_missing(
+            bootstrap_servers, producer, topic, is_wanted=create_topic
+        )
         if file is None and sys.stdin.isatty():
             print("Type one record per line. Press Ctrl-D to finish.", file=sys.stderr)
         source: Any = nullcontext(sys.stdin.buffer) if file is None else file.open("rb")
         transaction: Any = all_or_none(producer) if transactional else nullcontext()
+        load = Load(producer, destination, is_transactional=transactional)
         try:
             with transaction, source as stream, file_progress(file) as advance:
                 chunks = map(LineParser(form, encoding).records, read_lines(stream, line_bytes_max, advance))
-                records: Iterable[Record | None] = chain.from_iterable(chunks)
-                if form.has_timestamps or topic == SCHEMAS_TOPIC:  # no other record can fail the check
-                    records = map(check.checked, records)
-                send_all(producer, destination, records, tally)
-        except InterruptedAtLine as interruption:
+                load.send_all(check.checked(chain.from_iterable(chunks)))
+        except LoadInterrupted:
             if transactional:
                 print("klamm: Interrupted. No line was written.", file=sys.stderr)
             else:
-                report_interruption(producer, tally, interruption.line_number)
+                load.report_interruption()
             raise
         except LineError as error:
             if transactional:
                 raise
-            producer.flush()
-            report(tally, topic, is_new)
-            raise KafkaError(f"{error}; this line and those after it were not written") from None
-        producer.flush()
-    report(tally, topic, is_new)
-    if tally.outcome().failed:
-        raise typer.Exit(1)
+            load.report_count(is_new_topic=is_new)
+            raise KafkaError(f"{str(error).rstrip('.')}. {load.stored_lines()}") from None
+    load.report_count(is_new_topic=is_new)
 
 
 def _when(delay: str | None, at: str | None) -> tuple[float | None, datetime | None]:

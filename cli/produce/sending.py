@@ -3,32 +3,31 @@
 from __future__ import annotations
 
 import sys
+from array import array
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from datetime import datetime
+from operator import itemgetter
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from ...client.operations.wording import count_of
 from ...proto.errors import KafkaError, KafkaTimeoutError, MessageSizeTooLargeError
 from ..terminal.output import say
 from .formats import Record
+from .stored_lines import describe_stored_lines
 
 if TYPE_CHECKING:
-    from ...client.produce.tally import Tally
     from ...client.producer import Producer
 
 _INTERRUPTED_WAIT_S: Final = 5.0
 
 
 class LineError(KafkaError):
-    """A line is not a valid record, or the producer has refused it. The lines after it are not written."""
+    """A line is not a valid record, or the producer or a broker has refused it."""
 
 
-class InterruptedAtLine(KeyboardInterrupt):
-    """Ctrl-C or a signal has come. The line may have been sent, those before it were, and none after it was."""
-
-    def __init__(self, line_number: int) -> None:
-        self.line_number = line_number
+class LoadInterrupted(KeyboardInterrupt):
+    """Ctrl-C or a signal has come while lines were sent, and so before a transaction began to commit."""
 
 
 class Destination(NamedTuple):
@@ -41,29 +40,99 @@ class Destination(NamedTuple):
     delay_s: float | None
     at: datetime | None
 
+    @property
+    def is_delayed(self) -> bool:
+        return self.delay_s is not None or self.at is not None
 
-def send_all(producer: Producer, destination: Destination, records: Iterable[Record | None], tally: Tally) -> None:
-    """Sends the records, of which there is one for each line. None stands for a line that is skipped.
 
-    :raises LineError: at the first line that cannot be read or sent
-    :raises InterruptedAtLine: in place of a plain `KeyboardInterrupt`
-    """
-    topic, common_headers, common_partition, keeps_partitions, delay_s, at = destination
-    line_number = 1
-    try:
-        for record in records:
-            if record is not None:
-                key, value, own_headers, timestamp_ms, own_partition = record
-                headers = [*own_headers, *common_headers] if own_headers or common_headers else None
-                partition = own_partition if keeps_partitions else common_partition
-                tally.add(producer.send(topic, value, key, headers, partition, timestamp_ms, delay_s, at), line_number)
-            line_number += 1
-    except KeyboardInterrupt:
-        raise InterruptedAtLine(line_number) from None
-    except MessageSizeTooLargeError:
-        raise LineError(f"line {line_number}: the record is larger than --max-record-bytes allows") from None
-    except (ValueError, KafkaError) as error:
-        raise LineError(f"line {line_number}: {error}") from None
+class Load:
+    """Sends the lines of one input, and keeps track of what has become of them."""
+
+    def __init__(self, producer: Producer, destination: Destination, *, is_transactional: bool) -> None:
+        from ...client.produce.tally import Tally  # here, because they import grpc
+        from ...client.producer import stop_at_failures
+
+        stop_at_failures(producer)
+        self._producer = producer
+        self._destination = destination
+        self._is_transactional = is_transactional
+        self._tally = Tally()
+        self._next_line = 1  # the first line that was neither sent nor skipped
+        self._skipped_lines = array("Q")
+
+    def send_all(self, records: Iterable[Record | None]) -> None:
+        """Sends the records, of which there is one for each line, and waits for their results. None skips a line.
+
+        :raises LineError: at the first line that cannot be read, sent or written
+        :raises LoadInterrupted: in place of a plain `KeyboardInterrupt`
+        """
+        try:
+            refusal = self._send_until_refusal(records)
+            self._producer.flush()
+        except KeyboardInterrupt:
+            raise LoadInterrupted from None
+        if failures := self._tally.failures():
+            # In a transaction, the first failure also fails the batches of earlier lines.
+            line, error = failures[0] if self._is_transactional else min(failures, key=itemgetter(0))
+            raise LineError(f"line {line}: {error}")
+        if refusal is not None:
+            raise LineError(f"line {self._next_line}: {refusal}")
+
+    def _send_until_refusal(self, records: Iterable[Record | None]) -> str | None:
+        """Returns why the next line cannot be read or sent, or None if the input has ended or a batch has failed."""
+        topic, common_headers, common_partition, keeps_partitions, delay_s, at = self._destination
+        producer = self._producer
+        tally = self._tally
+        try:
+            for record in records:
+                if tally.has_failed:
+                    break
+                if record is None:
+                    self._skipped_lines.append(self._next_line)
+                else:
+                    key, value, own_headers, timestamp_ms, own_partition = record
+                    headers = [*own_headers, *common_headers] if own_headers or common_headers else None
+                    partition = own_partition if keeps_partitions else common_partition
+                    future = producer.send(topic, value, key, headers, partition, timestamp_ms, delay_s, at)
+                    tally.add(future, self._next_line)
+                self._next_line += 1
+        except MessageSizeTooLargeError:
+            return "the record is larger than --max-record-bytes allows"
+        except (ValueError, KafkaError) as error:
+            return str(error)
+        return None
+
+    def report_count(self, *, is_new_topic: bool) -> None:
+        """Prints how many records were written."""
+        remark = " (new topic)" if is_new_topic else ""
+        written = count_of(self._tally.written_count(), "record")
+        print(f"Wrote {written} to {self._destination.topic}{remark}.", file=sys.stderr)
+
+    def stored_lines(self, in_doubt: Iterable[int] = ()) -> str:
+        """Says which lines are stored. All records must have their results."""
+        return describe_stored_lines(
+            self._next_line,
+            missing=self._tally.failed_labels(maybe_written=False),
+            in_doubt=self._tally.failed_labels(maybe_written=True).union(in_doubt),
+            skipped=self._skipped_lines,
+        )
+
+    def report_interruption(self) -> None:
+        """Waits a little for the records that were sent, and says where a second command would have to begin.
+
+        The line at which Ctrl-C or a signal has come may have been sent.
+        """
+        rest = "No line after it was written."
+        try:
+            self._producer.flush(_INTERRUPTED_WAIT_S)
+        except KafkaError:
+            outcome = f"Some of the lines before it may not have been written. {rest}"
+        else:
+            outcome = f"The lines before it were written. {rest}"
+            if failures := self._tally.failures():
+                line = min(map(itemgetter(0), failures))
+                outcome = f"Line {line} has failed. {self.stored_lines(in_doubt=[self._next_line])}"
+        say(f"klamm: Interrupted at line {self._next_line}. {outcome}", sys.stderr)
 
 
 @contextmanager
@@ -77,25 +146,3 @@ def all_or_none(producer: Producer) -> Iterator[None]:
     except KafkaError as error:
         error.args = (f"{error}; no line was written",)
         raise
-
-
-def report_interruption(producer: Producer, tally: Tally, line_number: int) -> None:
-    """Waits a little for the records that were sent, and says where a second command would have to begin."""
-    try:
-        producer.flush(_INTERRUPTED_WAIT_S)
-    except KafkaError:
-        outcome = "Some of the lines before it may not have been written"
-    else:
-        failure = tally.outcome().first_failure
-        outcome = "The lines before it were written" if failure is None else f"Line {failure[0]} has failed"
-    say(f"klamm: Interrupted at line {line_number}. {outcome}. No line after it was written.", sys.stderr)
-
-
-def report(tally: Tally, topic: str, is_new: bool) -> None:
-    """Prints how many records were written, and the first failure. Flush the producer first."""
-    remark = " (new topic)" if is_new else ""
-    outcome = tally.outcome()
-    print(f"Wrote {count_of(outcome.written, 'record')} to {topic}{remark}.", file=sys.stderr)
-    if outcome.first_failure is not None:
-        number, error = outcome.first_failure
-        say(f"klamm: {count_of(outcome.failed, 'record')} failed, the first in line {number}: {error}", sys.stderr)

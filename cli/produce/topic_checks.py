@@ -1,18 +1,18 @@
-"""Checks that the topic exists, and that it will keep the records where their readers look for them."""
+"""Checks that the topic exists, accepts the records, and will keep them where their readers look for them."""
 
 from __future__ import annotations
 
 import sys
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
-from dataclasses import dataclass
-from functools import cache, cached_property
+from dataclasses import dataclass, field
+from functools import cache
 from typing import TYPE_CHECKING, Final
 
 from ...client.operations.archive.schema_log import is_bound_to_offset
-from ...client.operations.expiry import AgeLimit
 from ...client.operations.key_placement import compaction_of, reason_not_to_write_keys
+from ...client.operations.topic_limits import TopicLimits
 from ...client.structs import SCHEMAS_TOPIC, ConfigResource, ConfigResourceType, NewTopic
 from ...proto.client_warnings.typos import meant_topic
 from ...proto.errors import (
@@ -26,6 +26,7 @@ from ...proto.spelling import did_you_mean
 from ...proto.suggested_command import klamm_command
 from ..terminal.output import confirm, connected_admin, explained_waits, is_interactive, say
 from .formats import Record
+from .sending import Destination
 
 if TYPE_CHECKING:
     from ...client.producer import Producer
@@ -38,40 +39,82 @@ class RecordCheck:
     """What each record must fulfil.
 
     :param check_tombstone: what `check_keys` has returned
-    :param keeps_timestamps: False for delayed records, which get new ones
+    :param compression: the producer's, because the topic's size limit applies after it
     """
 
     bootstrap_servers: str | None
-    topic: str
+    destination: Destination
     check_tombstone: Callable[[], None] | None
-    keeps_timestamps: bool
-    keeps_partitions: bool
+    compression: str | None
+    _lacks_permission: bool = field(default=False, init=False)  # True until the user has been told
 
-    def checked(self, record: Record | None) -> Record | None:
-        """Returns the record.
+    def checked(self, records: Iterable[Record | None]) -> Iterator[Record | None]:
+        """Yields the records. The topic must exist by now.
 
-        :raises ValueError, KafkaError: it must not be written
+        :raises ValueError, KafkaError: when the iteration reaches a record that must not be written
         """
-        if record is None:
-            return None
-        key, value, _, timestamp_ms, partition = record
-        keeps_timestamp = timestamp_ms is not None and self.keeps_timestamps
-        if keeps_timestamp and (problem := self._age_limit.refusal(timestamp_ms, int(time.time() * 1000))):
-            raise ValueError(problem)
+        limits = self._read_limits()
+        destination = self.destination
+        checks_all = destination.headers or destination.keeps_partitions or destination.topic == SCHEMAS_TOPIC
+        bytes_max = -1 if checks_all else limits.safe_bytes_max
+        for record in records:
+            if record is not None:
+                key, value, headers, timestamp_ms, _ = record
+                # Most records are small and plain, and the whole check would take about as long as sending them.
+                if (
+                    value is None
+                    or headers
+                    or timestamp_ms is not None
+                    or (key is None and limits.needs_key)
+                    or len(value) + len(key or b"") > bytes_max
+                ):
+                    self._check(record, limits)
+            yield record
+
+    def _check(self, record: Record, limits: TopicLimits) -> None:
+        key, value, headers, timestamp_ms, partition = record
+        destination = self.destination
+        if destination.is_delayed:
+            timestamp_ms = None  # it gets a new one
+        if refusal := limits.refusal_of(value, key, (*headers, *destination.headers), timestamp_ms):
+            raise ValueError(str(refusal))
+        if timestamp_ms is not None:
+            self._check_age(timestamp_ms, limits)
         if self.check_tombstone is not None and key is not None and value is None:
             self.check_tombstone()
-        if self.topic == SCHEMAS_TOPIC and is_bound_to_offset(key):
+        if destination.topic == SCHEMAS_TOPIC and is_bound_to_offset(key):
             raise ValueError(
                 "a registry ignores a copy of its record at another offset; move schemas with `klamm schemas export` "
                 "and `klamm schemas import`"
             )
-        if self.keeps_partitions and partition is None:
+        if destination.keeps_partitions and partition is None:
             raise ValueError('the field "partition" is missing, which --keep-partitions needs')
-        return record
 
-    @cached_property
-    def _age_limit(self) -> AgeLimit:
-        return _age_limit(self.bootstrap_servers, self.topic)  # by the first record, the topic exists
+    def _check_age(self, timestamp_ms: int, limits: TopicLimits) -> None:
+        """Brokers accept a record that is too old. So unlike the other checks, this one warns if it cannot be made."""
+        if expired := limits.expiry_of((timestamp_ms,)):
+            raise expired[1]
+        if self._lacks_permission:
+            self._lacks_permission = False
+            say(
+                "klamm: could not check whether retention deletes records with these timestamps at once. That needs "
+                f"DescribeConfigs on the topic {self.destination.topic!r}",
+                sys.stderr,
+            )
+
+    def _read_limits(self) -> TopicLimits:
+        """Writing needs no permission to see the topic's settings. Without them, only the brokers check records."""
+        topic = self.destination.topic
+        settings = {}
+        try:
+            with connected_admin(self.bootstrap_servers) as admin:
+                (entries,) = admin.describe_configs([ConfigResource(ConfigResourceType.TOPIC, topic)]).values()
+            settings = {entry.name: entry.value for entry in entries}
+        except TopicAuthorizationFailedError:
+            self._lacks_permission = True
+        except UnknownTopicOrPartitionError:
+            pass  # it is too new for this broker, or it is missing for delayed records, which the producer explains
+        return TopicLimits(topic, settings, None, self.compression, lambda: int(time.time() * 1000))
 
 
 def check_keys(bootstrap_servers: str | None, topic: str) -> Callable[[], None] | None:
@@ -145,16 +188,3 @@ def _is_confirmed_despite_typo(bootstrap_servers: str | None, topic: str, known:
         raise UnknownTopicOrPartitionError(f"topic {missing}; nothing was written. To create it, add --create-topic")
     confirm(f"Create topic {topic}", bootstrap_servers, yes=False, details=[f"Topic {missing}."])
     return True
-
-
-def _age_limit(bootstrap_servers: str | None, topic: str) -> AgeLimit:
-    """Writing needs no permission to see the topic's settings. Without it, this warns and sets no limit."""
-    with suppress(TopicAuthorizationFailedError), connected_admin(bootstrap_servers) as admin:
-        (entries,) = admin.describe_configs([ConfigResource(ConfigResourceType.TOPIC, topic)]).values()
-        return AgeLimit(topic, {entry.name: entry.value for entry in entries})
-    say(
-        "klamm: could not check whether retention deletes records with these timestamps at once. That needs "
-        f"DescribeConfigs on the topic {topic!r}",
-        sys.stderr,
-    )
-    return AgeLimit(topic, {})

@@ -30,6 +30,8 @@ class Failures:
         self.count = 0
         """How many records have failed, asked for or not. Compare two readings to learn of a failure between them."""
         self.last_error: KafkaError | None = None
+        self.stop_partitions = False
+        """True after `stop_at_failures`, which describes it."""
         self._concerns_owners = concerns_owners
         self._logged: set[tuple[str, type[KafkaError]]] = set()  # the topics and errors of this interval
         self._unlogged_count = 0

@@ -56,6 +56,7 @@ class PartitionQueue:
         self.topic_id: UUID | None = None  # the id of the topic that they were sent to
         self.leader_epoch = -1
         self.last_error = ""  # the reason of the last retry, for the messages about a delay or a timeout
+        self._stopped_after: int | None = None  # the serial of the failed batch that no other may follow
         self._draining = False
         self._spent_producer_id = -1
         # The serial of the last lost batch, or None if the sequence numbers have no gap.
@@ -233,6 +234,17 @@ class PartitionQueue:
         self._remove(batch)
         if batch.base_sequence >= 0:
             self._gap_after = batch.serial if self._gap_after is None else max(batch.serial, self._gap_after)
+
+    def stop_after(self, batch: ProducerBatch) -> None:
+        """Notes that no later batch may be sent, because this one has failed."""
+        if self._stopped_after is None or batch.serial < self._stopped_after:
+            self._stopped_after = batch.serial
+
+    def stopped_batches(self) -> list[ProducerBatch]:
+        """Returns the waiting batches that must fail because of `stop_after`."""
+        if self._stopped_after is None:
+            return []
+        return [batch for batch in self.waiting if batch.serial > self._stopped_after]
 
     def is_oldest(self, batch: ProducerBatch) -> bool:
         """Returns True if no earlier batch is unfinished."""

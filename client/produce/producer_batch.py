@@ -94,6 +94,11 @@ class ProducerBatch:
         """True if the batch may be in the log of a leader before the one that it was last sent to."""
         return bool(self.unknown_epochs - {self.leader_epoch})
 
+    @property
+    def can_split(self) -> bool:
+        """True if it has several records, and sending them in new batches cannot duplicate them."""
+        return self.record_count > 1 and not self.maybe_appended
+
     def succeed(self, base_offset: int, log_append_time_ms: int) -> None:
         """Marks the batch as written. `base_offset` is -1 if it is unknown."""
         self.base_offset = base_offset

@@ -71,6 +71,7 @@ _OUTCOME_UNKNOWN: Final = frozenset(
         ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
     }
 )
+_RECORD_AT_FAULT: Final = frozenset({ErrorCode.INVALID_RECORD, ErrorCode.INVALID_TIMESTAMP})
 _NO_LONGER_LEADER: Final = frozenset(
     {
         ErrorCode.NOT_LEADER_OR_FOLLOWER,
@@ -229,6 +230,9 @@ class Sender:
                 leader = self._cluster.cache.leader_of(queue.topic_partition)
                 if queue.in_flight and leader is not None and self._has_moved(queue, leader):
                     self._take_back(queue)
+                if self._failures.stop_partitions:
+                    for batch in queue.stopped_batches():
+                        self._fail(queue, batch, KafkaError("an earlier record of its partition has failed"))
                 if not queue.waiting:
                     continue
                 ready_at_ms = self._accumulator.ready_at_ms(queue)
@@ -454,6 +458,8 @@ class Sender:
             self._fail(queue, batch, error_for(code, f"{message}; {_MAYBE_IN_EARLIER_LOG}"))
         elif code is ErrorCode.MESSAGE_TOO_LARGE and batch.record_count > 1:
             self._split(queue, batch)
+        elif code in _RECORD_AT_FAULT and self._failures.stop_partitions and batch.can_split:
+            self._split(queue, batch)  # until the invalid record is alone
         elif code.retriable and batch.attempts <= self._config.retries:
             queue.retry(batch, outcome_known=code not in _OUTCOME_UNKNOWN, retry_at_ms=retry_at_ms)
         else:
@@ -510,6 +516,8 @@ class Sender:
 
     def _fail(self, queue: PartitionQueue, batch: ProducerBatch, error: KafkaError) -> None:
         queue.failed(batch)
+        if self._failures.stop_partitions:
+            queue.stop_after(batch)
         self._accumulator.release(queue, batch)
         self.failing.add(batch)
         self._completed.append(partial(self._report_failure, batch, error))
@@ -536,7 +544,7 @@ class Sender:
         self._on_release()
 
     def _split(self, queue: PartitionQueue, batch: ProducerBatch) -> None:
-        """Splits a batch into two, because the topic accepts only smaller ones."""
+        """Splits a batch into two, because the topic accepts only smaller ones, or only some of its records."""
         parts = split_batch(batch)
         logger.info("batch_split partition=%s records=%d", queue.topic_partition, batch.record_count)
         queue.replace(batch, [part for _, part in parts], in_transaction=self._transactions is not None)
@@ -608,11 +616,9 @@ class Sender:
             self._deliver()
 
     def _time_out(self, queue: PartitionQueue, batch: ProducerBatch) -> KafkaTimeoutError:
-        sent = (
-            "they may or may not have been written"
-            if batch.maybe_appended or batch in queue.in_flight
-            else "not written"
-        )
+        if batch in queue.in_flight:
+            batch.unknown_epochs |= {batch.leader_epoch}
+        sent = "they may or may not have been written" if batch.maybe_appended else "not written"
         reason = f"; last error: {queue.last_error}" if queue.last_error else ""
         return KafkaTimeoutError(
             f"{batch.record_count} records for {queue.topic_partition} were not acknowledged within "

@@ -11,24 +11,24 @@ from .delivery_future import BaseDeliveryFuture
 from .producer_batch import ProducerBatch
 
 
-class Outcome(NamedTuple):
-    """The numbers of written and of failed records, and the lowest label that has failed, with its error."""
-
-    written: int
-    failed: int
-    first_failure: tuple[int, KafkaError] | None
+class _Failure(NamedTuple):
+    # A batch can fail before its last label is added, so the slice is taken only at the end.
+    labels: list[int]
+    span: slice
+    error: KafkaError
+    maybe_written: bool
 
 
 class Tally:
     """The results of one thread's records. It must get every record of their producer, and asks for their failures."""
 
     def __init__(self) -> None:
+        self.has_failed = False
         self._count = 0
         self._batch: ProducerBatch | None = None  # that of the last record
         self._labels: list[int] = []  # those of that batch
         self._last_batches: dict[TopicPartition, tuple[ProducerBatch, list[int]]] = {}
-        # A batch can fail before its last label is added, so the slices are taken only at the end.
-        self._failures: list[tuple[list[int], slice, KafkaError]] = []
+        self._failures: list[_Failure] = []  # in the order in which they happened
 
     def add(self, future: BaseDeliveryFuture, label: int) -> None:
         """Adds the record that was just sent. The label, such as the number of a line, names it if it fails."""
@@ -37,12 +37,18 @@ class Tally:
         self._labels.append(label)
         self._count += 1
 
-    def outcome(self) -> Outcome:
-        """Returns the results. Flush the producer first: a record that is still being sent counts as written."""
-        failures = [(failed, error) for labels, span, error in self._failures if (failed := labels[span])]
-        failed_count = sum(len(labels) for labels, _ in failures)
-        first = min(((labels[0], error) for labels, error in failures), key=lambda failure: failure[0], default=None)
-        return Outcome(self._count - failed_count, failed_count, first)
+    def written_count(self) -> int:
+        """Returns the number of written records. Flush the producer first: one that is still being sent counts too."""
+        return self._count - sum(len(failure.labels[failure.span]) for failure in self._failures)
+
+    def failed_labels(self, *, maybe_written: bool) -> set[int]:
+        """Returns the labels of the failed records that may be in a log all the same, or those of the others."""
+        failures = (failure for failure in self._failures if failure.maybe_written == maybe_written)
+        return {label for failure in failures for label in failure.labels[failure.span]}
+
+    def failures(self) -> list[tuple[int, KafkaError]]:
+        """Returns the first label and the error of each failed batch, in the order in which they failed."""
+        return [(failed[0], error) for labels, span, error, _ in self._failures if (failed := labels[span])]
 
     def _switch_to_batch_of(self, future: BaseDeliveryFuture) -> None:
         batch = future._batch
@@ -60,6 +66,8 @@ class Tally:
         for index, part in batch.parts or ():
             part.add_listener(partial(self._on_done, part, labels, start + index))
         if batch.error is not None:
-            self._failures.append((labels, slice(max(0, start), max(0, start + batch.record_count)), batch.error))
+            span = slice(max(0, start), max(0, start + batch.record_count))
+            self._failures.append(_Failure(labels, span, batch.error, batch.maybe_appended))
+            self.has_failed = True
             for index in range(batch.record_count):
                 batch.owners.ask(index)

@@ -17,9 +17,11 @@ from types import ModuleType
 from typing import Any, Final
 
 from ..errors import CorruptRecordError, InvalidRecordError, UnsupportedCompressionTypeError
-from ..identifiers import RECORD_BATCH_BYTES_MAX
+from ..identifiers import RECORD_BATCH_BYTES_MAX, USUAL_BATCH_BYTES_MAX
 from .batch import HEADER_SIZE, RecordBatchHeader
 
+NO_DECOMPRESSED_LIMIT: Final = 2**31 - 9
+"""Kafka's default of max.decompressed.message.bytes: the size of Java's largest array."""
 DECOMPRESSED_BYTES_MAX: Final = 64 * 1024 * 1024
 """The limit for the records of one produced batch, unless its topic asks for large ones. Batches of real clients have a
 few megabytes."""
@@ -271,3 +273,12 @@ def _output_buffers(compressed_bytes: int, size_bytes_max: int) -> Iterator[byte
     if size < size_bytes_max:
         # Its pages come when the codec writes them. A bytearray would be cleared under the interpreter lock.
         yield mmap.mmap(-1, size_bytes_max, access=mmap.ACCESS_COPY)
+
+
+def decompressed_batch_limit(max_message_bytes: int, max_decompressed_message_bytes: int) -> int:
+    """Returns how much the records of a produced batch may come to. A topic that raises either limit gets more."""
+    asks_for_more = (
+        max_message_bytes > USUAL_BATCH_BYTES_MAX
+        or DECOMPRESSED_BYTES_MAX < max_decompressed_message_bytes < NO_DECOMPRESSED_LIMIT
+    )
+    return RECORD_BATCH_BYTES_MAX if asks_for_more else DECOMPRESSED_BYTES_MAX

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
-from ....cluster.topic_config import NO_DECOMPRESSED_LIMIT, TopicConfig
+from ....cluster.topic_config import TopicConfig
 from ....proto.records.batch import (
     DELETE_HORIZON_FLAG,
     LOG_APPEND_TIME_FLAG,
@@ -15,6 +15,7 @@ from ....proto.records.batch import (
     set_create_time,
 )
 from ....proto.records.check import RecordCheck
+from ....proto.records.compression import NO_DECOMPRESSED_LIMIT
 from .topic_compression import needs_recompression
 
 IN_LINE_RECORDS_MAX: Final = 1_000

@@ -79,7 +79,27 @@ def test_a_copy_is_exact(run: Run, plain_cluster: LocalCluster, fresh_topic: str
     assert [(each.key, each.value, each.headers, each.partition, each.timestamp) for each in copies] == records
     future = json.dumps({"value": "late", "timestamp": 2**50, "partition": 1})
     refused = run(f"produce {fresh_topic} --json --keep-partitions", f'{{"value": "", "partition": 0}}\n{future}', 1)
-    assert "Wrote 1 record" in refused and "1 record failed, the first in line 2" in refused
+    assert "Wrote 1 record" in refused and "line 2: its time is further ahead" in refused
+
+
+@pytest.mark.parametrize(
+    ("setting", "fields", "reason"),
+    [
+        ("cleanup.policy=compact", {"key": None}, "no key"),
+        ("message.timestamp.after.max.ms=1h", {"timestamp": 2**45}, "after.max.ms"),
+        ("message.timestamp.before.max.ms=1h", {"timestamp": 5}, "before.max.ms"),
+        ("max.message.bytes=2000", {"value": "x" * 1500}, "max.message.bytes"),  # with the header
+    ],
+)
+def test_a_load_ends_exactly_before_a_line_that_the_topic_would_refuse(
+    run: Run, fresh_topic: str, setting: str, fields: dict[str, Any], reason: str
+) -> None:
+    run(f"topics create {fresh_topic} -p 3 -c retention.ms=-1 -c {setting}")
+    rows = [{"key": str(number), "value": str(number)} for number in range(1, 41)]
+    rows[19] |= fields
+    refused = run(f"produce {fresh_topic} --json -H note={'x' * 600}", "\n".join(map(json.dumps, rows)), 1)
+    assert "line 20: " in refused and reason in refused and "Lines 1 to 19 are stored, and no later" in refused
+    assert sorted(map(int, run(f"consume {fresh_topic} -o :end").split())) == list(range(1, 20))
 
 
 def test_ranges_end_at_markers_and_in_empty_partitions(run: Run, plain_cluster: LocalCluster, fresh_topic: str) -> None:

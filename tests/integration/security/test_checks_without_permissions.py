@@ -90,6 +90,24 @@ def test_write_does_the_same_through_kafkas_protocol(secure_node, topic, user_wi
     assert write_tombstones("Write") == 1
 
 
+@pytest.mark.parametrize("acks", ["all", "1"])
+def test_produce_finds_the_line_that_a_broker_refuses(topic, admin, user_with, acks):
+    partition = TopicPartition(topic, 0)
+    before = admin.list_offsets({partition: -1})[partition].offset
+    records = [{"key": None if number == 1500 else str(number), "value": "x" * 60} for number in range(1, 3001)]
+    code, errors = run(user_with("Write"), f"produce {topic} --json --partition 0 --acks {acks}", records)
+    assert code == 1 and "line 1500: " in errors and "Lines 1 to 1499 are stored, and no later" in errors
+    assert admin.list_offsets({partition: -1})[partition].offset == before + 1499
+
+
+def test_produce_names_the_line_that_fails_its_transaction(secure_node, topic, tmp_path):
+    permissions = [RequiredPermission("Write", "topic", topic), RequiredPermission("Write", "transactional id", "*")]
+    records = [{"key": None if number == 1500 else str(number), "value": "x" * 60} for number in range(1, 3001)]
+    command = f"produce {topic} --json --partitioner consistent_random --transactional"
+    code, errors = run(User(secure_node, tmp_path, permissions), command, records)
+    assert code == 1 and "line 1500: " in errors and "no line was written" in errors
+
+
 def test_produce_says_once_that_it_could_not_check_timestamps(topic, user_with):
     records = [{"key": key, "value": "lane", "timestamp": 1000} for key in KEYS]
     command = f"produce {topic} --json --partitioner consistent_random"

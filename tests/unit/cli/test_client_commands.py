@@ -445,14 +445,6 @@ def test_produce_loads_json_lines_and_counts_the_empty_ones(
     assert (record["key"], record["timestamp"], record["value"]) == ("7", 4102444800000, line)
 
 
-def test_produce_names_the_first_line_that_a_broker_refuses(cluster: FakeCluster) -> None:
-    cluster.faults.append(ProduceFault(error=ErrorCode.INVALID_RECORD, partition=1, times=2))
-    lines = b"".join(b'{"value": "a", "partition": %d}\n\n' % (number % 2) for number in range(5))
-    done = klamm("produce", "orders", "--json", "--keep-partitions", cluster=cluster, stdin=lines)
-    assert done.exit_code == 1
-    assert "Wrote 3 records to orders.\nklamm: 2 records failed, the first in line 3: " in done.stderr
-
-
 def test_suggested_commands_name_the_cluster_that_the_user_has_named(cluster: FakeCluster) -> None:
     option = f"--bootstrap-servers {cluster.bootstrap_servers}"
     klamm("topics", "delete", "orders", cluster=cluster)

@@ -35,7 +35,8 @@ def test_a_failure_in_a_part_of_a_split_batch_names_its_own_record():
     batches[0].succeed(0, -1)
     first.succeed(0, -1)
     second.fail(ERROR)
-    assert tally.outcome() == (6, 3, (5, ERROR))
+    assert (tally.written_count(), tally.failures()) == (6, [(5, ERROR), (8, ERROR)])
+    assert tally.failed_labels(maybe_written=False) == {5, 7, 8}
 
 
 def test_a_batch_can_fail_before_its_record_is_added():
@@ -48,4 +49,5 @@ def test_a_batch_can_fail_before_its_record_is_added():
         batch.owners.when_asked(index, partial(seen.append, index))
     batch.fail(ERROR)
     tally.add(late, 2)
-    assert (tally.outcome(), seen) == ((0, 2, (1, ERROR)), [0, 1])
+    assert (tally.written_count(), tally.failures(), seen) == (0, [(1, ERROR)], [0, 1])
+    assert tally.failed_labels(maybe_written=False) == {1, 2}
