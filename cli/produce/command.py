@@ -75,7 +75,7 @@ def produce(
             "--time-field",
             metavar="FIELD",
             help="Each line is a JSON object. Take the timestamp from this field: a time such as "
-            "2027-01-31T12:00:00Z, or seconds or milliseconds since 1970.",
+            "2027-01-31T12:00:00Z, or seconds, milliseconds, microseconds or nanoseconds since 1970.",
         ),
     ] = None,
     header: Annotated[

@@ -152,7 +152,17 @@ def test_a_field_becomes_the_key_and_the_line_stays_the_value(field, key):
     assert next(records(LineFormat(key_field=field), line))[:2] == (key, line)
 
 
-@pytest.mark.parametrize("time", [b"1769860800", b"1769860800000", b'"1769860800"', b'"2026-01-31T13:00:00+01:00"'])
+@pytest.mark.parametrize(
+    "time",
+    [
+        b"1769860800",
+        b"1769860800000",
+        b"1769860800.0004768",
+        b"1769860800000476",
+        b'"1769860800"',
+        b'"2026-01-31T13:00:00+01:00"',
+    ],
+)
 def test_a_field_becomes_the_timestamp(time):
     assert next(records(LineFormat(time_field="at"), b'{"at": %s}' % time))[3] == 1769860800000
 

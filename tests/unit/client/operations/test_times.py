@@ -36,6 +36,11 @@ def set_zone():
         ("0", 0),
         ("1803859200", MARCH_FIRST),
         ("1803859200001", MARCH_FIRST + 1),
+        ("1803859200.0019999", MARCH_FIRST + 1),
+        ("1803859200001.5", MARCH_FIRST + 1),
+        ("1803859200001002", MARCH_FIRST + 1),
+        ("1803859200001002003", MARCH_FIRST + 1),
+        ("1.803859200001E9", MARCH_FIRST + 1),
         ("2027-03-01T00:00Z", MARCH_FIRST),
         ("2027-03-01 00:00:00.250 UTC", MARCH_FIRST + 250),
         ("2027-03-01T00:00:00-05:00", MARCH_FIRST + 5 * HOUR),
@@ -66,7 +71,7 @@ def test_summer_time_counts_at_the_given_time(set_zone):
         parse_time_ms("2027-07-01", NOW)
 
 
-@pytest.mark.parametrize("text", ["5", "2027", "180385920", "180385920000", "20270301120000", "1803859200000000"])
+@pytest.mark.parametrize("text", ["5", "2027", "180385920", "180385920000", "20270301120000", "20270301.5", "1e99"])
 def test_other_rows_of_digits_are_refused(text):
     with pytest.raises(ValueError, match="must have 10 digits for seconds"):
         parse_time_ms(text, NOW)
