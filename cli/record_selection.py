@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import sys
+from collections import Counter
 from collections.abc import Sequence
 from itertools import compress
 from typing import Final
 
+from ..client.operations.comparison import Undecided
 from ..client.operations.field_filter import Condition
-from ..client.operations.record_search import LatestRecords, fit_conditions, is_key
+from ..client.operations.record_search import NOT_JSON, FilterReport, LatestRecords, fit_conditions, is_key
 from ..client.structs import ConsumerRecord
 from ..schemas.record_decoder import Content
 from ..schemas.wire_format import Part, unframe
@@ -25,7 +27,8 @@ class Selection:
         self._decoding = decoding
         self._key = key
         self._conditions = conditions
-        self._unsearched_count = 0
+        self._report = FilterReport()
+        self._left_out = Counter[str]()  # by what they could not be: "searched" or "compared"
 
     @property
     def takes_all(self) -> bool:
@@ -52,18 +55,23 @@ class Selection:
         for place, content in contents.items():
             if not content.problem:
                 values[place] = content.text.encode(errors="backslashreplace")
-        verdicts = fit_conditions(self._conditions, values)
-        if None in verdicts:
+        verdicts = fit_conditions(self._conditions, values, self._report)
+        if Undecided in set(map(type, verdicts)):
             for place, verdict in enumerate(verdicts):
-                if verdict is None:
+                if verdict is NOT_JSON:
                     reason = _why_not_decoded(records[place], "value", contents.get(place))
-                    self._note_unsearched(records[place], f"its value {reason or 'is not JSON'}")
+                    self._leave_out(records[place], "searched", f"its value {reason}" if reason else NOT_JSON.reason)
+                elif isinstance(verdict, Undecided):
+                    self._leave_out(records[place], "compared", verdict.reason)
         return list(compress(records, verdicts))
 
     def report_unsearched(self) -> None:
-        """Says how many records could not be searched. The first one was reported at once."""
-        if self._unsearched_count > 1:
-            say(f"klamm: {self._unsearched_count:,} records in all could not be searched.", sys.stderr)
+        """Says how many records were left out, and which fields none had. The first record was reported at once."""
+        for verb, count in self._left_out.items():
+            if count > 1:
+                say(f"klamm: {count:,} records in all could not be {verb}.", sys.stderr)
+        for sentence in self._report.missing_fields():
+            say(f"klamm: {sentence}", sys.stderr)
 
     def _with_key(self, records: list[ConsumerRecord]) -> list[ConsumerRecord]:
         if self._key is None:
@@ -75,14 +83,14 @@ class Selection:
             if is_key(self._key, record.key, None if content is None or content.problem else content.text):
                 matches.append(record)
             elif reason := _why_not_decoded(record, "key", content):
-                self._note_unsearched(record, f"its key {reason}")
+                self._leave_out(record, "searched", f"its key {reason}")
         return matches
 
-    def _note_unsearched(self, record: ConsumerRecord, reason: str) -> None:
-        if not self._unsearched_count:
+    def _leave_out(self, record: ConsumerRecord, verb: str, reason: str) -> None:
+        if not self._left_out[verb]:
             place = f"{record.topic}-{record.partition}, offset {record.offset}"
-            say(f"klamm: {place}: the record could not be searched, because {reason}", sys.stderr)
-        self._unsearched_count += 1
+            say(f"klamm: {place}: the record could not be {verb}, because {reason}", sys.stderr)
+        self._left_out[verb] += 1
 
 
 def _why_not_decoded(record: ConsumerRecord, part: Part, content: Content | None) -> str:

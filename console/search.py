@@ -6,7 +6,7 @@ import asyncio
 import time
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping
 from contextlib import aclosing
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import Enum, auto
 from itertools import count
 from typing import Any, Final
@@ -15,7 +15,7 @@ from ..client import AsyncConsumer
 from ..client.arguments import WITH_RETRIES
 from ..client.operations.field_filter import Condition
 from ..client.operations.reading import check_start
-from ..client.operations.record_search import fit_conditions, is_key
+from ..client.operations.record_search import FilterReport, fit_conditions, is_key
 from ..client.operations.searched_text import folded
 from ..proto.identifiers import TopicPartition
 from .merged_reader import MergedReader, size_bytes
@@ -54,11 +54,11 @@ class Query:
         is_too_old = self.start == "time" and timestamp < self.at
         return not is_too_old and (self.before_ms is None or timestamp < self.before_ms)
 
-    def selects(self, record: ShownRecord) -> bool | None:
-        """Returns whether the record matches, or None if a part that decides this could not be read."""
+    def selects(self, record: ShownRecord, report: FilterReport | None = None) -> bool | None:
+        """Returns whether the record matches, or None if a part that decides this could not be read or compared."""
         if self.header is not None and dict(record.headers).get(self.header[0]) != self.header[1]:
             return False
-        verdicts = {self._has_key(record), self._has_text(record), self._has_fields(record)}
+        verdicts = {self._has_key(record), self._has_text(record), self._has_fields(record, report or FilterReport())}
         if False in verdicts:
             return False
         return None if None in verdicts else True
@@ -75,13 +75,14 @@ class Query:
             return True
         return None if any(content and content.lacks_decoding for content in (record.key, record.value)) else False
 
-    def _has_fields(self, record: ShownRecord) -> bool | None:
+    def _has_fields(self, record: ShownRecord, report: FilterReport) -> bool | None:
         if not self.fields:
             return True
         value = record.visible.value
         if record.value is not None and record.value.schema:
             value = record.value.text.encode(errors="backslashreplace")
-        return fit_conditions(self.fields, [value])[0]
+        (verdict,) = fit_conditions(self.fields, [value], report)
+        return verdict if isinstance(verdict, bool) else None
 
 
 class Limit(Enum):
@@ -99,7 +100,8 @@ class Scanned:
 
     records: int = 0
     size_bytes: int = 0
-    unsearched: int = 0  # how many of the records could not be decoded, or are not JSON
+    unsearched: int = 0  # how many of the records could not be decoded or compared, or are not JSON
+    filter: FilterReport = field(default_factory=FilterReport)
     limit: Limit | None = None  # None if it has read everything that was there when it began
 
 
@@ -133,7 +135,7 @@ async def _matches(
         match_count = 0
         async with aclosing(_scan(reader, query, scanned, contents)) as records:
             async for record in records:
-                verdict = query.selects(record)
+                verdict = query.selects(record, scanned.filter)
                 if verdict and match_count == query.limit:
                     scanned.limit = Limit.MATCHES
                     return

@@ -11,9 +11,10 @@ from typing import Any, Final
 from ...proto.exact_json import parse_json
 from ..process import without_collector
 from ..structs import ConsumerRecord
+from .comparison import Undecided, Verdict
 from .field_filter import Condition
 
-_NOT_JSON: Final = object()
+NOT_JSON: Final = Undecided("its value is not JSON")
 _SEPARATOR: Final = int.from_bytes(os.urandom(7), "big")
 """Stands between values that are parsed together. It is random, so that no record can pass for two."""
 
@@ -28,29 +29,65 @@ def is_key(wanted: str, data: bytes | None, decoded: str | None) -> bool:
     if decoded is None:
         return False
     key = _parsed(decoded)
-    return key is not _NOT_JSON and key in (wanted, _parsed(wanted))
+    return key is not NOT_JSON and key in (wanted, _parsed(wanted))
 
 
-def fit_conditions(conditions: Sequence[Condition], values: Sequence[bytes | None]) -> list[bool | None]:
-    """Returns for each value whether it meets all conditions, or None if it is not JSON. No tombstone meets them."""
-    return without_collector(partial(_verdicts, conditions, [b"null" if value is None else value for value in values]))
+class FilterReport:
+    """What a search has learned about its filter, so that a mistake in it does not look like a lack of matches."""
+
+    def __init__(self) -> None:
+        self.first_mismatch = ""
+        self._is_found: dict[str, bool] = {}
+
+    def note_field(self, field: str, *, is_found: bool) -> None:
+        self._is_found[field] = is_found or self._is_found.get(field, False)
+
+    def missing_fields(self) -> list[str]:
+        """Returns a sentence for each field that no record had. There are none if no record was JSON."""
+        missing = (field for field, is_found in self._is_found.items() if not is_found)
+        return [f"None of the searched records has the field {field!r}." for field in missing]
+
+    def notes(self) -> list[str]:
+        """Returns all that the user should know, as sentences."""
+        mismatches = [f"Some records could not be compared: {self.first_mismatch}."] if self.first_mismatch else []
+        return [*mismatches, *self.missing_fields()]
 
 
-def _verdicts(conditions: Sequence[Condition], values: list[bytes]) -> list[bool | None]:
-    verdicts: list[bool | None] = [False] * len(values)
+def fit_conditions(
+    conditions: Sequence[Condition], values: Sequence[bytes | None], report: FilterReport
+) -> list[Verdict]:
+    """Returns for each value whether it meets all conditions. No tombstone meets them.
+
+    The verdict is `NOT_JSON`, or another `Undecided` if a field cannot be compared and no condition rules it out.
+    """
+    texts = [b"null" if value is None else value for value in values]
+    return without_collector(partial(_verdicts, conditions, texts, report))
+
+
+def _verdicts(conditions: Sequence[Condition], values: list[bytes], report: FilterReport) -> list[Verdict]:
+    verdicts: list[Verdict] = [False] * len(values)
     documents = _parsed_together(values)
     if documents is None:
         documents = list(map(_parsed, values))
-        verdicts = [None if document is _NOT_JSON else False for document in documents]
-    for place in set.intersection(*(condition.matches(documents) for condition in conditions)):
+        verdicts = [NOT_JSON if document is NOT_JSON else False for document in documents]
+    outcomes = [condition.test(documents) for condition in conditions]
+    if any(document is not NOT_JSON for document in documents):
+        for condition, outcome in zip(conditions, outcomes, strict=True):
+            report.note_field(condition.field, is_found=outcome.has_field)
+    candidates = set.intersection(*(outcome.fitting.union(outcome.mismatches) for outcome in outcomes))
+    for place in candidates:
         verdicts[place] = True
+    for outcome in outcomes:
+        for place in sorted(candidates.intersection(outcome.mismatches)):
+            verdicts[place] = Undecided(outcome.mismatches[place])
+            report.first_mismatch = report.first_mismatch or outcome.mismatches[place]
     return verdicts
 
 
 def _parsed_together(values: list[bytes]) -> list[Any] | None:
     """Parses the values as one list, which is several times faster. Returns None if one of them is not JSON."""
     items = _parsed(b"[%b]" % (b",%d," % _SEPARATOR).join(values))
-    if items is _NOT_JSON or len(items) % 2 == 0 or items[1::2] != [_SEPARATOR] * (len(values) - 1):
+    if items is NOT_JSON or len(items) % 2 == 0 or items[1::2] != [_SEPARATOR] * (len(values) - 1):
         return None
     return list(items[::2])
 
@@ -58,7 +95,7 @@ def _parsed_together(values: list[bytes]) -> list[Any] | None:
 def _parsed(data: str | bytes) -> Any:
     with suppress(ValueError):
         return parse_json(data)
-    return _NOT_JSON
+    return NOT_JSON
 
 
 class LatestRecords:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import AsyncIterator, Mapping
 from dataclasses import replace
 from typing import Final
@@ -50,7 +51,7 @@ def _query(topic: str, given: Mapping[str, str], limit_max: int) -> Query:
         text=given.get("text", ""),
         key=given.get("key") or None,
         limit=min(int(limit or 50), limit_max),
-        fields=parse_filter(given.get("filter", "")),
+        fields=parse_filter(given.get("filter", ""), int(time.time() * 1000), is_utc=True),
     )
 
 
@@ -156,7 +157,9 @@ def _gaps(query: Query, scanned: Scanned) -> list[str]:
     elif stop := _stop(scanned):
         gaps.append(f"the search stopped after {stop}, so {missing}")
     if scanned.unsearched:
-        gaps.append(f"{scanned.unsearched:,} of the records could not be searched, as they are not JSON or not decoded")
+        reasons = "they are not JSON or not decoded, or a field cannot be compared"
+        gaps.append(f"{scanned.unsearched:,} of the records could not be searched, as {reasons}")
+    gaps += [note.rstrip(".") for note in scanned.filter.notes()]
     if query.without and query.partition in (None, *query.without):
         gaps.append(f"these partitions cannot be read now: {', '.join(map(str, sorted(query.without)))}")
     return gaps

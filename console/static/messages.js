@@ -29,7 +29,7 @@ function add(html) {
 
 function showUnsearched(count) {
   unsearched.hidden = count === 0;
-  unsearched.textContent = `${count} new record${count === 1 ? "" : "s"} could not be searched completely: a key or a value was not decoded, or a value is not JSON.`;
+  unsearched.textContent = `${count} new record${count === 1 ? "" : "s"} could not be searched completely: a key or a value was not decoded, a value is not JSON, or a field cannot be compared.`;
 }
 
 openAll.addEventListener("click", () => {

@@ -11,7 +11,7 @@ from klamm.cli.record_printer import Printer
 from klamm.cli.record_selection import Selection
 from klamm.client import Consumer, Producer, TopicPartition
 from klamm.client.operations.field_filter import parse_filter
-from klamm.client.operations.record_search import fit_conditions, is_key
+from klamm.client.operations.record_search import NOT_JSON, FilterReport, fit_conditions, is_key
 
 pytestmark = pytest.mark.job("operations")
 
@@ -60,11 +60,29 @@ def test_a_search_prints_what_exists_now(cluster, options, places):
 
 
 def test_a_search_says_which_records_it_could_not_read(cluster):
-    first, total = klamm("consume", "orders", "--where", "a", cluster=cluster).stderr.splitlines()
+    first, total = klamm("consume", "orders", "--where", "state", cluster=cluster).stderr.splitlines()
     assert first.endswith("orders-0, offset 2: the record could not be searched, because its value is not JSON")
     assert "2 records in all" in total
     assert "no registry" in klamm("consume", "orders", "--where", "a", "-o", "3:end", cluster=cluster).stderr
     assert not klamm("consume", "orders", "--key", "ann", cluster=cluster).stderr
+
+
+def test_a_search_counts_what_it_could_not_compare(cluster):
+    result = klamm("consume", "orders", "--where", "state > -1h", "-o", "0:2", cluster=cluster)
+    first, total = result.stderr.splitlines()
+    assert first.endswith("the record could not be compared, because 'state' has text, but '-1h' is a time")
+    assert (result.stdout, total) == ("", "klamm: 4 records in all could not be compared.")
+
+
+def test_a_record_that_fails_another_condition_needs_no_comparison(cluster):
+    result = klamm("consume", "orders", "--where", "state > 5 and state = lost", "-o", "0:2", cluster=cluster)
+    assert result.output == ""
+
+
+def test_a_search_says_that_no_record_has_a_field(cluster):
+    result = klamm("consume", "orders", "--where", "State = new and Totl > 1", "-o", "0:2", cluster=cluster)
+    assert result.output == "klamm: None of the searched records has the field 'Totl'.\n"
+    assert klamm("consume", "orders", "--where", "totl > 1", "--key", "nobody", cluster=cluster).output == ""
 
 
 @pytest.mark.parametrize("options", ["--key a --group g", "--where a --share g", "--latest -g g", "--where a="])
@@ -86,7 +104,8 @@ def test_a_file_of_json_lines_has_what_json_prints(cluster, tmp_path):
     "values", [[b'{"a": 1},{"a": 1}', b""], [b'[{"a": 1}', b'{"a": 1}]'], [b'{"a": 1},0,[0', b"0]"]]
 )
 def test_broken_values_do_not_complete_each_other(values):
-    assert fit_conditions(parse_filter("a = 1"), [*values, b'{"a": 1}']) == [None, None, True]
+    verdicts = fit_conditions(parse_filter("a = 1", 0), [*values, b'{"a": 1}'], FilterReport())
+    assert verdicts == [NOT_JSON, NOT_JSON, True]
 
 
 def test_the_schema_of_a_key_decides_whether_it_is_a_string():

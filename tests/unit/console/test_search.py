@@ -38,7 +38,7 @@ class Orders:
 
     def search(self, where="", **fields):
         async def main():
-            query = Query("orders", fields=parse_filter(where), **fields)
+            query = Query("orders", fields=parse_filter(where, 0), **fields)
             return [record async for record in search.search(self.servers, query, self.scanned, self.contents)]
 
         self.producer.flush()
@@ -132,6 +132,18 @@ def test_records_that_cannot_be_searched_are_counted(orders):
     assert (orders.offsets(text="plain"), orders.scanned.unsearched) == ([1], 1)
     assert (orders.offsets(key="K", where="a = 1"), orders.scanned.unsearched) == ([], 0)
     assert orders.offsets(key="k") == [0, 1, 2, 3]
+
+
+def test_a_search_says_what_it_could_not_compare_and_which_field_it_never_saw(orders):
+    for value in (b'{"total": 7}', b'{"total": "many"}', b'{"total": true}', b'{"total": null}'):
+        orders.write(value)
+    assert orders.offsets(where="total > 5", start="oldest") == [0]
+    assert orders.scanned.unsearched == 2
+    assert orders.scanned.filter.notes() == [
+        "Some records could not be compared: 'total' has text, but '5' is a number."
+    ]
+    assert orders.offsets(where="totl > 5") == []
+    assert orders.scanned.filter.notes() == ["None of the searched records has the field 'totl'."]
 
 
 def test_saved_files_keep_headers_and_tombstones(orders):
