@@ -7,6 +7,7 @@ import socket
 import sys
 import webbrowser
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Annotated, Any, Final
@@ -15,12 +16,21 @@ import typer
 
 from ..client.security import FILE_VARIABLE
 from ..deploy.machine.errors import DeployError
+from ..proto.errors import KafkaError
 from ..proto.install_advice import install_advice
 from ..schemas.registry_client import RegistrySettings
 from ..transport.keepalive import enable_keepalive
 from .chosen_cluster import has_running_broker, own_cluster_at
 from .chosen_registry import RegistryUrl, registry_settings
-from .terminal.output import GIVEN_SERVERS, PROFILE, BootstrapServers, client_errors, reachable_servers, say
+from .terminal.output import (
+    GIVEN_SERVERS,
+    PROFILE,
+    BootstrapServers,
+    client_errors,
+    connected_admin,
+    reachable_servers,
+    say,
+)
 
 _LOOPBACK: Final = ("127.0.0.1", "localhost", "::1")
 _ANYWHERE: Final = ("0.0.0.0", "::")
@@ -123,6 +133,7 @@ def _serve(
         from ..console.app import CONNECTIONS_MAX, make_app
         from ..console.local_nodes import FolderNodes
         from ..console.records.contents import Contents
+        from ..console.records.masks import idle_mask_notices
         from ..console.records.settings import ConsoleSettings, ConsoleSettingsError
         from ..console.visitors import Visitors
         from ..transport.http_limits import HttpLimits
@@ -138,6 +149,10 @@ def _serve(
         raise DeployError(str(error)) from error
     except OSError as error:
         raise DeployError(f"a file for the registry's TLS cannot be used: {error}") from None
+    if contents.masks and not login:  # a shared console has no user with which it could list the topics
+        with suppress(KafkaError), connected_admin(servers) as admin:
+            for notice in idle_mask_notices(contents.masks, admin.list_topics()):
+                say(f"klamm: {notice}", sys.stderr)
     visitors = Visitors(settings, nodes, with_login=login, contents=contents)
     with listen(host, port) as listening:
         port = listening.getsockname()[1]

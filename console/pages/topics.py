@@ -21,6 +21,7 @@ from ...client.operations.status.topic_state import may_be_tiered, topic_state
 from ...client.operations.wording import time_span
 from ...client.structs import EARLIEST, LATEST, ProblemList, TopicInfo
 from ...proto.copy_notes import NOTES, Note, lag_ms
+from ..mask_notices import mask_notices
 from ..setting_changes import alter_setting
 from ..shown_settings import entered_value, topic_settings
 from ..site import Rows, change, if_allowed, in_steps, number_of, render, rows_of, text_of, visit_of
@@ -53,6 +54,7 @@ async def listing(request: Request) -> Response:
         offsets=offsets,
         sizes=sizes,
         readers=readers,
+        mask_notices=await mask_notices(request),
     )
 
 

@@ -22,7 +22,7 @@ from ...schemas.schema import SchemaType
 from ...schemas.wire_format import Part, SchemaId, frame, subject_of, unframe
 from ..registry_access import RegistryAccess, with_login
 from .file_schemas import FileSchema
-from .masks import HIDDEN, TopicMask, hide, mask_of, mask_of_record
+from .masks import HIDDEN, Mask, TopicMask, hide, mask_of, mask_of_record
 from .settings import ConsoleSettings
 
 _BEGINNING_BYTES: Final = 64 * 1024
@@ -130,6 +130,10 @@ class Contents:
 
     async def close(self) -> None:
         await self.sandbox.close()
+
+    @property
+    def masks(self) -> tuple[Mask, ...]:
+        return self._settings.masks
 
     def hides_in(self, topic: str) -> bool:
         """Returns True if parts of the topic's records are hidden."""

@@ -7,7 +7,8 @@ same. A step that only the decoder adds to a path, such as the branch of an Avro
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import re
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
 from typing import Any, Final
@@ -32,6 +33,11 @@ _ORIGIN_HEADERS: Final = frozenset(
     }
 )
 """Pages find dead letters by these headers, so `*` leaves them visible."""
+
+_QUOTED_STEP: Final = re.compile(r"""(?<![^.])(["'])(?P<name>.+?)\1(?![^.])""")
+_EXTENSION_STEP: Final = re.compile(r"(?<![^.])\[[A-Za-z_][\w.]*\](?![^.])")
+_OTHER_NOTATION: Final = re.compile(r"[][*,|]|^[\s./^]|^\$(\.|$)|[\s.$]$|\.[\s.]|\s\.")
+"""Signs of JSONPath, jq, JSON Pointer, patterns and lists. They would be taken for a part of a name."""
 
 _Paths = frozenset[tuple[str, ...]]
 
@@ -58,9 +64,48 @@ class TopicMask:
         return name.lower() in self.headers or (ALL in self.headers and name not in _ORIGIN_HEADERS)
 
 
+def parse_field(text: str) -> str:
+    """Returns a field as a `Mask` has it. A step in quotes may have any characters.
+
+    :raises ValueError: it is written as other tools want it, and would hide nothing
+    """
+    if text != ALL and _OTHER_NOTATION.search(_EXTENSION_STEP.sub("name", _QUOTED_STEP.sub("name", text))):
+        raise ValueError(
+            f"{text!r} would hide nothing; {_advice_for(text)}. If a name really has such characters, put it in "
+            """quotes, as in '"tags[]"'"""
+        )
+    return _QUOTED_STEP.sub(r"\g<name>", text).lower()
+
+
+def _advice_for(text: str) -> str:
+    fields = []
+    for path in re.split(r"[,|]", text):
+        path = re.sub(r"^\s*(\^|\$(?=[.[]))|\[[0-9*]*\]|\$\s*$", "", path)
+        steps = [step.strip(" '\"") for step in re.split(r"[]./[]", path)]
+        fields.append(".".join(step for step in steps if step.strip(ALL)))
+    if not all(fields) or any(ALL in field for field in fields):
+        return 'write the whole name of each field, as in ["email", "card.number"]'
+    return f"write {dump_json(fields)}"
+
+
+def fits_topic(pattern: str, topic: str) -> bool:
+    """Returns True if a shell pattern covers the topic. That of a topic also covers its inbox and its ladder."""
+    return any(fnmatchcase(name, pattern) for name in names_for_rules(topic))
+
+
+def idle_mask_notices(masks: tuple[Mask, ...], topics: Collection[str]) -> list[str]:
+    """Returns a sentence for each mask that fits none of the topics. Its topic may be misspelled, or still to come."""
+    patterns = dict.fromkeys(mask.topics for mask in masks)
+    return [
+        f"The mask for {pattern!r} fits no topic that you can see, so check its spelling."
+        for pattern in patterns
+        if not any(fits_topic(pattern, topic) for topic in topics)
+    ]
+
+
 def mask_of(topic: str, masks: tuple[Mask, ...]) -> TopicMask:
     """Joins all rules for a topic. An inbox and a ladder also have those of their topic."""
-    matching = [mask for mask in masks if any(fnmatchcase(name, mask.topics) for name in names_for_rules(topic))]
+    matching = [mask for mask in masks if fits_topic(mask.topics, topic)]
     return TopicMask(
         frozenset().union(*(mask.value for mask in matching)),
         frozenset().union(*(mask.key for mask in matching)),

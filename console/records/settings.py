@@ -18,19 +18,19 @@ Paths are relative to the file.
 
 from __future__ import annotations
 
+import re
 import tomllib
 from dataclasses import dataclass
-from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Any, Final
 
-from ...proto.delays import names_for_rules
 from ...proto.text_files import read_password, read_text
 from ...schemas.registry_client import RegistrySettings, parse_urls
 from .file_schemas import FileSchema, load_schema
-from .masks import ALL, Mask
+from .masks import ALL, Mask, fits_topic, parse_field
 
 _PARTS: Final = ("value", "key")
+_TOPIC_PATTERN: Final = re.compile(r"([\w.*?-]|\[!?[\w.-]+\])+", re.ASCII)
 
 
 class ConsoleSettingsError(ValueError):
@@ -57,7 +57,7 @@ class ConsoleSettings:
     def schemas_of(self, topic: str) -> TopicSchemas:
         """Returns the first entry that fits. An inbox and a ladder also have the entries of their topic."""
         for schemas in self.schemas:
-            if any(fnmatchcase(name, schemas.topics) for name in names_for_rules(topic)):
+            if fits_topic(schemas.topics, topic):
                 return schemas
         return TopicSchemas(topic)
 
@@ -98,6 +98,15 @@ class _Table:
             raise ValueError(f"{self.name} needs {name!r}, a text")
         return value
 
+    def topics(self) -> str:
+        pattern = self.text("topics")
+        if not _TOPIC_PATTERN.fullmatch(pattern):
+            raise ValueError(
+                f'{self.name}: no topic can fit {pattern!r}; write one name or one shell pattern, such as '
+                '"customers*", and for several topics an entry for each'
+            )
+        return pattern
+
     def table(self, name: str) -> Any:
         return self.content[name]
 
@@ -132,7 +141,7 @@ def _schemas(content: Any, folder: Path) -> TopicSchemas:
     }
     if not schemas:
         raise ValueError("schemas needs 'value' or 'key', a file")
-    return TopicSchemas(table.text("topics"), **schemas)
+    return TopicSchemas(table.topics(), **schemas)
 
 
 def _mask(content: Any) -> Mask:
@@ -141,7 +150,7 @@ def _mask(content: Any) -> Mask:
     fields = {part: _fields(part, content[part]) for part in parts if part in content}
     if not fields:
         raise ValueError("masks needs 'value', 'key' or 'headers'")
-    return Mask(table.text("topics"), **fields)
+    return Mask(table.topics(), **fields)
 
 
 def _fields(part: str, names: Any) -> frozenset[str]:
@@ -149,4 +158,7 @@ def _fields(part: str, names: Any) -> frozenset[str]:
         return frozenset([ALL])
     if not isinstance(names, list) or not names or not all(isinstance(name, str) and name.strip(".") for name in names):
         raise ValueError(f'masks: {part} must be a list of fields, or "{ALL}" for all of it')
-    return frozenset(name.lower() for name in names)
+    try:
+        return frozenset(map(parse_field, names))
+    except ValueError as error:
+        raise ValueError(f"masks: in {part}, {error}") from None

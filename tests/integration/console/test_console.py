@@ -398,3 +398,11 @@ def test_a_group_may_have_a_slash_in_its_name(cluster: LocalCluster) -> None:
         assert "was deleted" in await post(client, page, f"{page}/delete", confirmation="team/delete", next="/groups")
 
     visit(cluster, test)
+
+
+def test_the_list_of_topics_names_a_mask_that_fits_none(cluster: LocalCluster) -> None:
+    async def test(client: httpx.AsyncClient) -> None:
+        page = (await client.get("/topics?name=other")).text
+        assert re.findall(r"The mask for &#39;(.*?)&#39; fits no topic", page) == ["odrers"]
+
+    visit(cluster, test, ConsoleSettings(masks=(Mask("ord*", key=frozenset("*")), Mask("odrers", key=frozenset("*")))))

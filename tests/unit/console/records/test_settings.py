@@ -87,3 +87,56 @@ def test_the_example_in_the_documentation(tmp_path: Path) -> None:
     settings = load(tmp_path, sample("console-settings"))
     assert settings.registry.password == "secret" and len(settings.schemas) == 2
     assert settings.masks[0].key == frozenset([ALL])
+
+
+@pytest.mark.parametrize(
+    ("topics", "advice"),
+    [
+        ("customers, orders", "an entry for each"),
+        ("customers|orders", "an entry for each"),
+        ("{customers,orders}", "an entry for each"),
+        ("^customers.*", r"customers\*"),
+        ("customers[0-9]+", r"customers\*"),
+        ("customers[", r"customers\*"),
+        ("customers ", r"customers\*"),
+    ],
+)
+@pytest.mark.parametrize("entry", ['[[masks]]\nvalue = "*"', '[[schemas]]\nvalue = "a.avsc"'])
+def test_a_pattern_that_no_topic_can_fit_is_refused(tmp_path: Path, entry: str, topics: str, advice: str) -> None:
+    (tmp_path / "a.avsc").write_text('"string"')
+    with pytest.raises(ConsoleSettingsError, match=advice):
+        load(tmp_path, f'{entry}\ntopics = "{topics}"')
+
+
+@pytest.mark.parametrize(
+    ("field", "spelling"),
+    [
+        ("$.email", '["email"]'),
+        ("$..email", '["email"]'),
+        (".email", '["email"]'),
+        ("**.email", '["email"]'),
+        (" email", '["email"]'),
+        ("^email$", '["email"]'),
+        ("card.*", '["card"]'),
+        ("contacts[].phone", '["contacts.phone"]'),
+        ("contacts[*].phone", '["contacts.phone"]'),
+        ("contacts.[0].phone", '["contacts.phone"]'),
+        ("$['card']['number']", '["card.number"]'),
+        ("card[number]", '["card.number"]'),
+        ("/card/number", '["card.number"]'),
+        ("email, phone", '["email", "phone"]'),
+        ("email|phone", '["email", "phone"]'),
+        ("*_token", "the whole name"),
+    ],
+)
+@pytest.mark.parametrize("part", ["value", "headers"])
+def test_a_field_in_another_notation_is_refused(tmp_path: Path, part: str, field: str, spelling: str) -> None:
+    with pytest.raises(ConsoleSettingsError) as refusal:
+        load(tmp_path, f'[[masks]]\ntopics = "x"\n{part} = ["{field}"]')
+    assert repr(field) in str(refusal.value) and spelling in str(refusal.value)
+
+
+def test_unusual_names_can_be_masked(tmp_path: Path) -> None:
+    fields = """['first name', '$ref', 'a/b', 'card.[shop.number]', 'form."Tags[]"', "'a, b'", '*']"""
+    (mask,) = load(tmp_path, f'[[masks]]\ntopics = "shop.[!x][0-9]?*"\nvalue = {fields}').masks
+    assert mask.value == {"first name", "$ref", "a/b", "card.[shop.number]", "form.tags[]", "a, b", ALL}
