@@ -52,7 +52,7 @@ def profile_names() -> list[str]:
 def load_profile(name: str) -> Profile:
     """Reads the profile with this name.
 
-    :raises DeployError: there is none with this name, or its file is not UTF-8 or has no address
+    :raises DeployError: there is none with this name, or its file is not UTF-8, has a key twice or has no address
     """
     path = _path(name)
     if not path.is_file():

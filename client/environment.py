@@ -7,7 +7,7 @@ import re
 from pathlib import Path
 from typing import Final
 
-from ..proto.text_files import parse_settings, read_text
+from .security import argument_name, lines_by_argument
 
 BOOTSTRAP_SERVERS_VARIABLE: Final = "KLAMM_BOOTSTRAP_SERVERS"
 REGISTRY_VARIABLE: Final = "KLAMM_REGISTRY_URL"
@@ -44,12 +44,10 @@ def registry_url_in(path: Path) -> str | None:
 def value_in(path: Path, wanted: str) -> str | None:
     """Returns the value of a key in such a file.
 
-    :raises OSError, KafkaConfigurationError: it cannot be read, or is not UTF-8
+    :raises OSError, KafkaConfigurationError: it cannot be read, is not UTF-8, or has a key twice
     """
-    for _, key, value in parse_settings(read_text(path)):
-        if value and key.replace(".", "_") == wanted.replace(".", "_"):
-            return value
-    return None
+    line = lines_by_argument(path).get(argument_name(wanted))
+    return None if line is None else line.value or None
 
 
 def share_a_broker(servers: str, other_servers: str) -> bool:

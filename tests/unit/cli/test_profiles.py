@@ -238,3 +238,21 @@ def test_the_folder_variable_hides_the_usual_folder_from_all_commands(monkeypatc
     assert "no cluster in elsewhere" in done.stderr
     with pytest.raises(DeployError, match="no cluster in elsewhere"):
         Kit.attach()
+
+
+@pytest.mark.parametrize(
+    "lines",
+    [
+        "bootstrap.servers=10.0.0.3:9192",
+        "bootstrap_servers=10.0.0.3:9192",
+        "registry_url=http://a\nregistry.url=http://b",
+        "sasl.username=ann\nsasl_plain_username=bob",
+        "sasl.password=a-secret\nsasl.password.file=other",
+    ],
+)
+def test_a_profile_with_a_key_twice_is_refused(tmp_path: Path, connections: list[Connection], lines: str) -> None:
+    (tmp_path / "profiles").mkdir()
+    (tmp_path / "profiles/twice.properties").write_text(f"bootstrap.servers={PRODUCTION}\n{lines}\n")
+    code, text = klamm("topics list --profile twice")
+    assert code != 0 and "keep only one" in text and "a-secret" not in text and not connections
+    assert klamm("profile delete twice")[0] == 0
