@@ -68,7 +68,8 @@ def follow_acls(migration: Migration, ledger: Ledger) -> list[str]:
     followed = changes.keys() - frozen
 
     admin = migration.target.admin
-    admin.create_acls(followed & theirs)  # first, because a new one may deny what a revoked one did
+    # The new ones come first, because one may deny what a revoked one did.
+    admin.create_acls(followed & theirs, force=True)
     if revoked := followed - theirs:
         admin.delete_acls(map(AccessControlFilter.exactly, revoked))
     ledger.record("ACLs", {acl: changes[acl] for acl in followed}, before)

@@ -22,6 +22,27 @@ EVERYBODY: Final = "User:*"
 ANONYMOUS: Final = "User:ANONYMOUS"
 """The principal of a client that has not logged in."""
 _IN_TOPIC: Final = re.compile(r"[a-zA-Z0-9._-]+")
+_BEFORE_NAME: Final = re.compile(r"^(\s*user:)*\s*", re.IGNORECASE)
+_NEXT_PRINCIPAL: Final = re.compile(rf"[,;\s]{USER_PREFIX}")
+
+
+def user_name_mistake(name: str, prefix: str = "") -> str | None:
+    """Returns why this is not the name of the user that its author means, if so.
+
+    Brokers take such names all the same, as Apache Kafka does.
+
+    :param prefix: what stands before the name where it was written
+    """
+    meant = _BEFORE_NAME.sub("", name).rstrip()
+    if not meant:
+        return "the name of the user is missing"
+    if _NEXT_PRINCIPAL.search(meant):
+        return "this names several users; name one at a time"
+    if meant.endswith(ANYTHING) and prefix + meant != EVERYBODY:
+        return f"there are no patterns for users; an ACL is for one user, or for {EVERYBODY}"
+    if meant != name:
+        return f"a user's name has no {USER_PREFIX} in it and no spaces around it; write {prefix + meant!r}"
+    return None
 
 
 class ResourceType(IntEnum):
@@ -178,6 +199,8 @@ class AccessControlEntry:
         """
         if not self.principal.startswith(USER_PREFIX):
             return f"principal {self.principal!r}: principals have the form User:NAME, with a capital U"
+        if mistake := user_name_mistake(self.principal.removeprefix(USER_PREFIX), USER_PREFIX):
+            return f"principal {self.principal!r}: {mistake}"
         if self.host != ANYTHING and not is_address(self.host) and network_of(self.host) is None:
             return f"host {self.host!r}: an ACL is for an IP address, a network such as 10.0.0.0/8, or for all hosts"
         resource = f"{self.resource_type.name.lower().replace('_', ' ')} {self.name!r}"

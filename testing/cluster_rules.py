@@ -91,7 +91,7 @@ def restore_rules(client: KitClient, wanted: Rules) -> None:
     if added := present.acls - wanted.acls:
         admin.delete_acls(map(_filter_for, added), CHANGE_TIMEOUT_MS)
     if removed := wanted.acls - present.acls:
-        admin.create_acls(removed, CHANGE_TIMEOUT_MS)
+        admin.create_acls(removed, CHANGE_TIMEOUT_MS, force=True)
     for broker in present.in_maintenance ^ wanted.in_maintenance:
         admin.set_broker_maintenance(broker, broker in wanted.in_maintenance, CHANGE_TIMEOUT_MS)
     for user in present.users - wanted.users:

@@ -13,7 +13,7 @@ from typing import Any, Final, NamedTuple
 
 from ...proto import broker_pb2 as pb
 from ...proto import command_pb2 as cmd
-from ...proto.access_control import AccessControlEntry, AccessControlFilter
+from ...proto.access_control import AccessControlEntry, AccessControlFilter, user_name_mistake
 from ...proto.errors import ErrorCode, error_for
 from ...proto.scram_salt import new_salt
 from ...proto.security_pb2 import ClientQuota as Quota
@@ -86,7 +86,9 @@ class AsyncSecurityAdmin:
         response = await self._call("DescribeAcls", pb.DescribeAclsRequest(filter=wanted), None)
         return list(map(AccessControlEntry.from_message, response.entries))
 
-    async def create_acls(self, acls: Iterable[AccessControlEntry], timeout_ms: int | None = None) -> None:
+    async def create_acls(
+        self, acls: Iterable[AccessControlEntry], timeout_ms: int | None = None, *, force: bool = False
+    ) -> None:
         """Adds ACLs. One that exists already stays as it is.
 
         An error is that of the first ACL that failed. The others may have been created.
@@ -112,10 +114,15 @@ class AsyncSecurityAdmin:
         :param acls: an `AccessControlEntry` for each rule
         :param timeout_ms: how long the cluster may take for each 1,000 ACLs, in milliseconds. The default is
             `request_timeout_ms`.
-        :raises InvalidRequestError: an ACL is not valid
+        :param force: also add ACLs that can never match, such as one for "User: ann", as a copy of a cluster must
+        :raises InvalidRequestError: an ACL is not valid, or can never match
         :raises PolicyViolationError: the cluster would have too many ACLs
         :raises SecurityDisabledError: the cluster has no authorizer
         """
+        acls = list(acls)
+        for entry in () if force else acls:
+            if mistake := entry.mistake():
+                raise error_for(ErrorCode.INVALID_REQUEST, mistake)
         for some in _batches(acls):
             command = cmd.CreateAclsCommand(entries=[entry.to_message() for entry in some])
             response = await self._call("CreateAcls", pb.CreateAclsRequest(command=command), timeout_ms)
@@ -177,9 +184,12 @@ class AsyncSecurityAdmin:
         :param iterations: how often the password is hashed, from 4096 to 16384
         :param timeout_ms: how long the cluster may take for each mechanism, in milliseconds. The default is
             `request_timeout_ms`.
-        :raises UnacceptableCredentialError: the name is empty or too long, or `iterations` is out of range
+        :raises UnacceptableCredentialError: the name is empty, is too long or has a form such as "User:ann", or
+            `iterations` is out of range
         :raises UnsupportedSaslMechanismError: the mechanism is unknown
         """
+        if mistake := user_name_mistake(user):
+            raise error_for(ErrorCode.UNACCEPTABLE_CREDENTIAL, f"user {user!r}: {mistake}")
         if not SCRAM_ITERATIONS <= iterations <= _ITERATIONS_MAX:
             message = f"iterations must be between {SCRAM_ITERATIONS} and {_ITERATIONS_MAX}"
             raise error_for(ErrorCode.UNACCEPTABLE_CREDENTIAL, message)

@@ -32,7 +32,7 @@ async def restore_permissions(admin: AsyncAdmin, archive: Archive, manifest: Man
     await _restore_users(admin, manifest, _credentials(archive, restored), restored)
     missing = await _missing_acls(admin, manifest, restored)
     if missing:
-        await admin.create_acls(missing)
+        await admin.create_acls(missing, force=True)
         restored.acls = len(missing)
         restored.permissions_back += map(_acl_in_words, missing)
 

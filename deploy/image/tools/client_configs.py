@@ -18,6 +18,7 @@ from kio.schema.describe_user_scram_credentials.v0.response import DescribeUserS
 from kio.static.primitive import f64, i8, i32
 
 from ....kafka_client.connection import Connection, check
+from ....proto.access_control import user_name_mistake
 from ....proto.errors import KafkaConfigurationError
 from ....proto.scram_salt import new_salt
 
@@ -90,6 +91,8 @@ def _password_request(user: str, mechanism: str, text: str | None) -> scram.Alte
     if text is None:
         deletion = scram.ScramCredentialDeletion(name=user, mechanism=number)
         return scram.AlterUserScramCredentialsRequest(deletions=(deletion,), upsertions=())
+    if mistake := user_name_mistake(user):
+        raise KafkaConfigurationError(f"user {user!r}: {mistake}")
     match = _CREDENTIAL.fullmatch(text)
     if match is None:
         raise KafkaConfigurationError(f"write {mechanism}=[password=...], or {mechanism}=[iterations=N,password=...]")

@@ -39,5 +39,5 @@ def test_a_permission_waits_for_its_restriction(before: Acls, after: Acls, creat
     for acls in (before, after):
         sides.source.acls.return_value = acls
         follow_acls(sides, ledger)
-    admin.create_acls.assert_called_with(created)
+    admin.create_acls.assert_called_with(created, force=True)
     admin.delete_acls.assert_not_called()
