@@ -37,6 +37,8 @@ Response = ProducerResult | tuple[ErrorCode, ...]
 
 EPOCH_BUMPS: Final = 2
 """The version of the transaction protocol in which the end of each transaction raises the epoch."""
+_CLIENT_ID_LENGTH_MAX: Final = 255
+"""The client id is only shown to operators. It is cut short because every record of the transactional id repeats it."""
 
 
 @dataclass(slots=True, kw_only=True)
@@ -93,7 +95,7 @@ def _new_producer(request: InitProducerIdRequest, context: TransactionContext) -
     if producer_id is None:
         return Decision(None, ProducerResult(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS))
     metadata = TransactionMetadata(producer_id, ProducerEpoch(0), request.timeout_ms, updated_ms=context.wall_ms())
-    return Decision(metadata, _result_for(metadata))
+    return Decision(_with_client(metadata, request), _result_for(metadata))
 
 
 def _init_producer_id(
@@ -121,7 +123,11 @@ def _init_producer_id(
         protocol=metadata.protocol,
         may_lack_epochs=metadata.may_lack_epochs and is_repeated,
     )
-    return Decision(new, _result_for(new))
+    return Decision(_with_client(new, request), _result_for(new))
+
+
+def _with_client(metadata: TransactionMetadata, request: InitProducerIdRequest) -> TransactionMetadata:
+    return replace(metadata, client_id=request.client_id[:_CLIENT_ID_LENGTH_MAX], client_host=request.client_host)
 
 
 def _raised(metadata: TransactionMetadata, context: TransactionContext) -> ProducerIdAndEpoch | None:

@@ -85,6 +85,8 @@ class TransactionMetadata:
     protocol: int = 0  # of the client; in a Prepare state 2 says that the markers have a higher epoch than the records
     timed_out: bool = False  # the last transaction was aborted because it took too long
     may_lack_epochs: bool = False  # later epochs of the producer id may have been given out, and their records lost
+    client_id: str = ""  # of the last InitProducerId, for operators; "" if the record does not say
+    client_host: str = ""
 
     @property
     def current(self) -> ProducerIdAndEpoch:

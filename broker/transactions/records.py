@@ -8,8 +8,9 @@ This broker reads both versions and writes version 1. Tagged fields below 10,000
 and Kafka passes over them:
 
 * of the value: the epoch that the client had before, so that its repeated requests are known after a failover, too, and
-  whether the transaction was aborted because of its time-out, or later epochs may be lost. While a transaction is open,
-  also some empty bytes: the record that ends it is longer, and must not be refused by a log that took this one;
+  whether the transaction was aborted because of its time-out, or later epochs may be lost; the client's id and host.
+  While a transaction is open, also some empty bytes: the record that ends it is longer, and must not be refused by a
+  log that took this one;
 * of a topic: its id, so that a topic created again under the same name is not taken for the old one.
 """
 
@@ -42,6 +43,8 @@ _TAG_PREVIOUS_EPOCH: Final = 10_000
 _TAG_TIMED_OUT: Final = 10_001
 _TAG_RESERVED: Final = 10_002
 _TAG_MAY_LACK_EPOCHS: Final = 10_003
+_TAG_CLIENT_ID: Final = 10_004
+_TAG_CLIENT_HOST: Final = 10_005
 _TAG_TOPIC_ID: Final = 10_000  # of a topic
 _RESERVED: Final = tagged(_TAG_RESERVED, bytes(21))
 """As long as the previous and the next producer id and the time-out, which the end of a transaction may add."""
@@ -97,6 +100,9 @@ def _tags(metadata: TransactionMetadata) -> list[bytes]:
         tags.append(_RESERVED)
     if metadata.may_lack_epochs:
         tags.append(tagged(_TAG_MAY_LACK_EPOCHS, b"\1"))
+    for tag, text in ((_TAG_CLIENT_ID, metadata.client_id), (_TAG_CLIENT_HOST, metadata.client_host)):
+        if text:
+            tags.append(tagged(tag, text.encode(errors="replace")))
     return tags
 
 
@@ -148,6 +154,8 @@ def parse_metadata(value: bytes) -> TransactionMetadata | None:
         protocol=max(_number(tags, _TAG_PROTOCOL, _INT16), 0),
         timed_out=_TAG_TIMED_OUT in tags,
         may_lack_epochs=_TAG_MAY_LACK_EPOCHS in tags,
+        client_id=tags.get(_TAG_CLIENT_ID, b"").decode(errors="replace"),
+        client_host=tags.get(_TAG_CLIENT_HOST, b"").decode(errors="replace"),
     )
 
 

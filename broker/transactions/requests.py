@@ -86,7 +86,7 @@ class TransactionDescription:
     producer_id: ProducerId = NO_PRODUCER_ID
     producer_epoch: ProducerEpoch = NO_PRODUCER_EPOCH
     partitions: tuple[TransactionPartition, ...] = ()
-    client_id: str = ""  # who used the id last; "" if this coordinator has not heard of it
+    client_id: str = ""  # who used the id last; "" if its record does not say
     client_host: str = ""
 
 

@@ -57,8 +57,6 @@ does so for each checkpoint. Partitions also forget an idle producer after a day
 _RETRY_MS: Final = 200
 """The pause before a failed step, such as writing a record or sending the markers, is tried again."""
 _LOGGED_PARTITIONS_MAX: Final = 10
-_CLIENT_ID_LENGTH_MAX: Final = 255
-"""The client id is only shown to operators. It is cut short because it is not stored, so no memory budget covers it."""
 
 
 class Markers(NamedTuple):
@@ -127,8 +125,6 @@ class Transaction:
         """
         self.transactional_id = transactional_id
         self.metadata = metadata  # the latest state in the leader's log
-        self.client_id = ""  # from the last InitProducerId; "" if this coordinator has not served one
-        self.client_host = ""
         self._context = context
         self._waiting: list[_Waiting] = []
         self._writes: dict[Token, _Write] = {}
@@ -179,8 +175,8 @@ class Transaction:
             producer_id=metadata.producer_id,
             producer_epoch=metadata.producer_epoch,
             partitions=tuple(sorted(metadata.partitions, key=itemgetter(0, 1))),
-            client_id=self.client_id,
-            client_host=self.client_host,
+            client_id=metadata.client_id,
+            client_host=metadata.client_host,
         )
 
     # --- requests ---
@@ -303,11 +299,9 @@ class Transaction:
             self._late_requests = LateRequests(after.current, request.connection, now_ms)
 
     def _note_client(self, request: Request, result: Response) -> None:
-        if isinstance(request, InitProducerIdRequest) and isinstance(result, ProducerResult) and not result.error:
-            self.client_id = request.client_id[:_CLIENT_ID_LENGTH_MAX]
-            self.client_host = request.client_host
-            if request.producer_id is None:
-                self._liveness = None  # another process uses the id now
+        is_new_producer = isinstance(request, InitProducerIdRequest) and request.producer_id is None
+        if is_new_producer and isinstance(result, ProducerResult) and not result.error:
+            self._liveness = None  # another process uses the id now
 
     def _response(self, results: list[_Answered]) -> Effects:
         """Sends the responses to requests that changed nothing, once the state that they depend on is replicated."""
@@ -521,7 +515,7 @@ class Transaction:
         logger.warning(
             "%s transactional_id=%r producer_id=%d epoch=%d client_id=%r host=%s open_ms=%d partitions=%d held_back=%s",
             "transaction_timed_out" if is_late else "transaction_abandoned",
-            *(self.transactional_id, *metadata.current, self.client_id, self.client_host or "?"),
+            *(self.transactional_id, *metadata.current, metadata.client_id, metadata.client_host or "?"),
             *(now_ms - self._opened_ms, len(partitions), ",".join(partitions[:_LOGGED_PARTITIONS_MAX])),
         )
 

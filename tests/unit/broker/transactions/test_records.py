@@ -38,6 +38,8 @@ def metadata(draw: st.DrawFn) -> TransactionMetadata:
         next_producer_id=draw(st.none() | PRODUCER_IDS),
         protocol=draw(st.integers(0, 2)),
         timed_out=draw(st.booleans()),
+        client_id=draw(st.text(max_size=255)),
+        client_host=draw(st.sampled_from(["", "/10.0.0.1"])),
     )
 
 

@@ -363,7 +363,7 @@ def test_a_transaction_ends_at_its_time_out_and_its_producer_goes_on(
     one.finish()
     assert one.titles()[-2:] == ["PrepareAbort", "CompleteAbort"]
     assert "transactional_id='payments'" in caplog.text and "held_back=a-0" in caplog.text
-    assert moves or "client_id='app' host=/10.0.0.1" in caplog.text
+    assert "client_id='app' host=/10.0.0.1" in caplog.text
     assert one.ask(add(producer, B)) == (ErrorCode.PRODUCER_FENCED,)
     assert one.ask(end(producer)) == ProducerResult(ErrorCode.TRANSACTION_ABORTABLE)
     assert one.ask(end(producer, commits=False)) == got(1)
