@@ -6,32 +6,43 @@ import json
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
+from typing import NamedTuple
 
 import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet
 
-from ..client.operations.record_files import complete_file, csv_line, escaped_bytes
+from ..client.operations.record_files import CsvNumber, complete_file, csv_line, escaped_bytes, needs_apostrophe
 
 
-def save(reader: pa.RecordBatchReader, path: Path, count_max: int | None = None) -> int:
-    """Writes the rows to a file, and returns their number.
+class Saved(NamedTuple):
+    """What was written to a file."""
+
+    row_count: int
+    apostrophe_count: int  # the cells of a CSV file that got one
+
+
+def save(reader: pa.RecordBatchReader, path: Path, count_max: int | None = None) -> Saved:
+    """Writes the rows to a file.
 
     The file appears, or replaces an older one, only when it is complete.
     """
-    count = 0
+    count = apostrophe_count = 0
     with complete_file(path) as file:
         if path.suffix.lower() == ".csv":
             file.write(csv_line(reader.schema.names))
+            apostrophe_count = sum(map(needs_apostrophe, reader.schema.names))
             for batch in _first_rows(reader, count_max):
-                file.writelines(map(csv_line, zip(*map(_cells, batch.columns), strict=True)))
+                columns = list(map(_cells, batch.columns))
+                file.writelines(map(csv_line, zip(*columns, strict=True)))
+                apostrophe_count += sum(sum(map(needs_apostrophe, cells)) for cells in columns)
                 count += len(batch)
         else:
             with pyarrow.parquet.ParquetWriter(file, reader.schema) as writer:
                 for batch in _first_rows(reader, count_max):
                     writer.write_batch(batch)
                     count += len(batch)
-    return count
+    return Saved(count, apostrophe_count)
 
 
 def rows_at(reader: pa.RecordBatchReader, offsets: Mapping[int, Sequence[int]], prefix: str) -> pa.RecordBatchReader:
@@ -63,6 +74,10 @@ def _first_rows(reader: pa.RecordBatchReader, count_max: int | None) -> Iterator
 
 def _cells(column: pa.Array) -> list[str | None]:
     """Returns a column as text, with nested values as JSON."""
+    if pa.types.is_integer(column.type) or pa.types.is_floating(column.type) or pa.types.is_decimal(column.type):
+        # "-inf" is no number for a spreadsheet, but a formula.
+        texts = column.cast(pa.string()).to_pylist()
+        return [CsvNumber(text) if text is not None and text[-1].isdecimal() else text for text in texts]
     is_nested = pa.types.is_nested(column.type)
     if not (is_nested or pa.types.is_binary(column.type) or pa.types.is_fixed_size_binary(column.type)):
         return list(column.cast(pa.string()).to_pylist())

@@ -1,6 +1,7 @@
 """What `klamm consume` and the console write into files of records.
 
-JSON Lines are exact. CSV is for spreadsheets, so it changes text that they would run as a formula.
+JSON Lines are exact. CSV is for spreadsheets, so it marks text that they would run as a formula or take
+for another number.
 """
 
 from __future__ import annotations
@@ -17,7 +18,11 @@ from ...proto.operating_system import sync_fully
 from ..structs import ConsumerRecord
 from .record_json import json_line
 
-_NUMBER: Final = re.compile(r"-?(0|[1-9][0-9]*)(\.[0-9]+)?([eE][+-]?[0-9]+)?")
+_DIGITS_MAX: Final = 15
+"""A spreadsheet keeps this many digits of a number."""
+_PLAIN_NUMBER: Final = re.compile(r"0|-?[1-9][0-9]*(\.[0-9]*[1-9])?|-?0\.(?!0000)[0-9]*[1-9]")
+"""A number as a spreadsheet shows it. Smaller ones may get an exponent."""
+_LIKE_A_NUMBER: Final = re.compile(r" *(?=\.?[0-9])[0-9]*+(,[0-9]{3})*+(\.[0-9]*+)?([eE][+-]?[0-9]+)? *")
 _FORMULA: Final = re.compile(r"[\t\r]|\s*[-=+@]")
 
 
@@ -42,18 +47,39 @@ def decoded_json_line(record: ConsumerRecord, meanings: Mapping[str, Meaning]) -
     return json_line(record, more)
 
 
+class CsvNumber(str):
+    """The text of a cell that is a number by its type, so a spreadsheet may show it in another notation."""
+
+    __slots__ = ()
+
+
 def csv_line(cells: Iterable[str | None]) -> bytes:
-    """Returns a row. None is an empty cell, and text that begins like a formula gets an apostrophe before it."""
+    """Returns a row. None is an empty cell, and a cell that `needs_apostrophe` gets one before it."""
     return ",".join(map(_csv_cell, cells)).encode(errors="backslashreplace") + b"\n"
+
+
+def needs_apostrophe(text: str | None) -> bool:
+    """Returns True if a spreadsheet would run the cell as a formula, or turn it into a number that reads otherwise."""
+    if text is None:
+        return False
+    if isinstance(text, CsvNumber):
+        digits = text.removeprefix("-")
+        return digits.isdecimal() and len(digits) > _DIGITS_MAX
+    return not _is_kept_as_number(text) and bool(_FORMULA.match(text) or _LIKE_A_NUMBER.fullmatch(text))
+
+
+def _is_kept_as_number(text: str) -> bool:
+    return bool(_PLAIN_NUMBER.fullmatch(text)) and sum(map(str.isdecimal, text)) <= _DIGITS_MAX
 
 
 def _csv_cell(text: str | None) -> str:
     if text is None:
         return ""
-    if _NUMBER.fullmatch(text):
+    if needs_apostrophe(text):
+        text = f"'{text}"
+    elif isinstance(text, CsvNumber) or _is_kept_as_number(text):
         return text
-    start = "\"'" if _FORMULA.match(text) else '"'
-    return start + text.replace('"', '""') + '"'
+    return '"' + text.replace('"', '""') + '"'
 
 
 def escaped_bytes(data: bytes) -> str:

@@ -160,6 +160,14 @@ def test_saved_files_keep_headers_and_tombstones(orders):
     assert json.loads(rows[0]["headers"]) == [["via", "first"], ["via", None], ["raw", r"\xff"]]
 
 
+def test_csv_keeps_keys_that_look_like_numbers(orders):
+    for key in (b"1234567890123456789", b"007", b"42"):
+        orders.write(b"1e5", key=key)
+    rows = list(csv.DictReader(orders.saved("csv").decode().splitlines()))
+    assert [row["key"] for row in rows] == ["'1234567890123456789", "'007", "42"]
+    assert (rows[0]["value"], rows[0]["offset"]) == ("'1e5", "0")
+
+
 def test_a_record_whose_schema_is_not_known_is_saved_as_its_bytes(orders):
     data = b"\0\0\0\0\x07\x06tea"
     orders.write(data, key=data)

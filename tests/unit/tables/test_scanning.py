@@ -7,6 +7,7 @@ import io
 import json
 import subprocess
 import sys
+from decimal import Decimal
 from pathlib import Path
 from typing import Any
 
@@ -115,9 +116,27 @@ def test_csv_has_nested_values_as_json_and_loses_no_byte(tmp_path: Path) -> None
     table = pa.table(
         {"key": ["ü\\".encode() + b"\xff", None], "in": pa.array([[{"at": 1, "map": [(1, b"a")]}], []], of)}
     )
-    assert save(table.to_reader(), tmp_path / "t.csv", 1) == 1
+    assert save(table.to_reader(), tmp_path / "t.csv", 1) == (1, 0)
     ((key, nested),) = list(csv.reader((tmp_path / "t.csv").read_text().splitlines()))[1:]
     assert (key, json.loads(nested)) == (r"ü\x5c\xff", [{"at": "1970-01-01 00:00:00.000000001Z", "map": {"1": "a"}}])
+
+
+@pytest.mark.parametrize(
+    ("column", "is_marked"),
+    [
+        (["1234567890123456789", "007", "1e5", "1.10", "1,000", " 12", ".5", "5.", "-0", "0.00000000001"], True),
+        ([1234567890123456, -1234567890123456], True),
+        (["42", "-5", "0", "0.25", "123456789012345", "1.2.3", "e5", "2026-01-31", "Привет", "東京"], False),
+        ([123456789012345, -123456789012345], False),
+        ([1e30, 0.1 + 0.2], False),
+        ([Decimal("12.30")], False),
+    ],
+)
+def test_csv_marks_only_what_a_spreadsheet_would_change(tmp_path: Path, column: list[object], is_marked: bool) -> None:
+    saved = save(pa.table({"a": column}).to_reader(), tmp_path / "t.csv")
+    cells = [row["a"] for row in csv.DictReader((tmp_path / "t.csv").read_text(encoding="utf-8").splitlines())]
+    assert cells == ["'" * is_marked + str(value) for value in column]
+    assert saved == (len(column), len(column) * is_marked)
 
 
 def test_csv_keeps_formulas_as_text_and_numbers_as_numbers(tmp_path: Path) -> None:
