@@ -1,11 +1,11 @@
-"""The question that commands ask before they shorten a retention."""
+"""The question that commands ask before they shorten a retention or turn compaction on."""
 
 from __future__ import annotations
 
 import time
 from typing import TYPE_CHECKING
 
-from ..client.operations.retention import retention_losses
+from ..client.operations.retention import action_of, retention_losses
 from ..client.structs import ConfigResource
 from .terminal import output
 
@@ -19,4 +19,4 @@ def confirm_retention(admin: Admin, change: ConfigResource, bootstrap_servers: s
     :raises typer.Abort: the answer is no
     """
     if not yes and output.is_interactive() and (losses := retention_losses(admin, change, int(time.time() * 1000))):
-        output.confirm("Shorten the retention", bootstrap_servers, yes=False, details=losses)
+        output.confirm(action_of(change), bootstrap_servers, yes=False, details=losses)

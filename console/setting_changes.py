@@ -9,14 +9,14 @@ from starlette.datastructures import FormData
 from starlette.requests import Request
 
 from ..client import Admin, ConfigResource
-from ..client.operations.retention import retention_losses
+from ..client.operations.retention import action_of, retention_losses
 from .site import UnconfirmedError, visit_of
 
 
 async def alter_setting(request: Request, form: FormData, change: ConfigResource) -> None:
     """Makes the change that a form asks for.
 
-    :raises UnconfirmedError: it shortens a retention, and the visitor has not confirmed that
+    :raises UnconfirmedError: it shortens a retention or turns compaction on, and the visitor has not confirmed that
     """
     visit = visit_of(request)
 
@@ -25,5 +25,5 @@ async def alter_setting(request: Request, form: FormData, change: ConfigResource
             return retention_losses(admin, change, int(time.time() * 1000))
 
     if "confirmed" not in form and (lost := await asyncio.to_thread(losses)):
-        raise UnconfirmedError("Shorten the retention", lost)
+        raise UnconfirmedError(action_of(change), lost)
     await visit.admin().alter_configs([change])

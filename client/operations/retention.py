@@ -1,4 +1,4 @@
-"""Says what a shorter retention would delete before it is set, and finds one that other brokers hold back."""
+"""Says what a shorter retention or compaction would delete, and finds a retention that other brokers hold back."""
 
 from __future__ import annotations
 
@@ -54,8 +54,16 @@ def held_back(entry: ConfigEntry) -> ConfigEntry | None:
     return entry._replace(source=source, value=value, overridden=entry.overridden[1:])
 
 
+def action_of(change: ConfigResource) -> str:
+    """Names a change that has losses, for the question whether to make it."""
+    names = {name.removeprefix("log.") for name in change.configs}.intersection(_TOPIC_SETTINGS)
+    if "cleanup.policy" not in names:
+        return "Shorten the retention"
+    return "Change the cleanup policy" + (" and the retention" if len(names) > 1 else "")
+
+
 def retention_losses(admin: Admin, change: ConfigResource, now_ms: int) -> list[str]:
-    """Returns sentences that say what a change of settings would delete, or none if it shortens no retention.
+    """Returns sentences that say what a change of settings would delete, or none if it deletes no more than before.
 
     Topics without records are left out. The figures are upper limits, because brokers delete whole segments.
 
@@ -81,12 +89,14 @@ def retention_losses(admin: Admin, change: ConfigResource, now_ms: int) -> list[
     for topic, resource in zip(topics, resources, strict=True):
         old = {entry.name: entry.value for entry in settings[resource]}
         kept = {entry.name: entry.value for entry in settings[resource] if entry.source == "TOPIC" and not is_topic}
-        limits = _Limits.of(old | new | kept).lower_than(_Limits.of(old))
-        if limits != (None, None):
-            shortened.append((topic, limits, may_be_tiered(settings[resource])))
+        after = old | new | kept
+        limits = _Limits.of(after).lower_than(_Limits.of(old))
+        begins_compaction = "compact" in after["cleanup.policy"] and "compact" not in old["cleanup.policy"]
+        if limits != (None, None) or begins_compaction:
+            shortened.append((topic, limits, begins_compaction, may_be_tiered(settings[resource])))
     losses = [line for loss in shortened[:_TOPICS_SHOWN_MAX] for line in _losses(admin, *loss, now_ms)]
     if more := len(shortened[_TOPICS_SHOWN_MAX:]):
-        losses.append(f"The shorter retention also applies to {count_of(more, 'other topic')}.")
+        losses.append(f"The change also applies to {count_of(more, 'other topic')}.")
     return losses
 
 
@@ -99,13 +109,21 @@ def _value_after(entry: ConfigEntry, value: str | None, source: str) -> str:
     return next(following, entry.value)
 
 
-def _losses(admin: Admin, topic: TopicInfo, limits: _Limits, is_tiered: bool, now_ms: int) -> list[str]:
+def _losses(
+    admin: Admin, topic: TopicInfo, limits: _Limits, begins_compaction: bool, is_tiered: bool, now_ms: int
+) -> list[str]:
     partitions = [name_of(partition) for partition in topic.partitions]
     oldest_kept_ms = max(0, now_ms - (limits.age_ms or 0))
     counts = _record_counts(admin, topic, oldest_kept_ms)
     if counts == (0, 0):
         return []
     losses = []
+    if begins_compaction:
+        amount = "its records" if counts is None else f"its {count_of(counts[1], 'record')}"
+        losses.append(
+            f"{topic.name} will keep only the last record of each key. Any of {amount} will be deleted if a later one "
+            "has the same key, or if it has no key."
+        )
     if limits.age_ms is not None:
         age = duration_text(limits.age_ms)
         if counts is None:

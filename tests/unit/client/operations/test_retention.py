@@ -45,6 +45,10 @@ def admin_with(*entries):
         ([entry("retention.ms", "-1", "TOPIC", (("CLUSTER", WEEK),))], {"retention.ms": None}, "older than 7 days"),
         ([entry("cleanup.policy", "compact")], {"cleanup.policy": "compact,delete"}, "older than 7 days"),
         ([entry("cleanup.policy", "compact")], {"retention.ms": "1"}, None),
+        ([], {"cleanup.policy": "compact"}, "only the last record of each key"),
+        ([], {"cleanup.policy": "delete, compact"}, "Any of its 40 records"),
+        ([entry("cleanup.policy", "delete", "TOPIC", (("CLUSTER", "compact"),))], {"cleanup.policy": None}, "each key"),
+        ([entry("cleanup.policy", "compact,delete")], {"cleanup.policy": "compact"}, None),
         ([], {"retention.ms": "-1"}, None),
         ([], {"retention.ms": WEEK}, None),
         ([], {"retention.ms": None}, None),
@@ -88,3 +92,15 @@ def test_commands_ask_on_a_terminal(monkeypatch, command, is_terminal, option, a
     result = CliRunner().invoke(app, f"{command} {option}".split(), input=f"{answer}\n")
     assert ("up to 30 of its 40 records" in result.stderr) == bool(answer)
     assert any(not call.kwargs for call in admin.alter_configs.call_args_list) == is_changed
+
+
+@pytest.mark.parametrize(
+    "command", ["topics alter orders -c cleanup.policy=compact", "configs alter log.cleanup.policy=compact"]
+)
+def test_commands_ask_before_compaction(monkeypatch, command):
+    admin = admin_with(entry("log.cleanup.policy", "delete"))
+    connect_commands_to(admin, monkeypatch)
+    monkeypatch.setattr(output, "is_interactive", lambda: True)
+    result = CliRunner().invoke(app, command.split(), input="n\n")
+    assert "last record of each key" in result.stderr and "Change the cleanup policy on" in result.stderr
+    assert all(call.kwargs["validate_only"] for call in admin.alter_configs.call_args_list)
