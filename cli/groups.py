@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -10,14 +11,14 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 import typer
 
 from ..client.operations import offset_reset
-from ..client.operations.lag import PartitionLag, group_lags
+from ..client.operations.lag import PartitionLag, group_lags, total_lag
 from ..client.operations.offset_reset import DEAD, SHARE, OffsetChange, OffsetReset
 from ..client.operations.partitions import is_in_scope
 from ..client.operations.units import parse_duration_ms, parse_iso_duration_ms
 from ..client.operations.wording import count_of
 from ..client.sent_back import owner_of, progress_group_text
 from ..client.structs import EARLIEST, LATEST, GroupDescription, MemberDescription
-from ..proto.errors import GroupIdNotFoundError
+from ..proto.errors import GroupIdNotFoundError, KafkaError
 from ..proto.suggested_command import klamm_command
 from .arguments import parse_scope, parse_state, parse_time
 from .commands import command_group
@@ -78,17 +79,25 @@ def list_groups(
     bootstrap_servers: BootstrapServers = None,
     as_json: Json = False,
 ) -> None:
-    """List the groups and their states."""
+    """List the groups with their states and their lag."""
     states = [parse_state(text, _STATES) for text in state or ()]
     empty_for_ms = _empty_for_ms(empty_for)
     with connected_admin(bootstrap_servers) as admin:
         groups = admin.list_consumer_groups(states, empty_for_ms=empty_for_ms)
+        lags = _total_lags(admin, [group.group_id for group in groups if group.type != SHARE])
     if as_json:
-        print_json([group._asdict() for group in groups])
+        print_json([{**group._asdict(), "lag": lags.get(group.group_id)} for group in groups])
     elif groups:
-        columns = ("group", "state", "type", "protocol type", "part of")
+        columns = ("group", "state", "type", "protocol type", "part of", "lag")
         rows = [
-            (group.group_id, group.state, group.type, group.protocol_type or None, owner_of(group.group_id))
+            (
+                group.group_id,
+                group.state,
+                group.type,
+                group.protocol_type or None,
+                owner_of(group.group_id),
+                lags.get(group.group_id),
+            )
             for group in groups
         ]
         print_table(*without_empty_columns(columns, rows, ("part of",)))
@@ -96,6 +105,16 @@ def list_groups(
         print("No group has been empty for that long.")
     else:
         print("There are no groups." if not states else f"There are no groups in state {' or '.join(states)}.")
+
+
+def _total_lags(admin: Admin, names: list[str]) -> dict[str, int | None]:
+    """Groups must also be listed while a broker is down, or for a user who may not describe them."""
+    try:
+        lags = group_lags(admin, list(admin.describe_consumer_groups(names).values()))
+    except KafkaError as error:
+        say(f"klamm: the lag is not known: {error}", sys.stderr)
+        return {}
+    return {name: total_lag(partitions) for name, partitions in lags.items()}
 
 
 @commands.command("describe")

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 import typer
 
 from ..client.operations.key_placement import reason_not_to_add_partitions
-from ..client.operations.offsets import offsets_by_time
+from ..client.operations.offsets import OffsetsByTime, log_ranges, offsets_by_time
 from ..client.operations.partitions import name_of
 from ..client.operations.restored_ends import ends_text
 from ..client.operations.status.health import is_under_replicated
@@ -24,6 +24,7 @@ from ..client.structs import (
     ConfigEntry,
     ConfigResource,
     ConfigResourceType,
+    CreatedTopic,
     NewPartitions,
     NewTopic,
     PartitionInfo,
@@ -66,12 +67,14 @@ _RARE: Final = ("offline", "adding", "removing", "elr")
 """Columns that are empty for a healthy topic, and then left out."""
 _TIERS_MS_MAX: Final = 3_000
 _SIZES_MS_MAX: Final = 3_000
+_OFFSETS_MS_MAX: Final = 3_000
 _NO_CONTROLLER: Final = (
     "klamm: no controller is active, or you may not describe the cluster. So writes may fail for a reason that is not "
     "shown here; see `klamm status`."
 )
 
 Tiers = dict[TopicPartition, PartitionTiers]
+Offsets = dict[TopicPartition, OffsetsByTime]
 Configs = Annotated[
     list[str] | None,
     typer.Option(
@@ -86,8 +89,8 @@ Configs = Annotated[
 
 @commands.command("create")
 @client_errors()
-def create_topic(
-    name: Annotated[str, typer.Argument(help="The name of the new topic.")],
+def create_topics(
+    names: Annotated[list[str], typer.Argument(help="The names of the new topics.")],
     partitions: Annotated[
         int | None,
         typer.Option(
@@ -103,35 +106,53 @@ def create_topic(
         ),
     ] = None,
     config: Configs = None,
-    if_not_exists: Annotated[bool, typer.Option("--if-not-exists", help="Do nothing if the topic exists.")] = False,
+    if_not_exists: Annotated[bool, typer.Option("--if-not-exists", help="Skip the topics that exist.")] = False,
     bootstrap_servers: BootstrapServers = None,
     as_json: Json = False,
 ) -> None:
-    """Create a topic."""
-    topic = NewTopic(
-        name,
-        num_partitions=-1 if partitions is None else partitions,
-        replication_factor=-1 if replication_factor is None else replication_factor,
-        topic_configs=plain_settings(parse_pairs(config or [], "--config"), "--config"),
-    )
-    with connected_admin(bootstrap_servers) as admin:
-        try:
-            created = admin.create_topics([topic])[0]
-        except TopicAlreadyExistsError:
-            if not if_not_exists:
-                raise
-            if not as_json:
-                say(f"Topic {name} already exists.")
-            else:
-                print_json({"name": name, "created": False})
-            return
-    if as_json:
-        print_json({**created._asdict(), "created": True})
-    else:
-        say(
-            f"Created topic {name} with {count_of(created.num_partitions, 'partition')} and replication factor "
-            f"{created.replication_factor}."
+    """Create topics.
+
+    If one of several is refused, none is created.
+    """
+    if number := next((name for name in names[1:] if name.isdecimal()), None):
+        raise typer.BadParameter(f"write --partitions {number}, or create a topic of this name on its own")
+    settings = plain_settings(parse_pairs(config or [], "--config"), "--config")
+    topics = [
+        NewTopic(
+            name,
+            num_partitions=-1 if partitions is None else partitions,
+            replication_factor=-1 if replication_factor is None else replication_factor,
+            topic_configs=settings,
         )
+        for name in dict.fromkeys(names)
+    ]
+    documents = []
+    with connected_admin(bootstrap_servers) as admin:
+        if len(topics) > 1:
+            for topic in topics:
+                _create(admin, topic, if_not_exists=if_not_exists, validate_only=True)
+        for topic in topics:
+            created = _create(admin, topic, if_not_exists=if_not_exists)
+            documents.append({**(created._asdict() if created else {"name": topic.name}), "created": bool(created)})
+            if not as_json:
+                say(f"Topic {topic.name} already exists." if created is None else _creation_text(created))
+    if as_json:
+        print_json(documents if len(names) > 1 else documents[0])
+
+
+def _create(admin: Admin, topic: NewTopic, *, if_not_exists: bool, validate_only: bool = False) -> CreatedTopic | None:
+    """Returns None if the topic exists, and may."""
+    try:
+        return admin.create_topics([topic], validate_only=validate_only)[0]
+    except TopicAlreadyExistsError:
+        if not if_not_exists:
+            raise
+        return None
+
+
+def _creation_text(topic: CreatedTopic) -> str:
+    partitions = count_of(topic.num_partitions, "partition")
+    return f"Created topic {topic.name} with {partitions} and replication factor {topic.replication_factor}."
 
 
 @commands.command("list")
@@ -193,7 +214,7 @@ def describe_topics(
     bootstrap_servers: BootstrapServers = None,
     as_json: Json = False,
 ) -> None:
-    """Show the size, settings, partitions and replicas of topics.
+    """Show the size, settings, partitions, replicas and offsets of topics.
 
     If a partition refuses writes, say why. For a tiered topic, also show what it has in the bucket.
     """
@@ -216,11 +237,12 @@ def describe_topics(
             if partition.leader is not None
         ]
         tiers = admin.describe_tiers(led, within_ms=_TIERS_MS_MAX) if led else {}
+        offsets = _offsets(admin, topics)
     if as_json:
         pairs = zip(topics, resources, strict=True)
         print_json(
             [
-                _document(topic, configs[resource], full, reported, tiers, sizes.get(topic.name))
+                _document(topic, configs[resource], full, reported, tiers, offsets, sizes.get(topic.name))
                 for topic, resource in pairs
             ]
         )
@@ -241,8 +263,9 @@ def describe_topics(
         print(f"settings: {', '.join(set_here) or 'all defaults'}")
         for restore in topic.restores:
             print(f"restored at {timestamp_text(restore.time_ms)} with the ends {ends_text(restore.ends)}")
-        columns = ("partition", "leader", "epoch", "replicas", "isr", *_RARE)
-        print_table(*without_empty_columns(columns, [_row(partition) for partition in topic.partitions], _RARE))
+        columns = ("partition", "leader", "epoch", "replicas", "isr", *_RARE, "start offset", "end offset")
+        partition_rows = [(*_row(partition), *_range_of(partition, offsets)) for partition in topic.partitions]
+        print_table(*without_empty_columns(columns, partition_rows, _RARE))
         if topic_tiers := _tiers_of(topic, tiers):
             rows = [(number, *tier[:-1], size_text(tier.bucket_bytes)) for number, tier in topic_tiers.items()]
             print_table(("partition", "start", "on disk from", "uploaded below", "in the bucket"), rows)
@@ -297,7 +320,7 @@ def alter_topic(
 ) -> None:
     """Add partitions to a topic, or change its settings.
 
-    On a terminal, it first says how much a shorter retention will delete, and asks.
+    On a terminal, it first says what a shorter retention or compaction will delete, and asks.
     """
     if partitions is None and not config and not delete_config:
         raise typer.BadParameter("nothing to change; use --partitions, --config or --delete-config")
@@ -377,6 +400,19 @@ def _sizes(admin: Admin, topics: list[TopicInfo]) -> dict[str, int]:
         return {}
 
 
+def _offsets(admin: Admin, topics: list[TopicInfo]) -> Offsets:
+    """Returns the offsets that are known soon. A topic must also be described while it fails."""
+    try:
+        return log_ranges(admin, (partition for topic in topics for partition in topic.partitions), _OFFSETS_MS_MAX)
+    except KafkaError:
+        return {}
+
+
+def _range_of(partition: PartitionInfo, offsets: Offsets) -> tuple[int | None, int | None]:
+    known = offsets.get(name_of(partition), {})
+    return known.get(EARLIEST), known.get(LATEST)
+
+
 def _shown_size(size_bytes: int | None) -> str:
     return "unknown" if size_bytes is None else size_text(size_bytes)
 
@@ -428,6 +464,7 @@ def _document(
     full: set[int],
     reported: ProblemList,
     tiers: Tiers,
+    offsets: Offsets,
     size_bytes: int | None,
 ) -> dict[str, Any]:
     return {
@@ -435,10 +472,15 @@ def _document(
         "topic_id": str(topic.topic_id),
         "is_internal": topic.is_internal,
         "size_bytes": size_bytes,
-        "partitions": [partition._asdict() for partition in topic.partitions],
+        "partitions": [_partition_document(partition, offsets) for partition in topic.partitions],
         "restores": [restore._asdict() for restore in topic.restores],
         "tiers": [{"partition": number, **tier._asdict()} for number, tier in _tiers_of(topic, tiers).items()],
         "configs": {entry.name: {"value": entry.value, "source": entry.source} for entry in configs},
         "write_refusals": [refusal._asdict() for refusal in write_refusals(topic, configs, full)],
         "problems": [asdict(problem) for problem in _problems_of(topic, reported)],
     }
+
+
+def _partition_document(partition: PartitionInfo, offsets: Offsets) -> dict[str, Any]:
+    start, end = _range_of(partition, offsets)
+    return {**partition._asdict(), "log_start_offset": start, "log_end_offset": end}

@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterable, Mapping
 from typing import TYPE_CHECKING
 
 from ...proto.identifiers import TopicPartition
-from ..structs import OffsetAndTimestamp, PartitionInfo
+from ..structs import EARLIEST, LATEST, OffsetAndTimestamp, PartitionInfo
 from .partitions import all_partitions, name_of
 
 if TYPE_CHECKING:
@@ -39,6 +39,16 @@ def offsets_by_time(
     described = all_partitions(admin) if metadata is None else metadata
     led = {name_of(partition) for partition in described if partition.leader is not None}.intersection(partitions)
     return _by_partition(timestamps, [admin.list_offsets(dict.fromkeys(led, at)) for at in timestamps])
+
+
+def log_ranges(
+    admin: Admin, partitions: Iterable[PartitionInfo], within_ms: int
+) -> dict[TopicPartition, OffsetsByTime]:
+    """Returns where the logs start and end whose leaders answer in time, and leaves out the others."""
+    led = [name_of(partition) for partition in partitions if partition.leader is not None]
+    ends = admin.list_offsets(dict.fromkeys(led, LATEST), within_ms=within_ms) if led else {}
+    starts = admin.list_offsets(dict.fromkeys(ends, EARLIEST), within_ms=within_ms) if ends else {}
+    return _by_partition((EARLIEST, LATEST), (starts, ends))
 
 
 async def offsets_by_time_within(

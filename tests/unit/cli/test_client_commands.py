@@ -33,6 +33,26 @@ def cluster() -> Iterator[FakeCluster]:
         yield cluster
 
 
+def test_several_topics_are_created_together_or_not_at_all(cluster: FakeCluster) -> None:
+    def create(*arguments: str) -> Any:
+        return klamm("topics", "create", *arguments, cluster=cluster)
+
+    assert create("a", "orders").exit_code == 1
+    assert "--partitions 3" in create("a", "3").stderr
+    created = json.loads(create("a", "orders", "b", "a", "--if-not-exists", "--json").stdout)
+    assert [(topic["name"], topic["created"]) for topic in created] == [("a", True), ("orders", False), ("b", True)]
+    assert create("c", "d", "-p", "2").stdout.count("with 2 partitions") == 2
+    assert json.loads(create("e", "--json").stdout)["name"] == "e"
+
+
+def test_describe_shows_offsets(cluster: FakeCluster) -> None:
+    klamm("produce", "orders", "--partition", "1", cluster=cluster, stdin=b"a\nb\nc\n")
+    lines = klamm("topics", "describe", "orders", cluster=cluster).stdout.splitlines()
+    assert [line.split()[-2:] for line in lines if line.split()[:1] in (["0"], ["1"])] == [["0", "0"], ["0", "3"]]
+    (topic,) = json.loads(klamm("topics", "describe", "orders", "--json", cluster=cluster).stdout)
+    assert [(entry["log_start_offset"], entry["log_end_offset"]) for entry in topic["partitions"]] == [(0, 0), (0, 3)]
+
+
 def test_topics(cluster: FakeCluster) -> None:
     assert klamm("topics", "create", "new", "-p", "3", cluster=cluster).output.startswith(
         "Created topic new with 3 partitions"

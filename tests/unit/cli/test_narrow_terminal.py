@@ -68,7 +68,7 @@ class LongNames(FakeAdmin):
     def list_offsets_of_groups(self, _: object) -> dict[str, dict[TopicPartition, OffsetAndMetadata]]:
         return {GROUP: self.list_consumer_group_offsets(GROUP)}
 
-    def list_offsets(self, wanted: dict[TopicPartition, int]) -> dict[TopicPartition, OffsetAndTimestamp]:
+    def list_offsets(self, wanted: dict[TopicPartition, int], **_: int) -> dict[TopicPartition, OffsetAndTimestamp]:
         return {partition: OffsetAndTimestamp(12345999 if at == -1 else 0, 0, 0) for partition, at in wanted.items()}
 
     def list_partition_reassignments(self) -> dict[TopicPartition, Reassignment]:

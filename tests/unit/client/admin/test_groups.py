@@ -13,6 +13,7 @@ from harness.fake_group_coordinator import GroupFault
 from harness.fake_orders import cluster_with_orders, fill
 from harness.klamm_command import klamm
 from klamm.client import Admin, Consumer, ConsumerRebalanceListener, KafkaError, OffsetAndMetadata, TopicPartition
+from klamm.client.operations.lag import group_lags
 from klamm.proto.errors import (
     CommitFailedError,
     ErrorCode,
@@ -206,7 +207,12 @@ def test_klamm_groups_list_and_describe(cluster: FakeCluster, admin: Admin) -> N
         listed = klamm("groups", "list", cluster=cluster).stdout
         assert "idle" in listed and "Stable" in listed
         assert "There are no groups in state Dead" in klamm("groups", "list", "--state", "Dead", cluster=cluster).stdout
-        assert len(json.loads(klamm("groups", "list", "--json", cluster=cluster).stdout)) == 2
+        listings = json.loads(klamm("groups", "list", "--json", cluster=cluster).stdout)
+        assert len(listings) == 2
+        with_lag = group_lags(admin, list(admin.describe_consumer_groups(["g"]).values()))
+        lag = next(listing["lag"] for listing in listings if listing["group_id"] == "g")
+        assert lag == sum(partition.lag for partition in with_lag["g"]) > 0
+        assert next(line.split() for line in listed.splitlines() if line.startswith("g "))[-1] == str(lag)
         shown = klamm("groups", "describe", "g", cluster=cluster).stdout
         assert "group g   Stable   1 member" in shown
         row = next(line.split() for line in shown.splitlines() if line.split()[:2] == ["orders", "0"])
