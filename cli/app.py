@@ -21,6 +21,7 @@ import typer
 
 from ..deploy.machine.errors import DeployError
 from ..proto.build_info import VERSION_LINE
+from ..proto.escaping import Lines
 from .commands import CommandLineError, Commands, LazyCommand
 from .terminal.output import describe_os_error, say
 from .terminal.streams import escaped_output
@@ -138,12 +139,12 @@ def _run() -> None:
     except CommandLineError as error:
         shown = io.StringIO()
         error.show(shown)
-        say(shown.getvalue().rstrip("\n"), sys.stderr)
+        say(Lines(shown.getvalue().rstrip("\n")), sys.stderr)
         sys.exit(error.exit_code)
     except typer.Abort:
         sys.exit(1)
     except DeployError as error:
-        say(f"klamm: {error}", sys.stderr)
+        say(Lines(f"klamm: {error}"), sys.stderr)
         sys.exit(1)
     except OSError as error:
         say(f"klamm: {describe_os_error(error)}", sys.stderr)

@@ -13,6 +13,7 @@ from ..client.operations.units import parse_duration_ms
 from ..client.operations.wording import count_of
 from ..deploy.machine.errors import check_operating_system
 from ..deploy.machine.standing_cluster import option_for
+from ..proto.escaping import Lines, listed
 from ..proto.identifiers import WORKERS_MAX
 from .arguments import parse_time, reading_option
 from .completion import complete_topic
@@ -83,7 +84,7 @@ def backup(
     if copied.manifest_damage:
         say(copied.manifest_damage)
     if copied.repaired:
-        say("\n  ".join(("Files of the backup were damaged or missing. These were copied again:", *copied.repaired)))
+        say(listed("Files of the backup were damaged or missing. These were copied again:", copied.repaired))
     if copied.secret_settings:
         say(f"These settings hold secrets, so set them again after a restore: {', '.join(copied.secret_settings)}")
     hidden = {"topic": copied.hidden_topics, "group": copied.hidden_groups}
@@ -100,7 +101,7 @@ def backup(
         ],
     }
     if any(failures.values()):
-        fail("\n".join("\n  ".join((heading, *lines)) for heading, lines in failures.items() if lines))
+        fail(Lines("\n".join(listed(heading, lines) for heading, lines in failures.items() if lines)))
 
 
 def restore(
@@ -304,17 +305,17 @@ def _restore_backup(
     if restored.ends:
         say(ends_and_steps(restored.ends))
     if restored.deleted:
-        say("\n  ".join(("These were left out, because they had been deleted at the last backup:", *restored.deleted)))
+        say(listed("These were left out, because they had been deleted at the last backup:", restored.deleted))
         say(
             "To bring them back, name the topic with --topic, or use --with-deleted for all. First delete a topic "
             "that was restored without its older records."
         )
     if restored.moved:
-        say("\n  ".join(("These groups do not continue with the records that they would have read:", *restored.moved)))
+        say(listed("These groups do not continue with the records that they would have read:", restored.moved))
     if restored.permissions_back:
-        say("\n  ".join(("These permissions were restored:", *restored.permissions_back)))
+        say(listed("These permissions were restored:", restored.permissions_back))
     if restored.permissions_left_out:
-        say("\n  ".join(("These were left out, because they may have been revoked:", *restored.permissions_left_out)))
+        say(listed("These were left out, because they may have been revoked:", restored.permissions_left_out))
         say("ACLs among them do not protect the restored topics. To restore all, rerun this with --with-permissions.")
     if restored.users:
         say(
@@ -323,7 +324,7 @@ def _restore_backup(
     for warning in restored.unknown_authors:
         say(warning)
     if restored.settings_refused:
-        say("\n  ".join(("The cluster has refused these settings of the backup:", *restored.settings_refused)))
+        say(listed("The cluster has refused these settings of the backup:", restored.settings_refused))
     if restored.settings_left_out:
         pairs = [f"{name}={value}" for name, value in sorted(restored.settings_left_out.items())]
         say(
@@ -354,7 +355,7 @@ def _restore_backup(
     if restored.manifest_damage:
         say(restored.manifest_damage)
     if restored.left_out:
-        say("\n  ".join(("The backup is damaged. These were left out:", *restored.left_out)))
+        say(listed("The backup is damaged. These were left out:", restored.left_out))
         say("A transaction that had records there has come back without them. No aborted record is in a backup.")
         say("To get them from a repaired backup, delete the topic first.")
     if restored.incomplete:
@@ -363,7 +364,7 @@ def _restore_backup(
             "missing. Groups that had read further begin after the last record."
         )
     if restored.groups_refused:
-        fail("\n  ".join(("These groups could not be restored:", *restored.groups_refused)))
+        fail(listed("These groups could not be restored:", restored.groups_refused))
     if restored.acls_left_out:
         say(
             f"Left out {count_of(restored.acls_left_out, 'ACL')}, because this cluster does not check any. "

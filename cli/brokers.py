@@ -14,6 +14,7 @@ from ..client.operations.wording import count_of
 from ..client.structs import BrokerAddress, LogDirInfo
 from ..deploy.machine.layout import BROKER, NodeSpec
 from ..deploy.machine.standing_cluster import StandingCluster
+from ..proto.escaping import listed
 from ..proto.identifiers import GRPC_LISTENERS
 from .arguments import parse_node
 from .folder import FOLDER, Folder
@@ -213,7 +214,7 @@ def may_stop(broker: Broker, bootstrap_servers: BootstrapServers = None) -> None
     shown = reasons[:_REASONS_SHOWN_MAX]
     if len(reasons) > len(shown):
         shown.append(f"and {len(reasons) - len(shown)} more")
-    fail("\n  ".join((f"broker-{number} must not stop now:", *shown)))
+    fail(listed(f"broker-{number} must not stop now:", shown))
 
 
 @commands.command("unregister")

@@ -10,6 +10,7 @@ import typer
 
 from ..deploy.control.rule_check import check_broker, check_rule
 from ..faults.fault_rule import FaultRule
+from ..proto.escaping import Lines
 from ..testing.explorer.options import OUTAGE_SECONDS_DEFAULT, SEEDS_DEFAULT, Options, read_options
 from ..testing.explorer.report import findings_lines, headline, run_line, summary_lines
 from ..testing.explorer.search import Exploration, Runner, explore
@@ -99,7 +100,7 @@ def check(
         for rule in trial:
             check_broker(rule.selector.broker, kit.cluster.layout)
     except ValueError as error:
-        fail(str(error), code=2)
+        fail(Lines(error), code=2)
     if any(rule.action.needs_program for rule in trial) and not programs:
         fail("this fault needs a program; name it with --run", code=2)
     with client_errors(), kit:

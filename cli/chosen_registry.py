@@ -20,6 +20,7 @@ from ..client.environment import REGISTRY_VARIABLE, registry_in_variable, regist
 from ..client.security import FILE_VARIABLE
 from ..deploy.machine.errors import DeployError
 from ..proto.errors import KafkaConfigurationError
+from ..proto.escaping import Lines
 from ..schemas.registry_client import (
     RegistryClient,
     RegistryError,
@@ -53,7 +54,7 @@ def registry_errors() -> Iterator[None]:
         try:
             yield
         except (RegistryError, InvalidSchemaError) as error:
-            fail(str(error))
+            fail(Lines(error))
 
 
 @contextmanager

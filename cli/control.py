@@ -13,6 +13,7 @@ import typer
 from ..deploy.control.remote import RemoteControl
 from ..deploy.machine.standing_cluster import load_test_cluster, option_for
 from ..faults.seen_request import SeenRequest
+from ..proto.escaping import Lines
 from .terminal.output import client_errors, fail
 
 if TYPE_CHECKING:
@@ -46,7 +47,7 @@ def control_of(folder: Path) -> Iterator[RemoteControl]:
         try:
             yield RemoteControl(layout, option_for(folder))
         except ValueError as error:
-            fail(str(error), code=2)
+            fail(Lines(error), code=2)
 
 
 @contextmanager

@@ -22,7 +22,7 @@ from ..client.operations.dead_letters import (
 from ..client.operations.record_json import json_line
 from ..client.operations.units import timestamp_text
 from ..client.operations.wording import count_of
-from ..proto.escaping import printable
+from ..proto.escaping import listed
 from .completion import complete_queue
 from .terminal.output import (
     BootstrapServers,
@@ -84,7 +84,7 @@ def show(
         columns = ("time", "topic", "partition", "offset", "attempts", "reason", "key", "value", "sent back")
         print_table(*without_empty_columns(columns, [_row(dead_letter) for dead_letter in dead_letters], columns[-3:]))
     else:
-        print(
+        say(
             f"{all_dead_letters.topic} has no dead letters of {queue}{'' if with_sent else ' that were not sent back'}."
         )
     if count > len(dead_letters):
@@ -123,10 +123,10 @@ def send_back(
                 execute=execute, limit=limit, trust_copies=trust_copies, again=again, skip_lost=skip_lost, force=force
             )
         except OtherReadersError as error:
-            fail(f"{printable(str(error))}. To send them anyway, add --force")
+            fail(f"{error}. To send them anyway, add --force")
         except LostJobError as error:
             advice = f". {_TRUST_ADVICE}" if isinstance(error, UnverifiedCopyError) else ""
-            fail(f"{printable(str(error))}. To skip it, add --skip-lost{advice}")
+            fail(f"{error}. To skip it, add --skip-lost{advice}")
     if as_json:
         print_json(
             {
@@ -152,8 +152,7 @@ def _print_result(result: SentBack, dead_letter_topic: str, *, execute: bool) ->
     if lost:
         heading = "were passed over" if execute else "cannot be sent back, and need --skip-lost"
         more = [f"and {len(lost) - _LOST_SHOWN_MAX} more"] if lost[_LOST_SHOWN_MAX:] else []
-        # Anybody may have written these headers, and a line break in them must not begin another item.
-        say("\n  ".join((f"These {heading}:", *map(printable, lost[:_LOST_SHOWN_MAX]), *more)))
+        say(listed(f"These {heading}:", [*lost[:_LOST_SHOWN_MAX], *more]))
     if result.skipped_before:
         say(f"This leaves out {count_of(result.skipped_before, 'dead letter')} that an earlier run has skipped.")
     if (result.has_unverified_copies or result.skipped_before) and not execute:

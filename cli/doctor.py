@@ -10,6 +10,7 @@ import typer
 
 from ..client.operations.wording import count_of, time_ago
 from ..proto.client_warnings.catalog import kinds_named
+from ..proto.escaping import Lines
 from .terminal.output import BootstrapServers, Json, client_errors, connected_admin, fail, print_json, say
 
 if TYPE_CHECKING:
@@ -67,4 +68,4 @@ def doctor(
 def _show(warning: ClientWarningInfo, now_ms: float) -> None:
     last = time_ago(now_ms - warning.last_time_ms)
     say(f"{warning.kind}: seen {count_of(warning.count, 'time')}, last {last} from {warning.host}")
-    say(f"  {warning.message}\n  {warning.remedy}\n")
+    say(Lines(f"  {warning.message}\n  {warning.remedy}\n"))

@@ -15,6 +15,7 @@ from ..client.operations.restored_ends import ends_and_steps
 from ..client.operations.units import parse_size_bytes, shown_value, size_text
 from ..client.operations.wording import count_of, time_ago
 from ..proto.copy_notes import LAG_MS_MAX
+from ..proto.escaping import listed
 from .chosen_registry import RegistryUrl, registry_errors, required_registry, source_registry
 from .commands import command_group
 from .terminal.output import (
@@ -351,9 +352,9 @@ def _say_aside(text: str) -> None:
 
 def _say_list(heading: str, lines: list[str]) -> None:
     if lines:
-        say("\n  ".join((heading, *lines)))
+        say(listed(heading, lines))
 
 
 def _fail_for(heading: str, lines: list[str]) -> None:
     if lines:
-        fail("\n  ".join((heading, *lines)))
+        fail(listed(heading, lines))

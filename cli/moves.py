@@ -60,8 +60,9 @@ def carry_out(admin: Admin, plan: MovePlan, at_once: int | None = None, bytes_pe
         try:
             move_partitions(admin, plan, _say_progress, at_once)
         except KeyboardInterrupt:
+            print(file=sys.stderr)
             say(
-                "\nStopped. Moves that have begun continue without a throttle, and no others begin. To resume, run the "
+                "Stopped. Moves that have begun continue without a throttle, and no others begin. To resume, run the "
                 "same command again. To stay with the old replicas instead, run: klamm partitions cancel",
                 sys.stderr,
             )
@@ -70,7 +71,9 @@ def carry_out(admin: Admin, plan: MovePlan, at_once: int | None = None, bytes_pe
 
 def _say_progress(progress: MoveProgress) -> None:
     text = f"{count_of(progress.partitions_left, 'partition')} left to move, {size_text(progress.bytes_left)} to copy"
-    say(f"{text}\n{_advice_for(progress.leaderless)}" if progress.leaderless else text, sys.stderr)
+    say(text, sys.stderr)
+    if progress.leaderless:
+        say(_advice_for(progress.leaderless), sys.stderr)
 
 
 def _advice_for(leaderless: Sequence[TopicPartition]) -> str:

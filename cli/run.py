@@ -23,6 +23,7 @@ from ..deploy.machine.node_process import dismiss_reaper, start_reaper
 from ..deploy.machine.ports import PortReservation
 from ..deploy.machine.registry_extra import check_registry_extra
 from ..deploy.machine.standing_cluster import FOLDER_VARIABLE, ClusterPlan, StandingCluster, exists
+from ..proto.escaping import Lines
 from ..testing.environment import USUAL_VARIABLES, Addresses, login_variables, variables_for
 from ..testing.options import parse_variables
 from ..testing.relay import Relay
@@ -61,7 +62,7 @@ def run(
     try:
         templates = parse_each(parse_variables, variables, "--env", "KAFKA_BROKERS")
     except ValueError as error:
-        fail(str(error), code=2)
+        fail(Lines(error), code=2)
     if shutil.which(command[0]) is None:
         fail(f"there is no program {command[0]!r} that can be run", code=_NOT_FOUND)
     if registry or registry_port:

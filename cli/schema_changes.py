@@ -11,6 +11,7 @@ from typing import Annotated, Final
 
 import typer
 
+from ..proto.escaping import printable
 from ..schemas import subjects
 from ..schemas.model_schema import has_open_objects
 from ..schemas.registry_client import RegistryClient, expected_shape, path_of
@@ -182,7 +183,12 @@ def diff(
 
         (old_name, old, old_text), (new_name, new, new_text) = map(side, _sides(client, subject, first, second))
         lines = diff_lines(readable_text(old.type, old_text), readable_text(new.type, new_text))
-        shown = [f"--- {old_name}", f"+++ {new_name}", *(map(str, lines) if lines else ["The texts are the same."]), ""]
+        shown = [
+            f"--- {printable(old_name)}",
+            f"+++ {printable(new_name)}",
+            *(map(str, lines) if lines else ["The texts are the same."]),
+            "",
+        ]
         print("\n".join(shown))
         lenient = subjects.get_config(client, subject).get("compatibilityPolicy") == "LENIENT"
         for level, meaning in _READERS.items():

@@ -10,6 +10,7 @@ from typing import Annotated, Any, Final
 import typer
 
 from ..client.operations.wording import count_of
+from ..proto.escaping import listed, printable
 from ..proto.text_files import decode_text, read_text
 from ..schemas import subjects
 from ..schemas.export import export_registry, parse_export
@@ -241,7 +242,7 @@ def delete(
         if permanent:
             say("Records with these schemas cannot be decoded afterwards, unless another subject has them.", sys.stderr)
         action = "Permanently delete" if permanent else "Soft-delete"
-        typer.confirm(f"{action} {what} in {client.name}?", abort=True, err=True)
+        typer.confirm(f"{action} {printable(what)} in {client.name}?", abort=True, err=True)
     with subject_errors(client, subject):
         count = count_of(len(subjects.delete(client, subject, version, permanent=permanent)), "version")
     action = "Permanently deleted" if permanent else "Soft-deleted"
@@ -282,7 +283,7 @@ def import_(
     for note in done.notes:
         say(note)
     if done.conflicts:
-        fail("\n  ".join(("these were not imported as they are:", *done.conflicts)))
+        fail(listed("these were not imported as they are:", done.conflicts))
 
 
 def _export_text(file: Path) -> str:

@@ -16,6 +16,7 @@ from ..client.operations.status.problems import Finding
 from ..deploy.machine.errors import DeployError
 from ..deploy.machine.local_status import REGISTRY_TIMEOUT_S
 from ..deploy.machine.standing_cluster import StandingCluster, option_for
+from ..proto.escaping import listed, printable
 from ..proto.severity import Severity
 from ..schemas.registry_client import RegistryClient
 from .chosen_cluster import chosen_cluster
@@ -112,4 +113,6 @@ def _show(cluster_status: ClusterStatus, as_json: bool, *, strict: bool, folder_
 
 def _listed(findings: list[Finding]) -> str:
     """Returns one problem on the same line, and several on lines of their own."""
-    return f" {findings[0].line}" if len(findings) == 1 else "".join(f"\n  {finding.line}" for finding in findings)
+    return (
+        f" {printable(findings[0].line)}" if len(findings) == 1 else listed("", (finding.line for finding in findings))
+    )

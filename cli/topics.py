@@ -50,6 +50,7 @@ from .terminal.output import (
     confirm,
     connected_admin,
     parse_pairs,
+    print_heading,
     print_json,
     print_table,
     say,
@@ -260,7 +261,7 @@ def describe_topics(
             for entry in configs[resource]
             if entry.source == "TOPIC" and entry.name != RESTORES
         ]
-        print(f"settings: {', '.join(set_here) or 'all defaults'}")
+        print_heading(f"settings: {', '.join(set_here) or 'all defaults'}")
         for restore in topic.restores:
             print(f"restored at {timestamp_text(restore.time_ms)} with the ends {ends_text(restore.ends)}")
         columns = ("partition", "leader", "epoch", "replicas", "isr", *_RARE, "start offset", "end offset")
@@ -270,7 +271,8 @@ def describe_topics(
             rows = [(number, *tier[:-1], size_text(tier.bucket_bytes)) for number, tier in topic_tiers.items()]
             print_table(("partition", "start", "on disk from", "uploaded below", "in the bucket"), rows)
         if problems := _problems_of(topic, reported):
-            say("\n".join(map(line_of, problems)))
+            for problem in problems:
+                say(line_of(problem))
             print()
 
 

@@ -27,6 +27,7 @@ from ..deploy.machine.settings import SortedSettings, sort_settings, with_bucket
 from ..deploy.machine.standing_cluster import REGISTRY_PORT, ClusterPlan, StandingCluster, exists, lock, option_for
 from ..proto.bucket_url import BucketUrl
 from ..proto.errors import KafkaError
+from ..proto.escaping import Lines
 from .folder import FOLDER, Folder
 from .terminal.output import client_errors, fail, say
 from .terminal.tables import print_nodes, shown_path
@@ -249,7 +250,7 @@ def read_settings(texts: list[str] | None) -> SortedSettings:
         pairs = parse_each(parse_settings, texts, "--setting", "num.partitions=3").items()
         settings = sort_settings(plain_settings(pairs, "--setting"))
     except ValueError as error:
-        fail(str(error), code=2)
+        fail(Lines(error), code=2)
     check_broker_config(settings.brokers)
     return settings
 

@@ -11,6 +11,7 @@ import typer
 
 from ..client.operations.user_acls import OPENS_WITHOUT_ACLS, STORED_ACLS_STAY, allows_leaving_with, remove_allows
 from ..client.security import FILE_VARIABLE, settings_in_file
+from ..proto.escaping import printable
 from ..proto.spelling import did_you_mean
 from ..proto.text_files import read_password, read_password_from
 from .commands import command_group
@@ -86,13 +87,13 @@ def set_password(
             credential.mechanism for credential in admin.describe_user_scram_credentials() if credential.user == name
         ]
         admin.set_password(name, password, wanted, iterations)
-    print(f"User {name} can log in with {wanted or ' and '.join(known) or 'SCRAM-SHA-512'}.")
+    say(f"User {name} can log in with {wanted or ' and '.join(known) or 'SCRAM-SHA-512'}.")
     others = [other for other in known if wanted not in (None, other)]
     if others:
         print(f"Its password for {' and '.join(others)} has not changed.")
     own = settings_in_file()
     if own.get("sasl_plain_username") == name and wanted in (None, own.get("sasl_mechanism", "SCRAM-SHA-512")):
-        print(f"This command logs in as {name}, too: write the new password into {os.environ[FILE_VARIABLE]}.")
+        say(f"This command logs in as {name}, too: write the new password into {os.environ[FILE_VARIABLE]}.")
 
 
 @commands.command("delete")
@@ -119,13 +120,13 @@ def delete_user(
         confirm(question, bootstrap_servers, yes=yes, details=allows.removable)
         remove_allows(admin, allows)
         for entry in allows.removable:
-            print(f"Removed: {entry}")
+            say(f"Removed: {entry}")
         admin.delete_password(name, mechanism.upper() if mechanism else None)
     say(f"Deleted {what} on {cluster_at(bootstrap_servers)}.")
     if not allows.are_known:
         say(STORED_ACLS_STAY)
     for entry in allows.kept:
-        print(f"Kept: {entry}")
+        say(f"Kept: {entry}")
     if allows.kept:
         say(
             f"With {OPENS_WITHOUT_ACLS}=true, everybody could use these resources without them. A new user of this "
@@ -155,5 +156,5 @@ def given_password(name: str, file: Path | None) -> str:
         return read_password(file)
     if not sys.stdin.isatty():
         return read_password_from(sys.stdin.buffer, "standard input")
-    prompted: str = typer.prompt(f"Password for {name}", hide_input=True, confirmation_prompt=True, err=True)
+    prompted: str = typer.prompt(f"Password for {printable(name)}", hide_input=True, confirmation_prompt=True, err=True)
     return prompted

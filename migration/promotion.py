@@ -13,6 +13,7 @@ from ..proto.copies import COPY_OF
 from ..proto.copy_notes import LAG_MS_MAX, Note, lag_ms
 from ..proto.delays import BINDING, INBOX_SUFFIX, REQUIRED_SETTINGS
 from ..proto.errors import IllegalStateError
+from ..proto.escaping import listed
 from ..proto.identifiers import NONE_ID
 from ..proto.restores import RESTORES, Restore, with_restore
 from .copier import Copier
@@ -212,7 +213,7 @@ def _reasons_to_wait(first: Snapshot, now: Snapshot) -> list[str]:
 def _refuse(reasons: list[str]) -> None:
     """Raises an `IllegalStateError` if there are any reasons."""
     if reasons:
-        raise IllegalStateError("\n  ".join(("nothing was promoted:", *reasons)))
+        raise IllegalStateError(listed("nothing was promoted:", reasons))
 
 
 def _final_settings(name: str, topics: Mapping[str, TargetTopic]) -> dict[str, str | None]:

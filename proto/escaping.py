@@ -17,6 +17,22 @@ def printable(text: str, *, keep: str = "") -> str:
     )
 
 
+class Lines(str):
+    """A message whose line breaks are the program's own. In any other, a line break is part of somebody's name."""
+
+    __slots__ = ()
+
+
+def listed(heading: str, items: Iterable[str]) -> Lines:
+    """Returns the heading, and below it one indented line for each item."""
+    return Lines("\n  ".join(map(printable, (heading, *items))))
+
+
+def with_own_lines(message: str) -> str:
+    """Escapes the line breaks of a message, unless it is `Lines`."""
+    return message if isinstance(message, Lines) else printable(message, keep="\t")
+
+
 class EscapingStream:
     """Escapes all text that is written to it, except line breaks and tabs."""
 

@@ -13,6 +13,7 @@ from graphlib import CycleError, TopologicalSorter
 from itertools import pairwise
 from typing import Any, Final
 
+from ..proto.escaping import listed
 from .export import Export, export_registry, place_of, referenced_by
 from .registry_client import RegistryClient, RegistryError, expected_shape, path_of
 from .resolver import context_of
@@ -78,7 +79,7 @@ def import_registry(client: RegistryClient, export: Export, *, force: bool = Fal
     if conflicts := [problem for _, problem in _collisions(export, there)]:
         more = [f"and {len(conflicts) - _CONFLICTS_SHOWN} more"] if len(conflicts) > _CONFLICTS_SHOWN else []
         heading = f"nothing was imported, because {client.name} has other schemas; use an empty one"
-        raise RegistryError("\n  ".join([heading, *conflicts[:_CONFLICTS_SHOWN], *more]))
+        raise RegistryError(listed(heading, [*conflicts[:_CONFLICTS_SHOWN], *more]))
     warning = keys_warning(export.rules_by_subject())
     imported = _Import(client, export, there, force=force).run()
     if warning:

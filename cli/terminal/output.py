@@ -25,7 +25,7 @@ from ...proto.errors import (
     NodeNotReadyError,
     UnknownTopicOrPartitionError,
 )
-from ...proto.escaping import for_styles, printable
+from ...proto.escaping import Lines, for_styles, printable, with_own_lines
 from ...proto.spelling import did_you_mean
 from ...proto.suggested_command import klamm_command
 from .suggestions import with_cluster
@@ -91,7 +91,7 @@ class SayOnStderr(logging.Handler):
     """Prints the messages of a logger like the command's own."""
 
     def emit(self, record: logging.LogRecord) -> None:
-        say(self.format(record), sys.stderr)
+        say(Lines(self.format(record)), sys.stderr)
 
 
 _WARNINGS: Final = SayOnStderr()
@@ -122,10 +122,11 @@ def client_errors(*, suggests_status: bool = True) -> Iterator[None]:
     try:
         yield
     except KafkaConfigurationError as error:
-        fail(str(error), code=2)
+        fail(Lines(error), code=2)
     except KafkaError as error:
         has_advice = suggests_status and error.error_code is ErrorCode.REQUEST_TIMED_OUT
-        fail(f"{error}. To check the cluster's health, run: klamm status" if has_advice else str(error))
+        message = next((argument for argument in error.args if isinstance(argument, Lines)), str(error))
+        fail(f"{error}. To check the cluster's health, run: klamm status" if has_advice else message)
     except UnicodeError:  # its message would show a part of the text, which may be a password
         fail("an argument, a file or the input is not UTF-8; save or convert it with this encoding", code=2)
     except ValueError as error:
@@ -151,7 +152,7 @@ def fail(message: str, *, code: int = 1) -> None:
 
     :raises typer.Exit: always
     """
-    say(f"klamm: {message}", sys.stderr)
+    say(Lines(f"klamm: {with_own_lines(message)}"), sys.stderr)
     raise typer.Exit(code)
 
 
@@ -172,7 +173,7 @@ def confirm(action: str, bootstrap_servers: str | None, *, yes: bool, details: I
     if not yes and is_interactive():
         for line in details:
             say(str(line), sys.stderr)
-        typer.confirm(f"{action} on {cluster_at(bootstrap_servers)}?", abort=True, err=True)
+        typer.confirm(f"{printable(action)} on {cluster_at(bootstrap_servers)}?", abort=True, err=True)
 
 
 def say_if_groups_are_hidden(admin: Admin) -> None:
@@ -189,10 +190,10 @@ def is_interactive() -> bool:
 def say(text: str, stream: TextIO | None = None) -> None:
     """Prints sentences, by default on standard output. On a terminal, lines break between words, but not inside a
     command that a user may want to copy. A command is at the end, or in backticks. It gets the options with which
-    the user has named the cluster.
+    the user has named the cluster. A line break is escaped, unless the text is `Lines`.
     """
     stream = stream or sys.stdout
-    text = with_cluster(text)
+    text = with_cluster(with_own_lines(text))
     if stream.isatty():
         width = shutil.get_terminal_size().columns
         lines = _COMMAND.sub(lambda command: command[0].replace(" ", _KEPT_SPACE), text).split("\n")

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final
 
+from ...proto.escaping import Lines
+
 _STEPS: Final = """\
 New records continue there, so they take the offsets of lost ones. To make sure that no reader skips them:
   1. Stop all consumers of these topics.
@@ -22,4 +24,4 @@ def ends_text(ends: Sequence[int]) -> str:
 def ends_and_steps(ends_by_topic: Mapping[str, Sequence[int]]) -> str:
     """Returns the lines that a command prints if it may have lost the newest records of these topics."""
     topics = [f"  {name}: {ends_text(ends)}" for name, ends in sorted(ends_by_topic.items())]
-    return "\n".join(["The restored ends are (partition=offset):", *topics, _STEPS])
+    return Lines("\n".join(["The restored ends are (partition=offset):", *topics, _STEPS]))

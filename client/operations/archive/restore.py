@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from ....proto.delays import BINDING, INBOX_SUFFIX, LADDER_SUFFIX
 from ....proto.errors import ClusterAuthorizationFailedError, KafkaConfigurationError
+from ....proto.escaping import listed
 from ....proto.identifiers import TopicPartition
 from ....proto.queues import KEEPS_JOBS
 from ....proto.restores import keeps_more
@@ -189,7 +190,7 @@ async def restore(
 def _refuse(reasons: list[str]) -> None:
     """Raises a `KafkaConfigurationError` if there are any reasons."""
     if reasons:
-        raise KafkaConfigurationError("\n  ".join(("nothing was restored:", *reasons)))
+        raise KafkaConfigurationError(listed("nothing was restored:", reasons))
 
 
 async def _expiring(

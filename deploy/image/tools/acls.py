@@ -36,6 +36,7 @@ from ....proto.access_control import (
     ResourceType,
 )
 from ....proto.errors import KafkaError
+from ....proto.escaping import printable
 from .options import add_connection_options, settings_from
 
 _LISTS = (
@@ -151,8 +152,8 @@ def _print(title: str, acls: Iterable[AccessControlEntry]) -> None:
     for entry in dict.fromkeys(acls):
         pattern = f"resourceType={entry.resource_type.name}, name={entry.name}, patternType={entry.pattern_type.name}"
         lines.setdefault(pattern, []).append(
-            f"\t(principal={entry.principal}, host={entry.host}, operation={entry.operation.name}, "
-            f"permissionType={entry.permission.name})"
+            f"\t(principal={printable(entry.principal)}, host={printable(entry.host)}, "
+            f"operation={entry.operation.name}, permissionType={entry.permission.name})"
         )
     for pattern, own in lines.items():
-        print(f"{title} ACLs for resource `ResourcePattern({pattern})`:", *own, "", sep="\n")
+        print(f"{title} ACLs for resource `ResourcePattern({printable(pattern)})`:", *own, "", sep="\n")

@@ -20,6 +20,7 @@ from kio.static.primitive import f64, i8, i32
 from ....kafka_client.connection import Connection, check
 from ....proto.access_control import user_name_mistake
 from ....proto.errors import KafkaConfigurationError
+from ....proto.escaping import printable
 from ....proto.scram_salt import new_salt
 
 _MECHANISMS: Final = {"SCRAM-SHA-256": i8(1), "SCRAM-SHA-512": i8(2)}
@@ -83,7 +84,7 @@ def _describe_passwords(connection: Connection, user: str | None) -> None:
 
 def _shown(kind: str, name: str | None) -> str:
     kind = "user-principal" if kind == "user" else kind
-    return f"the default {kind}" if name is None else f"{kind} '{name}'"
+    return f"the default {kind}" if name is None else f"{kind} '{printable(name)}'"
 
 
 def _password_request(user: str, mechanism: str, text: str | None) -> scram.AlterUserScramCredentialsRequest:

@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
+import ast
 import json
 import shlex
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 import typer
-from klamm.cli.terminal.output import print_heading, print_json, print_table, say
+from klamm.cli.terminal import output
+from klamm.cli.terminal.output import client_errors, confirm, print_heading, print_json, print_table, say
 from klamm.cli.terminal.streams import escaped_output
 from klamm.cli.terminal.suggestions import naming_cluster, with_cluster
+from klamm.proto.errors import KafkaError
+from klamm.proto.escaping import listed
 from klamm.proto.suggested_command import klamm_command
 from klamm.tables.progress import progress_bar
 
@@ -40,6 +45,38 @@ def test_a_name_cannot_forge_a_line(capsys):
     print_heading("group a\nThe cluster is healthy.", "Empty")
     say(klamm_command("queues setup", "a\ntouch b\n"))
     assert len(capsys.readouterr().out.splitlines()) == 2
+
+
+def test_a_line_break_in_a_sentence_a_question_or_an_error_begins_no_line(capsys, monkeypatch):
+    name = "a\n  The cluster is healthy."
+    monkeypatch.setattr(output, "is_interactive", lambda: True)
+    monkeypatch.setattr(typer, "confirm", lambda question, **_: print(question))
+    say(f"Deleted group {name}.")
+    confirm(f"Delete group {name}", None, yes=False, details=[name])
+    with pytest.raises(typer.Exit), client_errors():
+        raise KafkaError(f"{name}: it has members")
+    lines = "".join(capsys.readouterr()).splitlines()
+    assert [r"a\n  The cluster" in line for line in lines] == [True] * 4
+
+
+def test_a_list_has_one_line_for_each_item(capsys):
+    items = listed("These were left out:", ["a\nb", "c"])
+    say(items)
+    with pytest.raises(typer.Exit), client_errors():
+        raise KafkaError(items)
+    assert capsys.readouterr() == (
+        "These were left out:\n  a\\nb\n  c\n",
+        "klamm: These were left out:\n  a\\nb\n  c\n",
+    )
+
+
+def test_no_command_loses_a_line_break_of_its_own():
+    """`say` and `fail` would print it as an escape."""
+    for path in Path(output.__file__).parents[1].rglob("*.py"):
+        for call in ast.walk(ast.parse(path.read_text(encoding="utf-8"))):
+            if isinstance(call, ast.Call) and getattr(call.func, "id", "") in ("say", "fail"):
+                text = ast.unparse(call.args[0])
+                assert "\\n" not in text or text.startswith("Lines("), f"{path}:{call.lineno} needs Lines or listed"
 
 
 @pytest.mark.parametrize(
