@@ -43,8 +43,9 @@ class Reader:
         head, _, row = shown.splitlines()
         if printed[-3] != head:
             return False
-        for column, on_page, seen in zip(head.split(), row.split(), printed[-1].split(), strict=True):
-            expected = [on_page] if column in ("partition", "epoch") else [*map(self.own, on_page.split(","))]
+        for column, on_page, seen in zip(re.split("  +", head), row.split(), printed[-1].split(), strict=True):
+            names_brokers = column not in ("partition", "epoch", "start offset", "end offset")
+            expected = [*map(self.own, on_page.split(","))] if names_brokers else [on_page]
             order = list if column == "replicas" else sorted
             if order(expected) != order(seen.split(",")):
                 return False
