@@ -215,7 +215,7 @@ def describe_topics(
     bootstrap_servers: BootstrapServers = None,
     as_json: Json = False,
 ) -> None:
-    """Show the size, settings, partitions, replicas and offsets of topics.
+    """Show the size, settings, replicas and offsets of topics.
 
     If a partition refuses writes, say why. For a tiered topic, also show what it has in the bucket.
     """
