@@ -7,12 +7,22 @@ import re
 from pathlib import Path
 from typing import Final
 
-from .security import argument_name, lines_by_argument
+from ..proto.errors import KafkaConfigurationError
+from ..proto.text_files import Setting, parse_settings, read_text
 
 BOOTSTRAP_SERVERS_VARIABLE: Final = "KLAMM_BOOTSTRAP_SERVERS"
 REGISTRY_VARIABLE: Final = "KLAMM_REGISTRY_URL"
 REGISTRY_KEY: Final = "registry_url"
 TEST_SERVERS_VARIABLE: Final = "KLAMM_TEST_SERVERS"
+_OTHER_NAMES: Final = {
+    "sasl_password": "sasl_plain_password",
+    "sasl_username": "sasl_plain_username",
+    "ssl_ca_location": "ssl_cafile",
+    "ssl_certificate_location": "ssl_certfile",
+    "ssl_key_location": "ssl_keyfile",
+    "ssl_key_password": "ssl_password",
+}
+PASSWORD_FILE_KEY: Final = "sasl_password_file"
 
 _servers_of_kits: Final[set[str]] = set()
 
@@ -48,6 +58,34 @@ def value_in(path: Path, wanted: str) -> str | None:
     """
     line = lines_by_argument(path).get(argument_name(wanted))
     return None if line is None else line.value or None
+
+
+def argument_name(key: str) -> str:
+    """Returns the argument that a key in a file stands for.
+
+    The key may have dots, or be that of kcat and confluent-kafka.
+    """
+    name = key.replace(".", "_")
+    return _OTHER_NAMES.get(name, name)
+
+
+def lines_by_argument(path: Path) -> dict[str, Setting]:
+    """Returns the lines of a profile, or of another file for KLAMM_CLIENT_CONFIG, by the arguments that they set.
+
+    :raises OSError: it cannot be read
+    :raises KafkaConfigurationError: it is not UTF-8, or sets an argument twice. The address of one cluster could then
+        get the password of another.
+    """
+    lines: dict[str, Setting] = {}
+    for line in parse_settings(read_text(path)):
+        name = argument_name(line.key)
+        first = lines.setdefault("sasl_plain_password" if name == PASSWORD_FILE_KEY else name, line)
+        if first is not line:
+            # A line without an equals sign may be a password, so no key is quoted.
+            raise KafkaConfigurationError(
+                f"{path}: lines {first.line_number} and {line.line_number} set the same key; keep only one of them"
+            )
+    return lines
 
 
 def share_a_broker(servers: str, other_servers: str) -> bool:

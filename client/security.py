@@ -8,7 +8,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Literal, Protocol, TypedDict, get_args
 
 from ..proto.errors import KafkaConfigurationError
-from ..proto.text_files import Setting, parse_settings, read_password, read_text
+from ..proto.text_files import read_password
+from .environment import PASSWORD_FILE_KEY, argument_name, lines_by_argument
 
 if TYPE_CHECKING:
     from ..transport.tls.certificates import Certificates
@@ -20,15 +21,6 @@ PROTOCOLS: Final[tuple[SecurityProtocol, ...]] = get_args(SecurityProtocol)
 MECHANISMS: Final[tuple[SaslMechanism, ...]] = get_args(SaslMechanism)
 OAUTHBEARER: Final = "OAUTHBEARER"
 
-_OTHER_NAMES: Final = {
-    "sasl_password": "sasl_plain_password",
-    "sasl_username": "sasl_plain_username",
-    "ssl_ca_location": "ssl_cafile",
-    "ssl_certificate_location": "ssl_certfile",
-    "ssl_key_location": "ssl_keyfile",
-    "ssl_key_password": "ssl_password",
-}
-_PASSWORD_FILE: Final = "sasl_password_file"
 _LIKE_PATHS: Final = ("ssl_cafile", "ssl_certfile", "ssl_keyfile")
 _TEXTS: Final = ("ssl_password", "sasl_plain_username", "sasl_plain_password")
 
@@ -148,34 +140,6 @@ def settings_in_file() -> dict[str, str]:
     return _read(Path(path)) if path else {}
 
 
-def argument_name(key: str) -> str:
-    """Returns the argument that a key in a file stands for.
-
-    The key may have dots, or be that of kcat and confluent-kafka.
-    """
-    name = key.replace(".", "_")
-    return _OTHER_NAMES.get(name, name)
-
-
-def lines_by_argument(path: Path) -> dict[str, Setting]:
-    """Returns the lines of a profile, or of another file for KLAMM_CLIENT_CONFIG, by the arguments that they set.
-
-    :raises OSError: it cannot be read
-    :raises KafkaConfigurationError: it is not UTF-8, or sets an argument twice. The address of one cluster could then
-        get the password of another.
-    """
-    lines: dict[str, Setting] = {}
-    for line in parse_settings(read_text(path)):
-        name = argument_name(line.key)
-        first = lines.setdefault("sasl_plain_password" if name == _PASSWORD_FILE else name, line)
-        if first is not line:
-            # A line without an equals sign may be a password, so no key is quoted.
-            raise KafkaConfigurationError(
-                f"{path}: lines {first.line_number} and {line.line_number} set the same key; keep only one of them"
-            )
-    return lines
-
-
 def _read(path: Path) -> dict[str, str]:
     """Reads `key=value` lines. They may have the names that kcat and confluent-kafka use.
 
@@ -191,7 +155,7 @@ def _read(path: Path) -> dict[str, str]:
     for name, (number, key, value) in lines.items():
         if name in ("bootstrap_servers", "registry_url"):  # for Kafka clients, and for the klamm command
             continue
-        if argument_name(key) == _PASSWORD_FILE:
+        if argument_name(key) == PASSWORD_FILE_KEY:
             value = _password_in(path.parent / value) if value else None
         if value is None or name not in SECURITY_DEFAULTS:
             names = ", ".join(SECURITY_DEFAULTS)

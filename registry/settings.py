@@ -27,7 +27,8 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from ..client.config import admin_config
-from ..client.security import MECHANISMS, OAUTHBEARER, SECURITY_DEFAULTS, argument_name
+from ..client.environment import argument_name
+from ..client.security import MECHANISMS, OAUTHBEARER, SECURITY_DEFAULTS
 from ..client.structs import SCHEMAS_TOPIC
 from ..cluster.process.monitoring.config import MonitoringConfig
 from ..cluster.settings.config_errors import ConfigErrors
