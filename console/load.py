@@ -20,7 +20,13 @@ from ..client import (
     RecordMetadata,
     TopicPartition,
 )
-from ..proto.errors import KafkaError, TopicAlreadyExistsError, UnknownTopicOrPartitionError
+from ..proto.errors import (
+    GroupIdNotFoundError,
+    KafkaError,
+    TopicAlreadyExistsError,
+    UnknownMemberIdError,
+    UnknownTopicOrPartitionError,
+)
 from ..transport.background import keep_running
 from ..transport.cancellation import end_tasks
 
@@ -150,6 +156,9 @@ class Load:
             self.acked += 1
 
     async def _consume(self) -> None:
+        # The group would wait for an earlier consumer that has failed to leave, until that one's session ends.
+        with contextlib.suppress(GroupIdNotFoundError, UnknownMemberIdError):
+            await self._admin().remove_members_from_consumer_group(self.group, reason="the console's demo restarts")
         async with AsyncConsumer(
             **self._settings,
             group_id=self.group,
