@@ -8,9 +8,10 @@ from typing import Final
 
 from starlette.exceptions import HTTPException
 from starlette.requests import Request
-from starlette.responses import PlainTextResponse, RedirectResponse, Response
+from starlette.responses import RedirectResponse, Response
 from starlette.routing import Route
 
+from ..documents import rendered
 from ..local_nodes import FolderNodes
 from ..site import render, visit_of
 
@@ -46,7 +47,8 @@ def document(request: Request) -> Response:
     urls = dict(line.split(", ", 1) for line in metadata.metadata("klamm").get_all("Project-URL") or ())
     if site := urls.get("Documentation"):
         return RedirectResponse(f"{site.rstrip('/')}/{name}/", 303)
-    return PlainTextResponse((Path(__file__).parents[2] / "docs" / f"{name}.md").read_bytes())
+    markdown = (Path(__file__).parents[2] / "docs" / f"{name}.md").read_text(encoding="utf-8")
+    return render(request, "document.html", document=rendered(name, markdown, _DOCUMENTS))
 
 
 ROUTES = [Route("/learn", page), Route("/docs/{name:path}", document)]
