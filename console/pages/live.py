@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-import json
-from collections.abc import AsyncIterator
 from dataclasses import asdict
 from typing import Any, Final
 
 from starlette.datastructures import FormData
 from starlette.requests import Request
-from starlette.responses import JSONResponse, Response, StreamingResponse
+from starlette.responses import JSONResponse, Response
 from starlette.routing import Route
 
 from ..local_nodes import FolderNodes
@@ -27,26 +25,25 @@ async def page(request: Request) -> Response:
     )
 
 
-async def stream(request: Request) -> Response:
-    """Streams the newest view, and the moments that the page does not have yet, as server-sent events."""
+async def state(request: Request) -> Response:
+    """Returns the newest view, and the moments after the one that `?after=` numbers.
+
+    The page asks again and again. A stream would hold one of the six connections that a browser has for all its tabs.
+    """
     workspace = visit_of(request).workspace
-
-    async def lines() -> AsyncIterator[str]:
-        watcher = workspace.watcher
-        last = 0
-        async for _ in watcher.changes():
-            new = [moment for moment in watcher.moments if moment.number > last][-_EVENTS_SHOWN:]
-            last = new[-1].number if new else last
-            message = {
-                "view": None if watcher.view is None else watcher.view.to_json(),
-                "problem": watcher.problem,
-                "moments": [_summary(moment) for moment in new],
-                "load": workspace.load.to_json(),
-                "processes": dict(workspace.nodes.processes()) if workspace.nodes is not None else {},
-            }
-            yield f"data: {json.dumps(message)}\n\n"
-
-    return StreamingResponse(lines(), media_type="text/event-stream")
+    watcher = workspace.watcher
+    watcher.note_visit()
+    after = request.query_params.get("after", "")
+    last = int(after) if after.isdecimal() and len(after) < 10 else 0
+    new = [moment for moment in watcher.moments if moment.number > last][-_EVENTS_SHOWN:]
+    message = {
+        "view": None if watcher.view is None else watcher.view.to_json(),
+        "problem": watcher.problem,
+        "moments": [_summary(moment) for moment in new],
+        "load": workspace.load.to_json(),
+        "processes": dict(workspace.nodes.processes()) if workspace.nodes is not None else {},
+    }
+    return JSONResponse(message)
 
 
 def _summary(moment: Moment) -> dict[str, Any]:
@@ -85,7 +82,7 @@ async def _load(request: Request, form: FormData) -> str:
 
 ROUTES: Final = [
     Route("/", page),
-    Route("/live/stream", stream),
+    Route("/live/state", state),
     Route("/live/moments/{number:int}", moment),
     Route("/live/nodes", change(_act), methods=["POST"]),
     Route("/live/load", change(_load), methods=["POST"]),

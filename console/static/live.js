@@ -1,5 +1,7 @@
-// Draws the cluster again after each message of the server, and shows an earlier moment if the visitor asks for it.
+// Draws the cluster again after each answer of the server, and shows an earlier moment if the visitor asks for it.
 
+const ASK_MS = 300;
+const ASK_SLOWLY_MS = 2000;
 const find = (id) => document.getElementById(id);
 const root = document.body.dataset.root; // every address of this visit begins with it
 const nodes = find("nodes");
@@ -191,12 +193,13 @@ function replica(partition, name, broker, process = "running") {
 
 // --- events ---
 
-const clock = (ms) => new Date(ms).toLocaleTimeString([], { hour12: false });
+const clock = (ms) => `${new Date(ms).toISOString().slice(11, 19)} UTC`;
 
 function addMoments(received) {
   const list = find("events");
-  const added = received.filter((each) => each.number > (moments.at(-1)?.number ?? 0)); // a new connection sends all again
-  for (const moment of added) {
+  const missed = received.length && moments.length ? received[0].number - moments.at(-1).number - 1 : 0;
+  if (missed > 0) list.prepend(element("li", `This tab was away, and has missed ${count(missed, "moment")} here.`));
+  for (const moment of received) {
     moments.push({ number: moment.number, time_ms: moment.time_ms, title: moment.events.map((each) => each.title).join("; ") });
     for (const event of moment.events) {
       const item = element("li", "", event.kind);
@@ -218,7 +221,7 @@ function addMoments(received) {
       list.prepend(item);
     }
   }
-  if (added.length) find("quiet").hidden = true;
+  if (received.length) find("quiet").hidden = true;
 }
 
 // --- the past ---
@@ -296,20 +299,34 @@ function drawLoad(load, view, processes) {
     `The slowest write took ${load.longest_wait_ms} ms.${waits}${load.problem && ` The last error: ${load.problem}`}`;
 }
 
-const stream = new EventSource(`${root}/live/stream`);
-stream.addEventListener("message", ({ data }) => {
-  last = JSON.parse(data);
+function show(message) {
+  last = message;
   const { view, problem, processes } = last;
-  find("problem").hidden = !problem;
-  if (problem && find("problem").textContent !== problem) find("problem").textContent = problem; // or it is read out again
+  showProblem(problem);
   addMoments(last.moments);
   if (past === null) {
     if (view) draw(view, processes);
     else drawNodes(view, processes);
   }
   drawLoad(last.load, view, processes);
-});
-stream.addEventListener("error", () => {
-  find("problem").hidden = false;
-  find("problem").textContent = "The console does not answer. Is `klamm console` still running?";
-});
+}
+
+function showProblem(problem) {
+  find("problem").hidden = !problem;
+  if (problem && find("problem").textContent !== problem) find("problem").textContent = problem; // or it is read out again
+}
+
+async function ask() {
+  let message = null;
+  try {
+    const response = await fetch(`${root}/live/state?after=${moments.at(-1)?.number ?? 0}`, { redirect: "manual" });
+    if (response.type === "opaqueredirect") return showProblem("Your visit has ended. Load the page again.");
+    message = await response.json();
+  } catch {
+    showProblem("The console does not answer. Is `klamm console` still running?");
+  }
+  setTimeout(ask, message && !document.hidden ? ASK_MS : ASK_SLOWLY_MS);
+  if (message) show(message);
+}
+
+ask();

@@ -7,7 +7,7 @@ import contextlib
 import logging
 import time
 from collections import Counter, deque
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence, Set
+from collections.abc import Callable, Mapping, Sequence, Set
 from dataclasses import dataclass, field, replace
 from typing import Any, Final, NamedTuple
 
@@ -82,7 +82,7 @@ class Watcher:
         self._admin = admin
         self._nodes = nodes or LocalNodes()
         self._visited_s = 0.0
-        self._seen = asyncio.Condition()
+        self._looked_s = 0.0
         self._full_view: ClusterView | None = None
         self._described: tuple[PartitionInfo, ...] = ()  # without those of internal topics
         self._partitions: tuple[PartitionView, ...] = ()  # the same ones
@@ -111,21 +111,15 @@ class Watcher:
             else:
                 self.problem = " ".join(seen.outages)
                 self._take(seen)
-            async with self._seen:
-                self._seen.notify_all()
+            self._looked_s = time.monotonic()
             is_idle = time.monotonic() - self._visited_s > IDLE_AFTER_S
             await asyncio.sleep(IDLE_INTERVAL_S if is_idle else INTERVAL_S)
 
-    async def changes(self) -> AsyncIterator[None]:
-        """Yields after each look at the cluster, and while one waits for a node that hangs."""
-        while True:
-            self._visited_s = time.monotonic()
-            yield
-            try:
-                async with asyncio.timeout(2 * INTERVAL_S), self._seen:
-                    await self._seen.wait()
-            except TimeoutError:
-                self._take_processes()
+    def note_visit(self) -> None:
+        """Keeps the view fresh for a live page, also while a look at the cluster waits for a node that hangs."""
+        self._visited_s = time.monotonic()
+        if self._visited_s - self._looked_s > 2 * INTERVAL_S:
+            self._take_processes()
 
     def _take_processes(self) -> None:
         """Reports a failed node at once, without waiting for the consequences in the metadata."""

@@ -50,10 +50,11 @@ async def act(client: httpx.AsyncClient, action: str, node: str) -> str:
 
 async def until[T](watcher: Watcher, condition: Callable[[ClusterView], T | None]) -> T:
     """Looks at the cluster until the condition has a true result, and returns it."""
-    async for _ in watcher.changes():
+    while True:
+        watcher.note_visit()
         if watcher.view is not None and (found := condition(watcher.view)):
             return found
-    raise AssertionError("the watcher has ended")
+        await asyncio.sleep(0.1)
 
 
 async def happened(watcher: Watcher, title: str) -> Moment:

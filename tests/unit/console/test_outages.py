@@ -9,6 +9,7 @@ from unittest.mock import AsyncMock
 import pytest
 from harness.console_browser import browser
 from harness.fake_admin import broker_info, partition_info, topic_info
+from harness.kafka_listener import soon
 from klamm.client.structs import ClusterInfo
 from klamm.console import site
 from klamm.console.visitors import Visitors
@@ -50,9 +51,7 @@ def test_pages_do_not_wait_for_a_cluster_that_is_gone() -> None:
                 response = await client.get(page)
                 assert response.status_code == 502 and "The cluster does not answer: no broker" in response.text
             watcher = visitors._own.watcher
-            async for _ in watcher.changes():
-                if "no broker responds" in watcher.problem:
-                    break
+            await soon(lambda: "no broker responds" in watcher.problem)
         await visitors.close()
 
     asyncio.run(main())

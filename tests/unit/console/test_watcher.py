@@ -25,9 +25,8 @@ def test_a_pause_is_reported_while_the_poll_still_waits_for_that_node() -> None:
         watcher = Watcher(cast(Any, None), Paused())
         view = ClusterView(0, 1, 1, (BrokerView(1, "host:1", fenced=False, process="running"),), ())
         watcher._take(_Seen(view, view))
-        changes = watcher.changes()
         for _turn in range(3):
-            await anext(changes)
+            watcher.note_visit()
         assert [[event.title for event in moment.events] for moment in watcher.moments] == [["Broker 1 was paused"]]
 
     run_virtual(main)
