@@ -36,6 +36,7 @@ from .pages import (
     live_records,
     messages,
     queues,
+    record,
     repairs,
     schema_changes,
     schemas,
@@ -59,7 +60,7 @@ HEADERS: Final = {
 }
 CONNECTIONS_MAX: Final = 500
 READERS_MAX: Final = 24
-"""Searches, exports and live views of records at the same time. Each has a consumer with its buffers."""
+"""Searches, exports and requests for live records at the same time. Each has a consumer with its buffers."""
 _CHART_LIBRARY: Final = str(files("chartkick") / "django/static/chartkick")
 """The package chartkick is needed only for its copy of Chart.js."""
 _ROOT: Final = re.compile(f"{ROOTS}[^/]+")
@@ -113,6 +114,7 @@ def make_app(visitors: Visitors, hosts: Sequence[str]) -> Starlette:
             *charts.ROUTES,
             *dead_letters.ROUTES,
             *queues.ROUTES,
+            *record.ROUTES,
             *repairs.ROUTES,
             *schemas.ROUTES,
             *schema_changes.ROUTES,
@@ -136,15 +138,16 @@ class LoginMiddleware:
         self._visitors = visitors
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        begun: MutableHeaders | None = None
+        has_begun = False
 
         async def send_with_headers(message: Message) -> None:
-            nonlocal begun
+            nonlocal has_begun
             if message["type"] == "http.response.start":
-                begun = MutableHeaders(scope=message)
-                begun.update(HEADERS)
+                has_begun = True
+                headers = MutableHeaders(scope=message)
+                headers.update(HEADERS)
                 if scope["path"].startswith("/static/"):  # browsers may keep these files, and ask if they have changed
-                    begun["Cache-Control"] = "no-cache"
+                    headers["Cache-Control"] = "no-cache"
             await send(message)
 
         if scope["type"] != "http":
@@ -161,10 +164,8 @@ class LoginMiddleware:
             async with visit.request():
                 await (await _connection_error(request) or self._app)(request.scope, receive, send_with_headers)
         except VisitEndedError:
-            if begun is None:
+            if not has_begun:  # otherwise the connection breaks, so that a file does not look complete
                 await RedirectResponse("/login", 303)(scope, receive, send_with_headers)
-            elif begun.get("content-type", "").startswith("text/event-stream"):  # a file must not look complete
-                await send({"type": "http.response.body"})
 
     async def _enter(self, request: Request) -> Visit | Response | None:
         """Returns the visit of a request, or the response that begins or refuses one.

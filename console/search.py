@@ -17,17 +17,20 @@ from ..client.operations.field_filter import Condition
 from ..client.operations.reading import check_start
 from ..client.operations.record_search import FilterReport, fit_conditions, is_key
 from ..client.operations.searched_text import folded
+from ..proto.errors import KafkaTimeoutError
 from ..proto.identifiers import TopicPartition
 from .merged_reader import MergedReader, size_bytes
+from .position import Position
 from .records.contents import Contents, ShownRecord
+from .records.highlighting import readable
 
 BYTES_MAX: Final = 100 * 1024 * 1024
 SECONDS_MAX: Final = 15.0
 _NEWEST_WITH_HEADER_MAX: Final = 1_000
 """How many of each partition's newest records are searched for a header. Pages do this unprompted, so it is quick."""
-READING: Final = {"isolation_level": "read_committed", "auto_offset_reset": "earliest", **WITH_RETRIES}
+_READING: Final = {"isolation_level": "read_committed", "auto_offset_reset": "earliest", **WITH_RETRIES}
 """If retention deletes the records being read, a search continues with the rest."""
-DECODED_AT_ONCE: Final = 8
+_DECODED_AT_ONCE: Final = 8
 """A few bytes of a record can become megabytes of text, so the limits are checked after this many."""
 _STEPS_A_TURN: Final = 32
 """After this many such steps, the requests of other visitors are served."""
@@ -39,8 +42,10 @@ class Query:
 
     topic: str
     partition: int | None = None
-    start: str = "newest"  # or "oldest", "offset" or "time", with a number in `at`
-    at: int = 0  # an offset, or milliseconds since 1970
+    start: str = "newest"  # reads backwards; or "oldest"
+    position: Position | None = None  # reads on from here, and not from the newest or the oldest record
+    from_offset: int | None = None
+    from_ms: int | None = None
     before_ms: int | None = None  # only records with an earlier timestamp
     text: str = ""  # in key, value or headers, without regard to case
     key: str | None = None  # exactly
@@ -48,10 +53,16 @@ class Query:
     limit: int = 50
     fields: tuple[Condition, ...] = ()  # of the value
     header: tuple[str, str] | None = None  # a name and its exact text
+    enough_s: float | None = None  # a shorter limit of time, which counts from the first record that is read
+
+    @property
+    def missing_partitions(self) -> list[int]:
+        """The partitions that the query asks for, but does not read."""
+        return sorted(number for number in self.without if self.partition in (None, number))
 
     def has_time(self, timestamp: int) -> bool:
         """Returns True if a record with this timestamp is in the range of time."""
-        is_too_old = self.start == "time" and timestamp < self.at
+        is_too_old = self.from_ms is not None and timestamp < self.from_ms
         return not is_too_old and (self.before_ms is None or timestamp < self.before_ms)
 
     def selects(self, record: ShownRecord, report: FilterReport | None = None) -> bool | None:
@@ -67,6 +78,8 @@ class Query:
         if self.key is None or record.key is None:
             return self.key is None
         if is_key(self.key, record.visible.key, record.key.text if record.key.is_decoded else None):
+            return True
+        if self.key in (record.key.text, readable(record.key.text)):  # as it is shown, which may be hexadecimal
             return True
         return None if record.key.lacks_decoding else False
 
@@ -103,6 +116,20 @@ class Scanned:
     unsearched: int = 0  # how many of the records could not be decoded or compared, or are not JSON
     filter: FilterReport = field(default_factory=FilterReport)
     limit: Limit | None = None  # None if it has read everything that was there when it began
+    deleted: int = 0  # how many offsets after the query's position were deleted before they could be read
+    bounds: dict[int, range] = field(default_factory=dict)
+    """By partition, the offsets of all pages of this search."""
+    began: dict[int, int] = field(default_factory=dict)
+    reached: dict[int, int] = field(default_factory=dict)
+    """The search has dealt with every record between these offsets and those in `began`."""
+
+    def offsets_before(self, offsets: Mapping[int, int]) -> int:
+        """Returns how many offsets within the bounds are older than `began` or `reached`."""
+        return sum(offset - self.bounds[partition].start for partition, offset in offsets.items())
+
+    def offsets_after(self, offsets: Mapping[int, int]) -> int:
+        """Returns how many offsets within the bounds are newer than `began` or `reached`."""
+        return sum(self.bounds[partition].stop - offset for partition, offset in offsets.items())
 
 
 async def search(
@@ -123,11 +150,30 @@ async def search(
                 yield record
 
 
+async def read_record(
+    settings: Mapping[str, Any], topic: str, partition: int, offset: int, contents: Contents
+) -> ShownRecord | None:
+    """Returns the record at an offset, or None if a search would find none there.
+
+    :raises KafkaError: the partition cannot be read
+    """
+    name = TopicPartition(topic, partition)
+    async with AsyncConsumer(**{**settings, **_READING}) as consumer:
+        consumer.assign([name])
+        if not (await consumer.beginning_offsets([name]))[name] <= offset < (await consumer.end_offsets([name]))[name]:
+            return None
+        reader = MergedReader(consumer, {name: range(offset, offset + 1)}, backwards=False)
+        records = await reader.take(1, time.monotonic() + SECONDS_MAX)
+        if not reader.is_at_end:
+            raise KafkaTimeoutError(f"{name} could not be read within {SECONDS_MAX:g} seconds")
+    return (await contents.show(topic, records))[0] if records else None
+
+
 async def _matches(
     settings: Mapping[str, Any], query: Query, scanned: Scanned, contents: Contents
 ) -> AsyncGenerator[ShownRecord]:
-    async with AsyncConsumer(**{**settings, **READING}) as consumer:
-        offsets = await _offsets(consumer, query, await _partitions(consumer, query))
+    async with AsyncConsumer(**{**settings, **_READING}) as consumer:
+        offsets = await _offsets(consumer, query, await _partitions(consumer, query), scanned)
         if query.header is not None and any(len(unread) > _NEWEST_WITH_HEADER_MAX for unread in offsets.values()):
             offsets = {partition: unread[-_NEWEST_WITH_HEADER_MAX:] for partition, unread in offsets.items()}
             scanned.limit = Limit.DEPTH
@@ -149,21 +195,36 @@ async def _matches(
 async def _scan(
     reader: MergedReader, query: Query, scanned: Scanned, contents: Contents
 ) -> AsyncGenerator[ShownRecord]:
-    """Yields the records in the range of time, until the search has read, decoded or taken too much."""
+    """Yields the records in the range of time, until the search has read, decoded or taken too much.
+
+    A record counts as reached when the caller asks for the next one.
+    """
     until_s = time.monotonic() + SECONDS_MAX
+    is_backwards = query.start == "newest"
     for step in count(1):
         if scanned.size_bytes >= BYTES_MAX or time.monotonic() >= until_s:
             break
-        if not (records := await reader.take(DECODED_AT_ONCE, until_s)):
+        if not (records := await reader.take(_DECODED_AT_ONCE, until_s)):
             break
         scanned.size_bytes += sum(map(size_bytes, records))
-        in_range = [record for record in records if query.has_time(record.timestamp)]
-        for shown in await contents.show(query.topic, in_range):
-            scanned.size_bytes += sum(len(part.text) for part in (shown.key, shown.value) if part and part.schema)
-            yield shown
+        in_range = iter(
+            await contents.show(query.topic, [record for record in records if query.has_time(record.timestamp)])
+        )
+        for record in records:
+            if query.has_time(record.timestamp):
+                shown = next(in_range)
+                scanned.size_bytes += sum(len(part.text) for part in (shown.key, shown.value) if part and part.schema)
+                yield shown
+            scanned.reached[record.partition] = record.offset if is_backwards else record.offset + 1
+        if query.enough_s is not None and step == 1:
+            until_s = min(until_s, time.monotonic() + query.enough_s)
         if step % _STEPS_A_TURN == 0:
             await asyncio.sleep(0)
-    if not reader.is_at_end:
+    if reader.is_at_end:  # the last offsets may have no records
+        scanned.reached = {
+            partition: bounds.start if is_backwards else bounds.stop for partition, bounds in scanned.bounds.items()
+        }
+    else:
         scanned.limit = Limit.BYTES if scanned.size_bytes >= BYTES_MAX else Limit.TIME
 
 
@@ -179,15 +240,39 @@ async def _partitions(consumer: AsyncConsumer, query: Query) -> list[TopicPartit
 
 
 async def _offsets(
-    consumer: AsyncConsumer, query: Query, partitions: list[TopicPartition]
+    consumer: AsyncConsumer, query: Query, partitions: list[TopicPartition], scanned: Scanned
 ) -> dict[TopicPartition, range]:
     """Returns the offsets to read. They go to the present end, since even the last record may have an old timestamp."""
-    starts = await consumer.beginning_offsets(partitions)
+    firsts = await consumer.beginning_offsets(partitions)
     ends = await consumer.end_offsets(partitions)
-    if query.start == "offset":
-        check_start(query.at, starts, "search from the oldest")
-        starts = dict.fromkeys(partitions, query.at)
-    elif query.start == "time":
-        by_time = await consumer.offsets_for_times(dict.fromkeys(partitions, query.at))
-        starts = {name: ends[name] if first is None else first.offset for name, first in by_time.items()}
-    return {partition: range(starts[partition], ends[partition]) for partition in partitions}
+    if query.from_offset is not None and query.position is None:
+        check_start(query.from_offset, firsts, "leave the offset empty")
+    starts = firsts if query.from_ms is None else await _offsets_at(consumer, query.from_ms, ends)
+    given = {} if query.position is None else await _offsets_of(consumer, query.position, ends)
+    is_backwards = query.start == "newest"
+    unread = {}
+    for partition, end in ends.items():
+        start = min(max(starts[partition], query.from_offset or 0), end)
+        began = min(max(given.get(partition, end if is_backwards else start), start), end)
+        if partition in given and not is_backwards:
+            scanned.deleted += max(0, firsts[partition] - max(given[partition], query.from_offset or 0))
+        scanned.bounds[partition.partition] = range(start, end)
+        scanned.began[partition.partition] = scanned.reached[partition.partition] = began
+        unread[partition] = range(start, began) if is_backwards else range(began, end)
+    return unread
+
+
+async def _offsets_of(
+    consumer: AsyncConsumer, position: Position, ends: Mapping[TopicPartition, int]
+) -> dict[TopicPartition, int]:
+    known = {name: offset for name in ends if (offset := position.offset(name.partition)) is not None}
+    unknown = {name: end for name, end in ends.items() if name not in known}
+    return known | await _offsets_at(consumer, position.time_ms, unknown)
+
+
+async def _offsets_at(
+    consumer: AsyncConsumer, time_ms: int, ends: Mapping[TopicPartition, int]
+) -> dict[TopicPartition, int]:
+    """Returns the offset of each partition's first record from this time on, or else its end."""
+    by_time = await consumer.offsets_for_times(dict.fromkeys(ends, time_ms)) if ends else {}
+    return {name: ends[name] if first is None else first.offset for name, first in by_time.items()}

@@ -39,6 +39,7 @@ from ..proto.errors import (
 )
 from ..schemas.registry_client import RegistryError, RegistryUnavailableError
 from ..transport.http_limits import EXCHANGE
+from .records.highlighting import colored_schema, excerpt
 from .shown_settings import description_parts, input_text, size_hint
 from .visitors import Notice, Visit
 
@@ -62,9 +63,11 @@ _pages: Final = Environment(
 )
 
 
+_pages.filters["colored_schema"] = colored_schema
 _pages.filters["count"] = count_of
 _pages.filters["description_parts"] = description_parts
 _pages.filters["duration"] = duration_text
+_pages.filters["excerpt"] = excerpt
 _pages.filters["held_back"] = held_back
 _pages.filters["input_text"] = input_text
 _pages.filters["number"] = lambda number: "?" if number is None else f"{number:,}"
@@ -196,7 +199,7 @@ def admit_reader(request: Request) -> None:
     """
     exchange = request.scope.get(EXCHANGE)
     if exchange is not None and not exchange.take(request.app.state.readers, 1):
-        raise HTTPException(429, "Too many searches and live views are open. Close some, and try again.")
+        raise HTTPException(429, "Too many searches are under way. Try again in a moment.")
 
 
 class UnconfirmedError(Exception):
@@ -252,7 +255,7 @@ def change(do: Change) -> Callable[[Request], Awaitable[Response]]:
                     return JSONResponse({"question": fragment(request, "question.html", **values)})
                 return render(request, "question_page.html", **values)
             except (_InterruptedChangeError, KafkaError, DeployError, RegistryError, ValueError, KeyError) as error:
-                notice = Notice(_failure_text(error), is_error=True)
+                notice = Notice(failure_text(error), is_error=True)
             if is_script and (notice.is_error or "next" not in form):
                 return JSONResponse(notice._asdict())
             visit.notice = notice
@@ -261,7 +264,8 @@ def change(do: Change) -> Callable[[Request], Awaitable[Response]]:
     return handle
 
 
-def _failure_text(error: Exception) -> str:
+def failure_text(error: Exception) -> str:
+    """Returns what to tell a visitor whose change has failed."""
     cause = error.__cause__ if isinstance(error, _InterruptedChangeError) else error
     is_denied = isinstance(cause, (*REFUSALS, TransactionalIdAuthorizationFailedError))
     why = ", because you lack a permission" if is_denied else ""

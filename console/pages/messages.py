@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
 import time
-from collections.abc import AsyncIterator, Mapping
-from dataclasses import replace
+from collections.abc import AsyncIterator, Iterable, Mapping
+from dataclasses import dataclass, field, replace
+from functools import partial
 from typing import Final
 
 from starlette.exceptions import HTTPException
@@ -12,113 +14,136 @@ from starlette.requests import Request
 from starlette.responses import Response, StreamingResponse
 from starlette.routing import Route
 
-from ...client.operations.field_filter import parse_filter
 from ...client.operations.units import size_text
-from ...client.structs import LATEST
+from ...client.structs import LATEST, TopicInfo
 from ...proto.errors import KafkaError
+from ..position import Position
 from ..records.contents import ShownRecord
 from ..records.saved_files import FORMATS
 from ..search import SECONDS_MAX, Limit, Query, Scanned, search
-from ..site import OFFSETS_MS_MAX, admit_reader, render, time_ms_of, visit_of
+from ..site import OFFSETS_MS_MAX, admit_reader, render, visit_of
+from .search_form import PAGE_SIZES, checked_query, is_newest_first, query_of, search_address
 
-_SHOWN_MAX: Final = 500
 _EXPORTED_MAX: Final = 100_000
-_STARTS: Final = ("newest", "oldest", "offset", "time")
 
 
-def _query(topic: str, given: Mapping[str, str], limit_max: int) -> Query:
-    """Reads a query from the fields of the search form.
+@dataclass(frozen=True, slots=True)
+class _Results:
+    """One page of a search. It has every match between the positions `older` and `newer`."""
 
-    :raises ValueError: a field has something else than a number or a time, or the filter cannot be read
-    """
-    partition, at, before, limit = (given.get(name, "").strip() for name in ("partition", "at", "before", "limit"))
-    start = given.get("start", _STARTS[0])
-    if start == "time":
-        at = str(time_ms_of(at))
-    elif start != "offset":
-        at = ""  # the form keeps what was typed for an earlier search
-    elif not at:
-        start = "oldest"
-    for name, value in (("partition", partition), ("at", at), ("limit", limit)):
-        if value and not value.isdecimal():
-            raise ValueError(f"{name} must be a whole number, not {value!r}")
-    return Query(
-        topic=topic,
-        partition=int(partition) if partition else None,
-        start=start if start in _STARTS else _STARTS[0],
-        at=int(at or 0),
-        before_ms=time_ms_of(before) if before else None,
-        text=given.get("text", ""),
-        key=given.get("key") or None,
-        limit=min(int(limit or 50), limit_max),
-        fields=parse_filter(given.get("filter", ""), int(time.time() * 1000), is_utc=True),
-    )
+    query: Query
+    scanned: Scanned = field(default_factory=Scanned)
+    records: list[ShownRecord] = field(default_factory=list)
+    older: Position | None = None
+    newer: Position | None = None
+    has_older: bool = False
+    has_newer: bool = False
 
 
-async def unreadable_partitions(request: Request, name: str) -> frozenset[int]:
-    """Returns partitions of the topic that a search would have to wait for: they have no leader, or it cannot answer.
+async def described_topic(request: Request) -> TopicInfo:
+    """Returns the topic in the address.
 
     :raises KafkaError: the topic does not exist, or the visitor may not see it
     """
+    (topic,) = await visit_of(request).admin().describe_topics([request.path_params["topic"]])
+    return topic
+
+
+async def readable_ends(request: Request, topic: TopicInfo) -> dict[int, int]:
+    """Returns where the partitions end, except for those that have no leader, or whose leader cannot answer."""
     visit = visit_of(request)
-    (topic,) = await visit.admin().describe_topics([name])
-    led = {
-        (name, partition.partition) for partition in topic.partitions
-    } - await visit.workspace.watcher.without_leader()
+    led = {(topic.name, partition.partition) for partition in topic.partitions}
+    led -= await visit.workspace.watcher.without_leader()
     ends = await visit.admin().list_offsets(dict.fromkeys(led, LATEST), within_ms=OFFSETS_MS_MAX)
-    return frozenset(partition.partition for partition in topic.partitions if (name, partition.partition) not in ends)
+    return {name.partition: end.offset for name, end in ends.items() if end is not None}
+
+
+def without_end(topic: TopicInfo, ends: Mapping[int, int]) -> frozenset[int]:
+    """Returns the partitions that a search would have to wait for, from the result of `readable_ends`."""
+    return frozenset(partition.partition for partition in topic.partitions) - frozenset(ends)
+
+
+async def unreadable_partitions(request: Request, name: str) -> frozenset[int]:
+    """Returns the partitions of a topic that a search would have to wait for.
+
+    :raises KafkaError: the topic does not exist, or the visitor may not see it
+    """
+    (topic,) = await visit_of(request).admin().describe_topics([name])
+    return without_end(topic, await readable_ends(request, topic))
+
+
+def in_order(records: Iterable[ShownRecord], newest_first: bool) -> list[ShownRecord]:
+    """Sorts the records of one page by time."""
+    return sorted(records, key=lambda record: (record.timestamp, record.offset), reverse=newest_first)
 
 
 async def page(request: Request) -> Response:
-    topic = request.path_params["topic"]
-    scanned = Scanned()
-    error = ""
     admit_reader(request)
-    unreadable = await unreadable_partitions(request, topic)
-    records: list[ShownRecord] = []
-    query = Query(topic)
-    workspace = visit_of(request).workspace
+    topic = await described_topic(request)
+    given = request.query_params
+    contents = visit_of(request).workspace.contents
+    error = ""
     try:
-        query = replace(_query(topic, request.query_params, _SHOWN_MAX), without=unreadable)
-        records = [record async for record in search(workspace.settings, query, scanned, workspace.contents)]
+        results = await _results(request, topic)
     except (KafkaError, ValueError) as refused:
+        results = _Results(Query(topic.name))
         error = str(refused)
-    records.sort(key=lambda record: (record.timestamp, record.offset), reverse=query.start == "newest")
-    return render(
+    return await asyncio.to_thread(  # it takes a while to find the matches in large values
+        render,
         request,
         "messages.html",
-        topic=topic,
-        query=query,
-        given=request.query_params,
-        records=records,
-        scanned=scanned,
-        has_more=scanned.limit is Limit.MATCHES,
-        stop=_stop(scanned),
+        topic=topic.name,
+        results=results,
+        query=results.query,
+        scanned=results.scanned,
+        records=in_order(results.records, is_newest_first(given)),
+        given=given,
+        is_newest_first=is_newest_first(given),
+        address=partial(search_address, given),
+        page_sizes=PAGE_SIZES,
+        has_more=results.scanned.limit is Limit.MATCHES,
+        stop=_stop(results.scanned),
         error=error,
-        warnings=sorted({warning for record in records for warning in record.warnings}),
-        hides=workspace.contents.hides_in(topic),
-        encodes=workspace.contents.encodes_in(topic),
+        warnings=sorted({warning for record in results.records for warning in record.warnings}),
+        hides=contents.hides_in(topic.name),
+        encodes=contents.encodes_in(topic.name),
     )
 
 
-async def checked_query(request: Request, given: Mapping[str, str], limit_max: int) -> Query:
-    """Validates the query up front, because a streamed response cannot turn into an error page once it has begun."""
-    admit_reader(request)
-    (topic,) = await visit_of(request).admin().describe_topics([request.path_params["topic"]])
-    try:
-        query = _query(topic.name, given, limit_max)
-    except ValueError as error:
-        raise HTTPException(400, str(error)) from None
-    if query.partition is not None and query.partition >= len(topic.partitions):
-        raise HTTPException(400, f"{topic.name} has no partition {query.partition}")
-    return replace(query, without=await unreadable_partitions(request, topic.name))
+async def _results(request: Request, topic: TopicInfo) -> _Results:
+    """Reads the first page of a search, or the one that `?older_than=` or `?newer_than=` asks for."""
+    given = request.query_params
+    query = query_of(topic, given)
+    position = Position.at_time(topic, int(time.time() * 1000) if query.start == "newest" else 0)
+    if text := given.get("older_than") or given.get("newer_than"):
+        position = Position.parse(text)
+        if position.topic_id != topic.topic_id.hex:
+            raise ValueError(f"{topic.name} was deleted and created again, so this page is gone; search again")
+        query = replace(query, position=position, start="newest" if given.get("older_than") else "oldest")
+    query = replace(query, without=without_end(topic, await readable_ends(request, topic)))
+    workspace = visit_of(request).workspace
+    scanned = Scanned()
+    records = [record async for record in search(workspace.settings, query, scanned, workspace.contents)]
+    older, newer = (scanned.reached, scanned.began) if query.start == "newest" else (scanned.began, scanned.reached)
+    return _Results(
+        query,
+        scanned,
+        records,
+        older=position.moved(older),
+        newer=position.moved(newer),
+        has_older=scanned.offsets_before(older) > 0,
+        has_newer=scanned.offsets_after(newer) > 0,
+    )
 
 
 async def export(request: Request) -> Response:
     """Returns the records that a search finds, as a file. If any may be missing, its last line says why."""
     kind = request.path_params["kind"]
     workspace = visit_of(request).workspace
-    query = await checked_query(request, {**request.query_params, "limit": str(_EXPORTED_MAX)}, _EXPORTED_MAX)
+    admit_reader(request)
+    topic = await described_topic(request)
+    query = checked_query(request, topic, _EXPORTED_MAX)  # a streamed response cannot turn into an error page
+    query = replace(query, without=without_end(topic, await readable_ends(request, topic)))
     if (file_format := FORMATS.get(kind)) is None:
         raise HTTPException(404, f"Records can be saved as {' or '.join(f'.{suffix}' for suffix in FORMATS)}.")
 
@@ -160,8 +185,8 @@ def _gaps(query: Query, scanned: Scanned) -> list[str]:
         reasons = "they are not JSON or not decoded, or a field cannot be compared"
         gaps.append(f"{scanned.unsearched:,} of the records could not be searched, as {reasons}")
     gaps += [note.rstrip(".") for note in scanned.filter.notes()]
-    if query.without and query.partition in (None, *query.without):
-        gaps.append(f"these partitions cannot be read now: {', '.join(map(str, sorted(query.without)))}")
+    if query.missing_partitions:
+        gaps.append(f"these partitions cannot be read now: {', '.join(map(str, query.missing_partitions))}")
     return gaps
 
 

@@ -45,6 +45,8 @@ class Content:
     schema_id: SchemaId | None = None
     """The schema that the record names, even if no registry is known."""
     is_masked: bool = False
+    is_shortened: bool = False
+    """The text has only the beginning."""
 
     @property
     def is_decoded(self) -> bool:
@@ -84,13 +86,12 @@ class ShownRecord:
 
     @property
     def searched(self) -> str:
-        """The text that a search looks through: what is shown, and all bytes that were not decoded."""
+        """The text that a search looks through. It has the bytes of binary data, and not their hexadecimal digits."""
         parts: list[str | bytes] = []
         for content, data in ((self.key, self.visible.key), (self.value, self.visible.value)):
             if content is not None:
-                parts += [content.text] if content.is_decoded else _spellings(content.text, data)
-        for (name, text), (_, data) in zip(self.headers, self.visible.headers, strict=True):
-            parts += _spellings(f"{name}={text}", b"%b=%b" % (_bytes_of(name), data or b""))
+                parts.append(content.text if content.is_decoded else data or b"")
+        parts += [b"%b=%b" % (_bytes_of(name), data or b"") for name, data in self.visible.headers]
         return "\n".join(map(searched_text, parts))
 
 
@@ -120,8 +121,18 @@ class Contents:
         if settings is None or "@" in settings.url or not settings.has_cluster_users:
             theirs.registry = None
         else:
-            theirs.registry = theirs._for_decoding = RegistryAccess(with_login(settings, user, password))
+            theirs._use_registry(with_login(settings, user, password))
         return theirs
+
+    def use_password(self, user: str, password: str) -> None:
+        """Takes the new password of a user of the cluster, if the registry is asked as that user."""
+        settings = self._registry_settings
+        if settings is not None and settings.has_cluster_users and settings.user == user:
+            self._use_registry(replace(settings, password=password))
+
+    def _use_registry(self, settings: RegistrySettings) -> None:
+        self._registry_settings = settings
+        self.registry = self._for_decoding = RegistryAccess(settings)
 
     @property
     def decodes_by_id(self) -> bool:
@@ -215,7 +226,9 @@ class Contents:
         framed = None if file else unframe(data, record.headers, part)
         content = Content(text, file.name if file else "", schema_id=framed.schema_id if framed else None)
         if len(data) > USUAL_BATCH_BYTES_MAX:
-            return replace(content, problem=f"it has {len(data)} bytes; `klamm consume` prints all"), None
+            return replace(
+                content, problem=f"it has {len(data)} bytes; download it to see all", is_shortened=True
+            ), None
         if file is not None:
             return content, Job(file.schema, file.indexes + data)
         if self._for_decoding is None or framed is None:
@@ -247,11 +260,6 @@ def _shown_record(record: ConsumerRecord, mask: TopicMask, key: Content | None, 
         )
     headers = tuple((name, shown(data)) for name, data in record.headers)
     return ShownRecord(record.partition, record.offset, record.timestamp, key, value, headers, record)
-
-
-def _spellings(text: str, data: bytes | None) -> list[str | bytes]:
-    """Returns what is shown, and also the bytes if that is hexadecimal or shortened."""
-    return [text] if data is None or data == _bytes_of(text) else [text, data]
 
 
 def _bytes_of(text: str) -> bytes:

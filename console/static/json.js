@@ -4,6 +4,7 @@
 const TOKEN = /"(?:[^"\\]|\\.)*"?|[{}[\],:]|[^\s{}[\],:"]+/gs;
 const DEPTH_MAX = 40;
 const PREVIEW_LENGTH = 120;
+const LENGTH_MAX = 300_000; // a longer text would need more elements than a browser can show quickly
 
 function add(parent, tag, className = "", text = "") {
   const made = document.createElement(tag);
@@ -22,8 +23,34 @@ function isJson(text) {
   }
 }
 
+// Returns the start and the end of each match that the server has marked.
+function marksOf(plain) {
+  const marks = [];
+  let start = 0;
+  for (const { nodeName, textContent } of plain.childNodes) {
+    if (nodeName === "MARK") marks.push([start, start + textContent.length]);
+    start += textContent.length;
+  }
+  return marks;
+}
+
+// Adds a token that begins at `index` of the text. It uses up the marks before it.
+function addMarked(parent, token, index, marks) {
+  while (marks.length && marks[0][1] <= index) marks.shift();
+  let done = 0;
+  for (const [start, end] of marks) {
+    if (start >= index + token.length) break;
+    const first = Math.max(0, start - index);
+    parent.append(token.slice(done, first));
+    done = end - index;
+    add(parent, "mark", "", token.slice(first, done));
+  }
+  parent.append(token.slice(done));
+}
+
 // Returns null if the text is no object or list. Of a text that was shortened, it shows the beginning.
-function foldable(text, isShortened) {
+function foldable(text, isShortened, marks) {
+  if (text.length > LENGTH_MAX) return null;
   if (!/^\s*(\{\s*"|\[)/.test(text) || !(isShortened || isJson(text))) return null;
   const tokens = [...text.matchAll(TOKEN)];
   const whole = document.createElement("div");
@@ -58,16 +85,19 @@ function foldable(text, isShortened) {
       line.append(",");
       line = add(body, "div");
     } else if (token === ":") line.append(": ");
-    else add(line, "span", next === ":" ? "name" : token[0] === '"' ? "text" : "", token);
+    else addMarked(add(line, "span", next === ":" ? "name" : token[0] === '"' ? "text" : "literal"), token, index, marks);
   }
   return whole;
 }
 
-function indent({ target }) {
-  for (const plain of target.matches(".record[open]") ? target.querySelectorAll("pre") : []) {
-    const indented = foldable(plain.textContent, "shortened" in plain.dataset);
+function indent(record) {
+  for (const plain of record.querySelectorAll("pre:not([data-excerpt])")) {
+    const indented = foldable(plain.textContent, "shortened" in plain.dataset, marksOf(plain));
     if (indented) plain.replaceWith(indented);
   }
 }
 
-document.addEventListener("toggle", indent, { capture: true }); // this event does not bubble
+// This event does not bubble.
+document.addEventListener("toggle", ({ target }) => target.matches(".record[open]") && indent(target), { capture: true });
+document.querySelectorAll(".record[open], .whole-record").forEach(indent);
+document.querySelector(".whole-record mark")?.scrollIntoView({ block: "center" });

@@ -14,14 +14,12 @@ import httpx
 import pytest
 from harness.console_browser import browser
 from harness.waiting import WAIT_MS, WAIT_S
-from klamm.client import Admin, AsyncAdmin, AsyncProducer, Consumer, NewTopic, Producer, TopicPartition
+from klamm.client import Admin, AsyncProducer, Consumer, NewTopic, Producer, TopicPartition
 from klamm.console import search
 from klamm.console.pages import messages
 from klamm.console.records.contents import Contents
 from klamm.console.records.masks import Mask
 from klamm.console.records.settings import ConsoleSettings
-from klamm.console.search import Query
-from klamm.console.tail import Position, tail
 from klamm.console.visitors import Visitors
 from klamm.deploy.local import LocalCluster
 from klamm.proto.errors import ProducerFencedError
@@ -68,17 +66,14 @@ def visit(cluster: LocalCluster, test: Test, settings: ConsoleSettings | None = 
     asyncio.run(main())
 
 
-async def newest(cluster: LocalCluster, settings: ConsoleSettings) -> str:
-    """Writes to `orders-live`, and returns the value that the live view shows."""
-    servers = {"bootstrap_servers": cluster.bootstrap_servers}
-    async with AsyncProducer(**servers) as producer, AsyncAdmin(**servers) as admin:
+async def newest(cluster: LocalCluster, client: httpx.AsyncClient) -> str:
+    """Writes to `orders-live`, and returns the HTML that Live adds."""
+    messages = "/topics/orders-live/messages"
+    async with AsyncProducer(bootstrap_servers=cluster.bootstrap_servers) as producer:
         await producer.send_and_wait("orders-live", b'{"number": 0}')
-        records = tail(servers, lambda: admin, Query("orders-live"), Contents(settings), Position())
-        await anext(records)  # it shows only what is written after it has begun
+        (position,) = re.findall(r'data-newer="([^"]+)"', (await client.get(messages)).text)
         await producer.send_and_wait("orders-live", b'{"number": 1}')
-        value = (await anext(record async for record in records if record)).value
-        await records.aclose()
-    return "" if value is None else value.text
+    return unescape((await client.get(f"{messages}/live", params={"after": position})).json()["html"])
 
 
 async def post(client: httpx.AsyncClient, page: str, address: str, **fields: str) -> str:
@@ -183,7 +178,7 @@ def test_records_are_text_and_nothing_else(cluster: LocalCluster) -> None:
     async def test(client: httpx.AsyncClient) -> None:
         page = (await client.get("/topics/orders/messages", params={"text": "ALERT", "start": "oldest"})).text
         assert "1 found in 22 records" in page
-        assert "<script>alert" not in page and "&lt;script&gt;alert" in page
+        assert "<script>" not in page and "&lt;script&gt;<mark>alert" in page
         found = (await client.get("/topics/orders/messages.jsonl", params={"start": "oldest"})).text.splitlines()
         records = [json.loads(line) for line in found]
         assert [record["value"] for record in records[:2]] == ['{"number": 0}', '{"number": 1}']
@@ -215,7 +210,8 @@ def test_what_is_hidden_reaches_no_browser(cluster: LocalCluster) -> None:
         assert {line["key"] for line in map(json.loads, lines)} == {"***", None}
         assert {line["value"] for line in map(json.loads, lines)} == {hidden, "***"}
         assert "k1" not in (await client.get(f"{messages}.csv?start=oldest")).text
-        assert await newest(cluster, settings) == hidden
+        added = await newest(cluster, client)
+        assert hidden in added and '"number": 1' not in added
 
     visit(cluster, test, settings)
 
@@ -286,7 +282,7 @@ def test_other_sites_can_do_nothing(cluster: LocalCluster) -> None:
             assert refused.status_code == 403
         assert (await client.get("/", headers={"Host": "console.example"})).status_code == 400
         strange = httpx.AsyncClient(transport=client._transport, base_url="http://console")  # without the cookie
-        for address in ("/topics", "/live/stream", "/topics/orders/messages.jsonl", "/?token=guessed"):
+        for address in ("/topics", "/live/state", "/topics/orders/messages.jsonl", "/?token=guessed"):
             assert (await strange.get(address)).headers["Location"] == "/login"
         (token, *_) = re.findall(r'name="token" value="([^"]+)"', (await client.get("/topics")).text)
         response = await client.post(

@@ -195,7 +195,9 @@ def test_records_are_encoded_and_decoded_and_lead_to_their_schema(
         assert "encoded with version 1 of orders-value" in await visitor.send(path, key="k", value='{"count": 7}')
         assert re.search("Nothing was changed: .*Order.count", await visitor.send(path, value='{"count": "many"}'))
         assert "at offset 1." in await visitor.send(path, value="plain", as_text="on")
-        assert re.search(r'plain .* k {"count": 7} ?Value ?{"count": 7} ?schema \d', await visitor.read(path))
+        assert re.search(
+            r'plain .* k {"count": 7} Copy value.*? Value ?{"count": 7} ?schema \d', await visitor.read(path)
+        )
         notes = await visitor.client.get("/topics/notes/messages")
         assert '{"note": "a"}' in words(notes) and '{"note": "b"}' in words(notes)
         links = re.findall(r'href="[^"]*(/schemas/ids/[^"]+)"', notes.text)

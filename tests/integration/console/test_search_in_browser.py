@@ -71,9 +71,9 @@ def open_messages(servers, tmp_path_factory):
 
 def search(page, start="newest", **fields):
     """Fills in the form, and returns the values that are then listed."""
-    page.locator("#search [name=start]").select_option(start)
-    for name in ("text", "key", "filter", "at", "before"):
+    for name in ("text", "key", "filter", "at", "before", "offset"):
         page.locator(f"#search [name={name}]").fill(fields.get(name, ""))
+    page.locator("#search [name=start]").select_option(start)
     with page.expect_navigation():
         page.get_by_role("button", name="Search").click()
     return page.locator(".record .value").all_inner_texts()
@@ -90,15 +90,17 @@ def test_partitions_are_merged_and_the_page_says_that_there_are_more(open_messag
     page = open_messages("minutes")
     assert search(page, "oldest") == [str(minute) for minute in range(50)]
     expect(page.locator("#found")).to_contain_text("50 found in 50 records, and there are more")
-    page.get_by_role("button", name="Show more").click()
+    page.get_by_label("Per page").select_option("500")
+    search(page, "oldest")
     expect(page.locator("#found")).to_contain_text("181 found in 181 records.")
-    assert search(page, "time", at="2026-01-31T14:00") == [str(minute) for minute in range(120, 170)]
+    page.get_by_label("Per page").select_option("50")
+    assert search(page, "oldest", at="2026-01-31T14:00") == [str(minute) for minute in range(120, 170)]
 
 
 def test_a_range_of_time_has_its_late_record(open_messages):
     page = open_messages("minutes")
-    assert search(page, "time", at="2026-01-31T14:00+01:00", before="2026-01-31T13:03") == ["60", "61", "61", "62"]
-    assert search(page, "time", at=str(NOON_MS // 1000 + 178 * 60)) == ["178", "179"]
+    assert search(page, "oldest", at="2026-01-31T14:00+01:00", before="2026-01-31T13:03") == ["60", "61", "61", "62"]
+    assert search(page, "oldest", at=str(NOON_MS // 1000 + 178 * 60)) == ["178", "179"]
 
 
 def test_the_search_finds_what_is_there_or_says_that_it_did_not_look(open_messages):
@@ -121,7 +123,7 @@ def test_a_limit_keeps_the_newest_match_and_is_named_in_the_file(open_messages, 
 
     with Admin(bootstrap_servers=servers) as admin:
         admin.delete_records({TopicPartition("large", 0): 126})
-    assert search(page, "offset", at="5") == []
+    assert search(page, "oldest", offset="5") == []
     expect(page.get_by_role("alert")).to_contain_text("before offset 126 were deleted")
 
 

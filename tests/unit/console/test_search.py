@@ -15,6 +15,7 @@ from klamm.client import Admin, Producer, TopicPartition
 from klamm.client.operations.field_filter import parse_filter
 from klamm.client.operations.record_json import parse_json_line
 from klamm.console import merged_reader, search
+from klamm.console.position import Position
 from klamm.console.records import contents as contents_module
 from klamm.console.records.contents import Content, Contents, ShownRecord
 from klamm.console.records.masks import Mask
@@ -72,7 +73,7 @@ def test_partitions_are_merged_by_time_in_both_directions(orders, monkeypatch, h
     for time_ms in range(900):
         orders.write(b"x" * chance.choice([1, 1, 1, 100]), chance.choice([0, 0, 0, 1, 2]), timestamp_ms=time_ms)
     assert orders.times(start="oldest") == list(range(50))
-    assert orders.times(start="time", at=400) == list(range(400, 450))
+    assert orders.times(start="oldest", from_ms=400) == list(range(400, 450))
     assert orders.times() == list(range(850, 900))
     assert orders.scanned.limit is Limit.MATCHES
     for start in ("oldest", "newest"):
@@ -80,23 +81,40 @@ def test_partitions_are_merged_by_time_in_both_directions(orders, monkeypatch, h
         assert orders.scanned.limit is None
 
 
+@pytest.mark.parametrize("start", ["newest", "oldest"])
+@pytest.mark.parametrize("bytes_max", [100, 1 << 20])
+def test_the_pages_of_a_search_have_each_match_once(orders, monkeypatch, start, bytes_max):
+    monkeypatch.setattr(search, "BYTES_MAX", bytes_max)
+    chance = random.Random(2)
+    written = [(b"%d %b" % (number, chance.choice([b"red", b"blue"])), chance.randrange(100)) for number in range(100)]
+    for value, time_ms in written:
+        orders.write(value, chance.randrange(3), timestamp_ms=time_ms)
+    found = []
+    position = None
+    while position is None or orders.scanned.limit:
+        found += orders.search(start=start, text="red", from_ms=10, before_ms=90, limit=7, position=position)
+        position = Position("", 0, ()).moved(orders.scanned.reached)
+    matches = [value for value, time_ms in written if b"red" in value and 10 <= time_ms < 90]
+    assert sorted(record.visible.value for record in found) == sorted(matches)
+
+
 def test_a_range_of_time_has_its_late_records_and_no_others(orders):
     for time_ms in (10, 20, 30, 11, 21, 31, 22):
         orders.write(b"x", timestamp_ms=time_ms)
-    assert orders.times(start="time", at=20, before_ms=30) == [20, 21, 22]
-    assert orders.times(start="time", at=30) == [30, 31]
+    assert orders.times(start="oldest", from_ms=20, before_ms=30) == [20, 21, 22]
+    assert orders.times(start="oldest", from_ms=30) == [30, 31]
     assert orders.times(before_ms=20) == [10, 11]
 
 
 def test_a_deleted_start_offset_is_an_error(orders):
     for _ in range(3):
         orders.write(b"x")
-    assert orders.offsets(start="offset", at=1) == [1, 2]
+    assert orders.offsets(start="oldest", from_offset=1) == [1, 2]
     with Admin(**orders.servers) as admin:
         admin.delete_records({TopicPartition("orders", 0): 2})
     with pytest.raises(OffsetOutOfRangeError, match="before offset 2 were deleted"):
-        orders.search(start="offset", at=1)
-    assert orders.offsets(start="offset", at=2) == orders.offsets(start="oldest") == [2]
+        orders.search(start="oldest", from_offset=1)
+    assert orders.offsets(start="oldest", from_offset=2) == orders.offsets(start="oldest") == [2]
 
 
 def test_a_limit_hides_only_older_matches(orders, monkeypatch):
@@ -122,7 +140,7 @@ def test_text_is_found_however_it_is_written(orders, monkeypatch):
     orders.write(b"", headers=[("by", b"\xfe" + plain)])
     orders.write(b"Muller")
     assert orders.offsets(text="müller 😀 strasse") == list(range(7))
-    assert orders.offsets(text="ff 01") == [3]
+    assert orders.offsets(text="ff 01") == []
 
 
 def test_records_that_cannot_be_searched_are_counted(orders):

@@ -18,6 +18,7 @@ from klamm.cli import console
 from klamm.client import AsyncAdmin
 from klamm.console import site
 from klamm.console import visitors as visitors_module
+from klamm.console.pages import live_records
 from klamm.console.visitors import ROOTS, VISIT_S_MAX, Visitors, Workspace
 from klamm.proto.errors import SaslAuthenticationFailedError
 from klamm.transport import login_rate_limit
@@ -32,7 +33,7 @@ def test_a_visit_ends_when_its_browser_has_asked_for_nothing_for_long() -> None:
             await client.get(f"/?token={visitors.token}")
             (visit,) = visitors._visits.values()
             visit._used_s -= VISIT_S_MAX + 1
-            async with visit.request():  # such as an open live view
+            async with visit.request():  # such as an export
                 assert (await client.get("/learn")).status_code == 200
             assert (await client.get("/learn")).status_code == 200
             visit._used_s -= VISIT_S_MAX + 1
@@ -171,17 +172,22 @@ def test_the_logins_of_one_user_end_no_visit_of_another(team: Visitors, monkeypa
 
 
 @pytest.mark.hole("23-live-views")
-def test_logging_out_takes_the_form_token_and_ends_live_views(team: Visitors) -> None:
+def test_logging_out_takes_the_form_token_and_ends_searches(team: Visitors, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def never(*_: object) -> None:
+        await asyncio.Event().wait()
+
+    monkeypatch.setattr(live_records, "described_topic", never)
+
     async def main() -> None:
         async with browser(team) as client:
             await client.post("/login", data=ANN)
             (visit,) = team._visits.values()
-            live = asyncio.create_task(client.get("/live/stream"))
+            live = asyncio.create_task(client.get("/topics/orders/messages/live"))
             await soon(lambda: visit._requests)
             assert (await client.post("/logout")).status_code == 403 and not live.done()
             assert (await client.post("/logout", data={"token": visit.form_token})).url.path == "/login"
             await soon(live.done)
-            assert live.result().headers["content-type"].startswith("text/event-stream")
+            assert live.result().url.path == "/login"
 
     asyncio.run(main())
 
