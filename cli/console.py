@@ -135,6 +135,7 @@ def _serve(
         from ..console.records.contents import Contents
         from ..console.records.masks import idle_mask_notices
         from ..console.records.settings import ConsoleSettings, ConsoleSettingsError
+        from ..console.server import Server
         from ..console.visitors import Visitors
         from ..transport.http_limits import HttpLimits
     except ModuleNotFoundError as error:
@@ -180,7 +181,7 @@ def _serve(
             server_header=False,
             timeout_graceful_shutdown=1,
         )
-        uvicorn.Server(config).run(sockets=[listening])
+        Server(config, visitors).run(sockets=[listening])
 
 
 def listen(host: str, port: int) -> socket.socket:

@@ -26,6 +26,7 @@ from typing import Any, Final, NamedTuple
 
 from ..client import AsyncAdmin
 from ..client.config import admin_config
+from ..client.security import settings_in_file
 from ..proto.errors import KafkaError
 from ..transport.background import keep_running, start_task
 from ..transport.cancellation import end_tasks
@@ -41,10 +42,14 @@ logger = logging.getLogger(__name__)
 COOKIE: Final = "klamm_console"
 ROOTS: Final = "/visit/"
 VISIT_S_MAX: Final = 12 * 3600.0
-"""A visit ends after this time without a request. A live view that is open is one request."""
+"""A visit ends after this time without a request. A live view that is open keeps making them."""
 VISITS_MAX: Final = 100
 """The limit on visits. Above it, the user with the most visits loses one."""
 _USER_LENGTH_MAX: Final = 255
+_NEW_LOGINS_MAX: Final = 4
+_NEW_LOGIN_PAUSE_S: Final = 0.5
+_DRAFTS_MAX: Final = 20
+_DRAFTS_LENGTH_MAX: Final = 1_000_000
 REQUEST_MS_MAX: Final = 8_000
 """People do not wait longer than this for a page."""
 
@@ -70,12 +75,17 @@ class Workspace:
     def __init__(self, settings: Mapping[str, Any], nodes: LocalNodes | None, contents: Contents) -> None:
         """Creates the workspace, with the client's `settings`."""
         self.contents: Final = contents
-        self.settings: Final = {"client_id": "klamm-console", "request_timeout_ms": REQUEST_MS_MAX, **settings}
+        self.settings: Final[dict[str, Any]] = {
+            "client_id": "klamm-console",
+            "request_timeout_ms": REQUEST_MS_MAX,
+            **settings,
+        }
         self.nodes: Final = nodes
         self._admin: AsyncAdmin | None = None
         self.watcher: Final = Watcher(self.admin, nodes)
         self.sampler: Final = Sampler(self.admin)
-        self.load: Final = Load(settings, self.admin)
+        self._load_settings = dict(settings)  # its producer must wait for longer than a page does
+        self.load: Final = Load(self._load_settings, self.admin)
         self.verifier: Final = Verifier(self.settings)
         self._tasks: dict[str, asyncio.Task[None]] = {}
 
@@ -95,6 +105,41 @@ class Workspace:
             self._tasks["sample"] = keep_running(self.sampler.run, name="sample-cluster")
         if is_visited and "watch" not in self._tasks:
             self._tasks["watch"] = keep_running(self.watcher.run, name="watch-cluster")
+
+    async def change_password(self, password: str) -> None:
+        """Sets the password of the workspace's own user, and goes on with the new one.
+
+        :raises KafkaError: the cluster refuses the change, or does not answer
+        """
+        # A client that is given a password no longer reads the file with the other settings of its login.
+        login = {} if "security_protocol" in self.settings else settings_in_file()
+        login |= {"sasl_plain_username": self.user, "sasl_plain_password": password}
+        tasks, self._tasks = self._tasks, {}
+        await end_tasks(*tasks.values())  # the watcher would end the visit when the old password is refused
+        try:
+            old_admin = self.admin()
+            await old_admin.set_password(self.user, password)
+            self.settings.update(login)
+            self._load_settings.update(login)
+            self.contents.use_password(self.user, password)
+            self._admin = await self._admin_with_new_password()
+            await old_admin.close()
+        finally:
+            self.begin()
+        if self.load.is_running:
+            await self.load.stop()
+            await self.load.start()
+
+    async def _admin_with_new_password(self) -> AsyncAdmin | None:
+        """Returns a client that has logged in. A broker may learn of the password a moment after the controller."""
+        for _ in range(_NEW_LOGINS_MAX):
+            admin = AsyncAdmin(**self.settings)
+            with contextlib.suppress(KafkaError):
+                await admin.check_connection()
+                return admin
+            await admin.close()
+            await asyncio.sleep(_NEW_LOGIN_PAUSE_S)
+        return None
 
     async def close(self) -> None:
         await end_tasks(*self._tasks.values())
@@ -116,6 +161,19 @@ class Visit:
         self.root: Final = f"{ROOTS}{secrets.token_urlsafe(12)}"
         self._requests: dict[asyncio.Timeout, object] = {}  # under way, with their tasks
         self._used_s = time.monotonic()
+        self.drafts: Final[dict[str, Mapping[str, str]]] = {}
+        """The fields of the newest forms that have led to a page, so that Back and Reload can show it again."""
+
+    def keep_draft(self, fields: Mapping[str, str]) -> str:
+        """Adds to `drafts`, and returns the key."""
+        name = secrets.token_urlsafe(6)
+        self.drafts[name] = fields
+        while len(self.drafts) > 1 and (
+            len(self.drafts) > _DRAFTS_MAX
+            or sum(len(text) for draft in self.drafts.values() for text in draft.values()) > _DRAFTS_LENGTH_MAX
+        ):
+            del self.drafts[next(iter(self.drafts))]
+        return name
 
     @contextlib.asynccontextmanager
     async def request(self) -> AsyncIterator[None]:
@@ -137,7 +195,7 @@ class Visit:
             self._used_s = time.monotonic()
 
     def end(self) -> None:
-        """Cancels the requests under way, such as live views, except for the one that calls this."""
+        """Cancels the requests under way, such as exports, except for the one that calls this."""
         for until_end, task in self._requests.items():
             if task is not asyncio.current_task():
                 until_end.reschedule(0)
@@ -266,9 +324,13 @@ class Visitors:
             if visit.workspace is not self._own:
                 await visit.workspace.close()
 
-    async def close(self) -> None:
+    async def end_visits(self) -> None:
+        """Ends all visits, and their requests."""
         for cookie in tuple(self._visits):
             await self.leave(cookie)
+
+    async def close(self) -> None:
+        await self.end_visits()
         await asyncio.gather(*self._leaving)
         await self._own.close()
         await self._contents.close()

@@ -95,8 +95,12 @@ async def _set_password(request: Request, form: FormData) -> str:
     text_of(form, "password")
     user, password = text_of(form, "user"), str(form["password"])  # spaces at its ends are part of it
     visit = visit_of(request)
-    await visit.admin().set_password(user, password)
-    return f"{user} can log in with the new password.{' Log in again with it.' if user == visit.login else ''}"
+    if user != visit.login:
+        await visit.admin().set_password(user, password)
+        return f"{user} can log in with the new password."
+    await visit.workspace.change_password(password)
+    advice = "" if visit.user else " Write it into your client settings, too, before you run klamm again."
+    return f"{user} can log in with the new password. The console now uses it.{advice}"
 
 
 async def _delete_user(request: Request, form: FormData) -> str:

@@ -14,7 +14,9 @@ from klamm.console.visitors import Visit, Visitors
 from klamm.proto.errors import ErrorCode, error_for
 
 
-@pytest.mark.parametrize(("user", "said"), [("bob", "new password."), ("ann", "new password. Log in again with it.")])
+@pytest.mark.parametrize(
+    ("user", "said"), [("bob", "new password."), ("ann", "new password. The console now uses it.")]
+)
 def test_a_password_is_taken_as_it_is(user: str, said: str, monkeypatch: pytest.MonkeyPatch) -> None:
     given = []
 
@@ -33,6 +35,7 @@ def test_a_password_is_taken_as_it_is(user: str, said: str, monkeypatch: pytest.
             await client.get(f"/?token={visitors.token}")
             (visit,) = visitors._visits.values()
             monkeypatch.setattr(visit, "user", "ann")
+            monkeypatch.setattr(visit.workspace, "change_password", lambda password: set_password("ann", password))
             form = {"token": visit.form_token, "user": user, "password": " se cret "}
             response = await client.post("/access/users", data=form, headers={"Accept": "application/json"})
             assert response.json()["text"] == f"{user} can log in with the {said}"
