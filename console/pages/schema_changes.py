@@ -4,18 +4,21 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from typing import Any
+from urllib.parse import urlencode
 
 from starlette.datastructures import FormData
+from starlette.exceptions import HTTPException
 from starlette.requests import Request
-from starlette.responses import Response
+from starlette.responses import RedirectResponse, Response
 from starlette.routing import Route
 
 from ...schemas.mistaken_json import refuse_mistaken_json
 from ...schemas.registry_client import RegistryError, expected_shape, path_of
 from ...schemas.resolver import context_of, get_imports, get_version
 from ...schemas.schema import Reference, Schema, SchemaType
-from ..site import change, check_form, number_of, render, text_of, visit_of
+from ..site import change, check_form, failure_text, number_of, render, text_of, visit_of
 from ..subjects import rules_of
+from ..visitors import Notice
 from .schemas import LEVELS, compare, registry_of
 
 
@@ -59,17 +62,44 @@ def _reference(line: str) -> Reference:
     return Reference(name, subject.strip(), int(version))
 
 
-async def try_version(request: Request) -> Response:
-    """Checks a schema without registering it, and shows the form again so that it can be corrected or registered."""
+async def send_draft(request: Request) -> Response:
+    """Takes the form of a draft, and leads to the page that checks it. A browser cannot go back to a posted page."""
     async with request.form(max_files=0, max_fields=10) as form:
         check_form(visit_of(request), form)
-        typed = {name: str(form.get(name, "")) for name in ("subject", "type", "schema", "references")}
+        return _to_trial(request, form)
+
+
+async def register(request: Request) -> Response:
+    """Registers the draft in the same form. If that fails, the form comes again as it was sent."""
+    visit = visit_of(request)
+    async with request.form(max_files=0, max_fields=10) as form:
+        check_form(visit, form)
         try:
-            trial = await _try(request, _Draft.of(form))
-            error = ""
-        except (RegistryError, ValueError, OSError) as refused:
-            trial = None
-            error = str(refused)
+            draft = _Draft.of(form)
+            visit.notice = Notice(await _register(request, draft))
+        except (RegistryError, ValueError) as error:
+            visit.notice = Notice(failure_text(error), is_error=True)
+            return _to_trial(request, form)
+    return RedirectResponse(f"{visit.root}/schemas?{urlencode({'name': draft.subject})}", 303)
+
+
+def _to_trial(request: Request, form: FormData) -> Response:
+    visit = visit_of(request)
+    typed = {name: str(form.get(name, "")) for name in ("subject", "type", "schema", "references")}
+    return RedirectResponse(f"{visit.root}/schemas/trial?draft={visit.keep_draft(typed)}", 303)
+
+
+async def trial_page(request: Request) -> Response:
+    """Checks a draft without registering it, and shows its form again so that it can be corrected or registered."""
+    typed = visit_of(request).drafts.get(request.query_params.get("draft", ""))
+    if typed is None:
+        raise HTTPException(404, "The console no longer has this draft. It keeps only the newest ones of a visit.")
+    try:
+        trial = await _try(request, _Draft.of(FormData(typed)))
+        error = ""
+    except (RegistryError, ValueError, OSError) as refused:
+        trial = None
+        error = str(refused)
     return render(request, "schema_trial.html", typed=typed, trial=trial, error=error, types=list(SchemaType))
 
 
@@ -100,8 +130,7 @@ async def _verdict(request: Request, draft: _Draft) -> dict[str, Any]:
         return {"is_compatible": verdict["is_compatible"] is True, "reasons": reasons}
 
 
-async def _register(request: Request, form: FormData) -> str:
-    draft = _Draft.of(form)
+async def _register(request: Request, draft: _Draft) -> str:
     response = await registry_of(request).request(
         "POST", path_of("subjects", draft.subject, "versions"), draft.body, verbose=True
     )
@@ -144,8 +173,9 @@ async def _set_level(request: Request, form: FormData) -> str:
 
 
 ROUTES = [
-    Route("/schemas/try", try_version, methods=["POST"]),
-    Route("/schemas/register", change(_register), methods=["POST"]),
+    Route("/schemas/try", send_draft, methods=["POST"]),
+    Route("/schemas/trial", trial_page),
+    Route("/schemas/register", register, methods=["POST"]),
     Route("/schemas/delete", change(_delete), methods=["POST"]),
     Route("/schemas/level", change(_set_level), methods=["POST"]),
 ]
