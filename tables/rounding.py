@@ -45,7 +45,7 @@ class RoundedNumberError(InvalidRecordError):
     def __str__(self) -> str:
         return (
             f"{self.problem}. To keep all digits, give its field a decimal in schema=, such as "
-            "pyarrow.decimal128(38, 2). To round it, pass round_fractions=True"
+            "pyarrow.decimal128(38, 2), and list the other fields too. To round it, pass round_fractions=True"
         )
 
 
