@@ -79,8 +79,18 @@ def latest_versions(client: RegistryClient, names: Iterable[str]) -> dict[str, L
             break
         latest = client.find(path_of("subjects", name, "versions", "latest"))
         latest = latest if latest and is_in_context_of(name, latest) else None
-        versions[name] = latest and Latest(str(latest.get("schemaType") or "AVRO"), latest["version"], latest["id"])
+        versions[name] = latest and _latest_of(latest)
     return versions
+
+
+def all_latest_versions(client: RegistryClient) -> dict[str, Latest]:
+    """Returns the latest versions of all subjects with one request. Its response has their whole texts."""
+    versions = client.find("/schemas", latestOnly=True, subjectPrefix=":*:") or ()
+    return {str(version["subject"]): _latest_of(version) for version in versions}
+
+
+def _latest_of(version: dict[str, Any]) -> Latest:
+    return Latest(str(version.get("schemaType") or "AVRO"), *map(int.__index__, (version["version"], version["id"])))
 
 
 def describe_subject(client: RegistryClient, name: str, version: int | None) -> Subject:

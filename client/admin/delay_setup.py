@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Awaitable, Callable, Collection, Iterable
 from contextlib import suppress
 from typing import Final
 
@@ -43,17 +43,7 @@ class AsyncDelayAdmin(AsyncShareGroupAdmin):
         :param topics: the names of the topics that the records were sent to. One without delays adds nothing to the
             count.
         """
-        delay_topics = [
-            topic for topic in await self.describe_topics() if topic.delays_for and topic.main_topic in topics
-        ]
-        names = [TopicPartition(topic.name, info.partition) for topic in delay_topics for info in topic.partitions]
-        count = 0
-        for sign, which in ((-1, EARLIEST), (1, LATEST)):  # in this order, because a move appends before it deletes
-            offsets = await self.list_offsets(dict.fromkeys(names, which), within_ms=COUNT_MS_MAX)
-            if len(offsets) < len(names):
-                return None
-            count += sign * sum(position.offset for position in offsets.values() if position)
-        return count
+        return await count_scheduled_in(self, topics, await self.describe_topics())
 
     async def ensure_delays(self, topic: str) -> None:
         """Creates the two topics in which the delayed records of `topic` wait, unless they exist.
@@ -87,6 +77,21 @@ async def _new_topic(admin: AsyncDelayAdmin, name: str, target: TopicInfo) -> Ne
         settings |= dict.fromkeys(SIZE_LIMITS, str(RECORD_BATCH_BYTES_MAX))
     settings |= {**REQUIRED_SETTINGS, **_SEGMENTS, BINDING: str(target.topic_id)}
     return NewTopic(name, LEVELS if is_ladder else 1, len(target.partitions[0].replicas), topic_configs=settings)
+
+
+async def count_scheduled_in(
+    admin: AsyncDelayAdmin, topics: Collection[str], described: Iterable[TopicInfo]
+) -> int | None:
+    """Does the work of `count_scheduled`, for a caller that has the descriptions of all delay topics already."""
+    delay_topics = [topic for topic in described if topic.delays_for and topic.main_topic in topics]
+    names = [TopicPartition(topic.name, info.partition) for topic in delay_topics for info in topic.partitions]
+    count = 0
+    for sign, which in ((-1, EARLIEST), (1, LATEST)):  # in this order, because a move appends before it deletes
+        offsets = await admin.list_offsets(dict.fromkeys(names, which), within_ms=COUNT_MS_MAX)
+        if len(offsets) < len(names):
+            return None
+        count += sign * sum(position.offset for position in offsets.values() if position)
+    return count
 
 
 async def find_topic(admin: AsyncDelayAdmin, name: str) -> TopicInfo | None:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import json
+from collections.abc import Mapping
+from typing import Final
 
 from starlette.datastructures import FormData
 from starlette.requests import Request
@@ -11,7 +13,7 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from ...client.admin import Admin
-from ...client.admin.security import ClientQuota
+from ...client.admin.security import ClientQuota, UserScramCredential
 from ...client.operations.quotas import entity_text, limit_text, matching_quotas, parse_limit
 from ...client.operations.user_acls import STORED_ACLS_STAY, UserAllows, allows_leaving_with, remove_allows
 from ...proto.access_control import (
@@ -26,7 +28,28 @@ from ...proto.access_control import (
     ResourceType,
 )
 from ...proto.errors import ErrorCode, KafkaError
-from ..site import change, if_allowed, in_steps, render, rows_of, text_of, visit_of
+from ..lists import Column, Table, numeric, searched
+from ..site import change, if_allowed, in_steps, render, text_of, visit_of
+
+_RULE_COLUMNS: Final[tuple[Column[AccessControlEntry], ...]] = (
+    searched("Principal", lambda entry: entry.principal),
+    Column("Permission", lambda entry: entry.permission.name),
+    Column("Operation", lambda entry: entry.operation.name),
+    searched("Resource", lambda entry: f"{entry.resource_type.name} {entry.name}"),
+    searched("Host", lambda entry: entry.host),
+    Column(""),
+)
+_USER_COLUMNS: Final[tuple[Column[UserScramCredential], ...]] = (
+    searched("User", lambda credential: credential.user),
+    Column("Mechanism", lambda credential: credential.mechanism),
+    Column(""),
+)
+_QUOTA_COLUMNS: Final[tuple[Column[tuple[Mapping[str, str | None], str, float]], ...]] = (
+    searched("For", lambda row: entity_text(row[0])),
+    searched("Quota", lambda row: row[1]),
+    numeric("Limit", lambda row: row[2]),
+    Column(""),
+)
 
 
 async def page(request: Request) -> Response:
@@ -39,6 +62,7 @@ async def page(request: Request) -> Response:
         if error.error_code is not ErrorCode.SECURITY_DISABLED:
             raise
         has_authorizer = False
+    entries.sort(key=lambda entry: (entry.principal, entry.resource_type, entry.name))
     quotas = await if_allowed(admin.describe_client_quotas())  # they need another permission than the ACLs
     limits = [
         (quota.entity, *limit) for quota in matching_quotas(quotas or (), {}) for limit in sorted(quota.limits.items())
@@ -46,10 +70,10 @@ async def page(request: Request) -> Response:
     return render(
         request,
         "access.html",
-        entries=rows_of(request, sorted(entries, key=lambda entry: (entry.principal, entry.resource_type, entry.name))),
+        entries=Table(request, entries, _RULE_COLUMNS),
         has_authorizer=has_authorizer,
-        users=await admin.describe_user_scram_credentials(),
-        quotas=None if quotas is None else rows_of(request, limits, "quotas"),
+        users=Table(request, await admin.describe_user_scram_credentials(), _USER_COLUMNS, "users-"),
+        quotas=None if quotas is None else Table(request, limits, _QUOTA_COLUMNS, "quotas-"),
         entity_text=entity_text,
         limit_text=limit_text,
         resource_types=list(SUPPORTED_OPERATIONS),

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from contextlib import suppress
+from typing import Final
 
 from starlette.datastructures import FormData
 from starlette.exceptions import HTTPException
@@ -13,12 +14,24 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from ...client import AsyncAdmin, BucketInfo, ClusterInfo, ConfigResource, ConfigResourceType, ProblemList
+from ...client.operations.retention import held_back
 from ...client.operations.status.cluster_status import bucket_line
+from ...client.operations.status.health import is_under_replicated
 from ...client.operations.status.problems import fault_lines
+from ...client.structs import BrokerInfo, QuorumInfo, QuorumNodeInfo, Reassignment
 from ...proto.errors import KafkaError, NodeNotReadyError
+from ...proto.identifiers import TopicPartition
+from ..lists import Column, Table, numeric, searched
 from ..setting_changes import alter_setting
 from ..shown_settings import entered_value
-from ..site import OFFSETS_MS_MAX, change, if_allowed, render, rows_of, text_of, visit_of
+from ..site import OFFSETS_MS_MAX, change, if_allowed, render, text_of, visit_of
+from .settings import settings_table
+
+_MOVE_COLUMNS: Final[tuple[Column[tuple[TopicPartition, Reassignment]], ...]] = (
+    searched("Partition", lambda row: str(row[0])),
+    Column("Adding", lambda row: row[1].adding_replicas),
+    Column("Removing", lambda row: row[1].removing_replicas),
+)
 
 
 async def listing(request: Request) -> Response:
@@ -29,16 +42,42 @@ async def listing(request: Request) -> Response:
     moves = await if_allowed(admin.list_partition_reassignments())
     bucket = await _bucket(admin, cluster)
     faults_of_nodes = tuple(fault for fault in cluster.problems.faults if not fault.topic)
+    leaders = Counter(partition.leader for partition in partitions)
+    replicas = Counter(broker for partition in partitions for broker in partition.replicas)
+    columns: list[Column[BrokerInfo]] = [
+        searched("Broker", lambda broker: str(broker.broker_id)),
+        Column("State", lambda broker: (not broker.fenced, not broker.in_controlled_shutdown)),
+        searched("Addresses", lambda broker: " ".join(map(str, broker.endpoints.values()))),
+        searched("Rack", lambda broker: broker.rack or ""),
+        numeric("Leads", lambda broker: leaders[broker.broker_id]),
+        numeric("Replicas", lambda broker: replicas[broker.broker_id]),
+        Column("Disk", lambda broker: broker.disk_free_bytes if broker.disk_total_bytes else None),
+    ]
     return render(
         request,
         "brokers.html",
         cluster=cluster,
+        brokers=Table(request, cluster.brokers, columns),
+        controllers=cluster.quorum and _controllers_table(request, cluster.quorum),
+        active=sum(not broker.fenced and not broker.in_controlled_shutdown for broker in cluster.brokers),
+        under_replicated=sum(map(is_under_replicated, partitions)),
         faults=fault_lines(ProblemList(faults_of_nodes)),
         bucket=bucket and bucket_line(bucket),
-        leaders=Counter(partition.leader for partition in partitions),
-        replicas=Counter(broker for partition in partitions for broker in partition.replicas),
-        moves=None if moves is None else rows_of(request, list(moves.items())),
+        leaders=leaders,
+        replicas=replicas,
+        moves=None if moves is None else Table(request, moves.items(), _MOVE_COLUMNS, "moves-"),
     )
+
+
+def _controllers_table(request: Request, quorum: QuorumInfo) -> Table[QuorumNodeInfo]:
+    columns: list[Column[QuorumNodeInfo]] = [
+        Column("Controller", lambda node: node.controller_id),
+        Column("Role", lambda node: (not node.is_leader, not node.reachable)),
+        Column("Address", lambda node: node.address),
+        numeric("Behind by", lambda node: node.lag),
+        numeric("Caught up", quorum.seconds_since_caught_up),
+    ]
+    return Table(request, quorum.nodes, columns, "controllers-")
 
 
 async def _bucket(admin: AsyncAdmin, cluster: ClusterInfo) -> BucketInfo | None:
@@ -62,16 +101,12 @@ async def broker_page(request: Request) -> Response:
         if broker_id not in known:
             raise HTTPException(404, f"There is no broker {broker_id}.") from None
         raise HTTPException(502, f"Broker {broker_id} does not answer, and only it knows its settings.") from None
-    wanted = request.query_params.get("name", "")
     return render(
         request,
         "broker.html",
         broker_id=broker_id,
-        settings=sorted(
-            (setting for setting in settings if wanted.lower() in setting.name),
-            key=lambda setting: setting.source == "DEFAULT",
-        ),
-        wanted=wanted,
+        settings=settings_table(request, sorted(settings, key=lambda setting: setting.source == "DEFAULT")),
+        sources=Counter((held_back(setting) or setting).source for setting in settings),
     )
 
 

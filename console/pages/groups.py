@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterable, Mapping
 from urllib.parse import quote
 
@@ -14,11 +15,12 @@ from starlette.routing import Route
 from ...client import TopicPartition
 from ...client.operations.dead_letters import origin_of
 from ...client.operations.lag import LOG_RANGE, GroupProgress, PartitionLag, partition_lags
-from ...client.operations.offset_reset import DEAD, SHARE, OffsetReset
+from ...client.operations.offset_reset import DEAD, SHARE, WITHOUT_MEMBERS, OffsetReset
 from ...client.operations.offsets import OffsetsByTime, offsets_by_time_within
 from ...client.sent_back import owner_of, progress_group_text
-from ...client.structs import EARLIEST, LATEST
+from ...client.structs import EARLIEST, LATEST, GroupListing, MemberDescription
 from ...proto.errors import GroupIdNotFoundError, NonEmptyGroupError
+from ..lists import Column, Table, numeric, searched
 from ..site import (
     OFFSETS_MS_MAX,
     change,
@@ -26,7 +28,6 @@ from ..site import (
     in_steps,
     render,
     root_of,
-    rows_of,
     text_of,
     time_ms_of,
     visit_of,
@@ -36,13 +37,52 @@ from .dead_letters import newest_dead_letters
 
 
 async def listing(request: Request) -> Response:
-    wanted = request.query_params.get("name", "")
     admin = visit_of(request).admin()
-    groups = await admin.list_consumer_groups()
-    shown = rows_of(request, [group for group in groups if wanted.lower() in group.group_id.lower()])
-    lags, _ = await lags_of(admin, shown.items, {topic.name: topic for topic in await admin.describe_topics()})
-    records = {name: lag.records for name, lag in lags.items()}
-    return render(request, "groups.html", groups=shown, lags=records, wanted=wanted, owner_of=owner_of)
+    listed, topics = await asyncio.gather(admin.list_consumer_groups(), admin.describe_topics())
+    records: dict[str, int | None] = {}
+    columns: list[Column[GroupListing]] = [
+        searched("Group", lambda group: group.group_id),
+        Column("State", lambda group: group.state),
+        Column("Protocol", lambda group: group.type),
+        numeric("Lag", lambda group: records.get(group.group_id)),
+    ]
+    groups = Table(request, listed, columns)
+    readers = [group for group in groups.needing("Lag") if not owner_of(group.group_id)]
+    lags, _ = await lags_of(admin, readers, {topic.name: topic for topic in topics})
+    records |= {name: lag.records for name, lag in lags.items()}
+    return render(
+        request,
+        "groups.html",
+        groups=groups,
+        stable=sum(group.state == "Stable" for group in listed),
+        empty=sum(group.state in WITHOUT_MEMBERS for group in listed),
+        lags=records,
+        owner_of=owner_of,
+    )
+
+
+def members_table(request: Request, members: Iterable[MemberDescription]) -> Table[MemberDescription]:
+    """Returns the members of a group or a queue."""
+    columns: list[Column[MemberDescription]] = [
+        searched("Client", lambda member: member.group_instance_id or member.client_id),
+        searched("Address", lambda member: member.host),
+        Column("Partitions", lambda member: " ".join(map(str, member.assignment))),
+    ]
+    return Table(request, members, columns, "members-")
+
+
+def _offsets_table(
+    request: Request, lags: Iterable[PartitionLag], changed: Mapping[TopicPartition, int] | None
+) -> Table[PartitionLag]:
+    columns: list[Column[PartitionLag]] = [
+        searched("Partition", lambda lag: str(lag.topic_partition)),
+        numeric("Committed", lambda lag: lag.current_offset),
+        numeric("End", lambda lag: lag.log_end_offset),
+        numeric("Lag", lambda lag: lag.lag),
+    ]
+    if changed is not None:
+        columns.append(numeric("New", lambda lag: changed.get(lag.topic_partition)))
+    return Table(request, lags, columns)
 
 
 def parse_reset(query: Mapping[str, str]) -> OffsetReset | None:
@@ -120,11 +160,13 @@ async def group_page(request: Request) -> Response:
         purpose=progress_group_text(group_id),
         group=group,
         group_id=group_id,
-        rows=rows_of(request, lags),
+        rows=_offsets_table(request, lags, changed if new else None),
+        member_list=members_table(request, progress.members),
         lag=sum(partition.lag or 0 for partition in lags),
         unknown_lags=sum(partition.lag is None for partition in lags),
         deleted=sum(partition.deleted or 0 for partition in lags),
         left_out=left_out,
+        is_preview=bool(new),
         to=request.query_params.get("to", ""),
         given=request.query_params,
         error=error,

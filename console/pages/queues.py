@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Sequence
 from contextlib import suppress
+from dataclasses import dataclass
+from typing import Final
 
 from starlette.datastructures import FormData
 from starlette.exceptions import HTTPException
@@ -11,40 +14,110 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
+from ...client import AsyncAdmin, TopicPartition
+from ...client.admin.delay_setup import count_scheduled_in
+from ...client.admin.share_structs import ShareOffsets
 from ...client.operations import queues
 from ...client.operations.dead_letters import origin_of
+from ...client.operations.offset_reset import WITHOUT_MEMBERS
 from ...client.operations.queues import Backlog, attempts_text, backlog_of
 from ...client.operations.units import shown_value
 from ...client.queue_settings import DEAD_LETTER_TOPIC, DEFAULTS
 from ...proto.errors import GroupIdNotFoundError, KafkaError
 from ...proto.problems import retention_warnings
 from ...proto.queues import dead_letter_topic_of
-from ..site import OFFSETS_MS_MAX, change, failing_fast, if_allowed, in_steps, render, rows_of, text_of, visit_of
+from ..lists import Column, Table, numeric, searched
+from ..site import OFFSETS_MS_MAX, ROWS_MAX, change, failing_fast, if_allowed, in_steps, render, text_of, visit_of
 from .dead_letters import newest_dead_letters
+from .groups import members_table
+
+_QUEUES_AT_ONCE: Final = 32
+
+
+@dataclass(slots=True)
+class _Queue:
+    """A row of the list. None means that a number is not known."""
+
+    name: str
+    state: str
+    backlog: Backlog | None = None
+    waiting: int | None = None
+    in_work: int | None = None
+    paused: int | None = None
+    scheduled: int | None = None
+    dead_letters: int | None = None
+
+
+_COUNTS: Final[tuple[Column[_Queue], ...]] = (
+    numeric("Waiting", lambda queue: queue.waiting),
+    numeric("In work", lambda queue: queue.in_work),
+    numeric("Paused", lambda queue: queue.paused, "Failed, and in a short pause before their next attempt"),
+    numeric("Scheduled", lambda queue: queue.scheduled, "Delayed jobs and retries that are not due yet"),
+    numeric("Dead letters", lambda queue: queue.dead_letters, "Failed for good, and not retried yet"),
+)
+_QUEUE_COLUMNS: Final[tuple[Column[_Queue], ...]] = (
+    searched("Queue", lambda queue: queue.name),
+    Column("State", lambda queue: queue.state),
+    *_COUNTS,
+)
+_JOB_COLUMNS: Final[tuple[Column[tuple[TopicPartition, ShareOffsets]], ...]] = (
+    searched("Partition", lambda row: str(row[0])),
+    numeric("Start offset", lambda row: row[1].start_offset),
+    numeric("Waiting", lambda row: row[1].waiting),
+    numeric("In work", lambda row: row[1].in_work),
+    numeric("Paused", lambda row: row[1].paused),
+    numeric("Archiving", lambda row: row[1].archiving, "Failed for the last time, and not written as dead letters yet"),
+    Column("Attempts", lambda row: len(row[1].attempts), hint="How many unfinished jobs are at which attempt"),
+)
 
 
 async def listing(request: Request) -> Response:
     admin = visit_of(request).admin()
-    wanted = request.query_params.get("name", "")
-    groups = rows_of(request, [g for g in await admin.list_share_groups() if wanted.lower() in g.group_id.lower()])
-    backlogs: dict[str, Backlog] = {}
-    scheduled: dict[str, int | None] = {}
-    dead: dict[str, int | None] = {}
+    listed = [_Queue(group.group_id, group.state) for group in await admin.list_share_groups()]
+    table = Table(request, listed, _QUEUE_COLUMNS)
+    # The totals need all queues. If those fill several pages, only the rows of one are counted.
+    is_short = len(listed) <= ROWS_MAX
+    await _count(admin, listed if is_short else table.needing(*(column.label for column in _COUNTS)))
+    totals = {
+        "Waiting": _total([queue.waiting for queue in listed]),
+        "In work": _total([queue.in_work for queue in listed]),
+        "Dead letters": _total([queue.dead_letters for queue in listed]),
+    }
+    return render(
+        request,
+        "queues.html",
+        queues=table,
+        without_workers=sum(queue.state in WITHOUT_MEMBERS for queue in listed),
+        totals=totals if listed and is_short else {},
+    )
 
-    async def ask(group_id: str) -> None:
-        with suppress(KafkaError):  # the row then has question marks
-            offsets = await admin.list_share_group_offsets(group_id)
-            if offsets:  # brokers leave out the topics that the visitor may not see
-                backlogs[group_id] = backlog_of(offsets.values())
-                scheduled[group_id] = await admin.count_scheduled({partition.topic for partition in offsets})
-            dead[group_id] = await admin.count_dead_letters(group_id)
+
+def _total(counts: Sequence[int | None]) -> int | None:
+    return None if None in counts else sum(filter(None, counts))
+
+
+async def _count(admin: AsyncAdmin, rows: Sequence[_Queue]) -> None:
+    """Fills in the numbers that are known in time."""
+    delay_topics = [topic for topic in await admin.describe_topics() if topic.delays_for] if rows else []
+    waiting = iter(rows)
+
+    async def count(queue: _Queue) -> None:
+        offsets = await admin.list_share_group_offsets(queue.name)
+        if offsets:  # brokers leave out the topics that the visitor may not see
+            queue.backlog = jobs = backlog_of(offsets.values())
+            if not jobs.unknown:
+                queue.waiting, queue.in_work, queue.paused = jobs.waiting, jobs.in_work, jobs.paused
+            queue.scheduled = await count_scheduled_in(admin, {partition.topic for partition in offsets}, delay_topics)
+        queue.dead_letters = await admin.count_dead_letters(queue.name)
+
+    async def count_some() -> None:
+        for queue in waiting:
+            with suppress(KafkaError):  # the row then has question marks
+                await count(queue)
 
     with suppress(TimeoutError):
         async with asyncio.timeout(OFFSETS_MS_MAX / 1000):
-            await asyncio.gather(*(ask(group.group_id) for group in groups.items))
-    return render(
-        request, "queues.html", groups=groups, backlogs=backlogs, scheduled=scheduled, dead=dead, wanted=wanted
-    )
+            await asyncio.gather(*(count_some() for _ in range(_QUEUES_AT_ONCE)))
 
 
 async def queue_page(request: Request) -> Response:
@@ -65,7 +138,9 @@ async def queue_page(request: Request) -> Response:
         request,
         "queue.html",
         group=group,
-        rows=rows_of(request, sorted(offsets.items())),
+        rows=Table(request, sorted(offsets.items()), _JOB_COLUMNS),
+        member_list=members_table(request, group.members),
+        dead_letter_count=await admin.count_dead_letters(group_id),
         backlog=backlog_of(offsets.values()),
         scheduled=await admin.count_scheduled({partition.topic for partition in offsets}),
         topic=topic,

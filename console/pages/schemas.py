@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import re
-from typing import Final, NamedTuple
+from collections.abc import Callable
+from typing import Any, Final, NamedTuple
 from urllib.parse import urlencode
 
 from starlette.exceptions import HTTPException
@@ -17,9 +18,19 @@ from ...schemas.registry_client import RegistryClient, RegistryError
 from ...schemas.resolver import context_of, get_version, qualified
 from ...schemas.schema import Difference, Direction, InvalidSchemaError, Schema, SchemaType
 from ...schemas.text_diff import DiffLine, diff_lines, readable_text
+from ..lists import Column, Table, numeric, searched
 from ..registry_access import RegistryAccess
 from ..site import render, root_of, rows_of, visit_of
-from ..subjects import DETAILS_S_MAX, describe_subject, latest_versions, places_of, subject_names, subjects_of_topic
+from ..subjects import (
+    DETAILS_S_MAX,
+    Latest,
+    all_latest_versions,
+    describe_subject,
+    latest_versions,
+    places_of,
+    subject_names,
+    subjects_of_topic,
+)
 
 LEVELS: Final = {
     "BACKWARD": "a new version must read the data of the latest one",
@@ -99,18 +110,30 @@ async def listing(request: Request) -> Response:
     given = request.query_params
     if contents.registry is None:
         return render(request, "no_registry.html", decodes=contents.decodes_by_id)
-    wanted = given.get("name", "")
     context = given.get("context", "")
     names = await contents.registry.ask(subject_names, "deleted" in given)
     context_by_name = {name: context_of(name) or _DEFAULT_CONTEXT for name in names}
-    matching = [name for name in names if wanted.lower() in name.lower() and context in ("", context_by_name[name])]
-    subjects = rows_of(request, matching)
+    latest: dict[str, Latest | None] = {}
+
+    def of_latest(field: str) -> Callable[[str], Any]:
+        return lambda name: getattr(latest.get(name), field, None)
+
+    details = [
+        Column("Format", of_latest("type")),
+        numeric("Latest version", of_latest("version")),
+        numeric("Id", of_latest("id")),
+    ]
+    in_context = [name for name in names if context in ("", context_by_name[name])]
+    subjects = Table(request, in_context, [searched("Subject", str), *details])
+    if subjects.sorted_by in details:
+        latest |= await contents.registry.ask(all_latest_versions)
+    latest |= await contents.registry.ask(latest_versions, [name for name in subjects.rows.items if name not in latest])
     return render(
         request,
         "schemas.html",
         findings=await _findings(contents.registry),
         subjects=subjects,
-        latest=await contents.registry.ask(latest_versions, subjects.items),
+        latest=latest,
         contexts=list(dict.fromkeys(context_by_name.values())),
         given=given,
         types=list(SchemaType),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Final, NamedTuple
 from urllib.parse import quote
 
@@ -12,8 +13,11 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from ...client import ConfigResource, ConfigResourceType
+from ...client.operations.retention import held_back
+from ...client.structs import ConfigEntry
+from ..lists import Column, Table, searched
 from ..shown_settings import entered_value
-from ..site import change, failing_fast, render, rows_of, text_of, visit_of
+from ..site import change, failing_fast, render, text_of, visit_of
 
 
 class _Kind(NamedTuple):
@@ -41,7 +45,19 @@ _KINDS: Final = {
 
 async def listing(request: Request) -> Response:
     groups = await visit_of(request).admin().list_config_resources([ConfigResourceType.GROUP])
-    return render(request, "configured.html", rows=rows_of(request, [group.name for group in groups]))
+    return render(
+        request, "configured.html", rows=Table(request, [group.name for group in groups], [searched("Name", str)])
+    )
+
+
+def settings_table(request: Request, entries: Iterable[ConfigEntry]) -> Table[ConfigEntry]:
+    """Returns the settings of a group or a broker, or its log levels."""
+    columns: list[Column[ConfigEntry]] = [
+        searched("Name", lambda entry: entry.name),
+        Column("Value", lambda entry: (held_back(entry) or entry).value),
+        Column("From", lambda entry: (held_back(entry) or entry).source),
+    ]
+    return Table(request, entries, columns)
 
 
 def _resource(request: Request, configs: dict[str, str | None] | None = None) -> tuple[_Kind, ConfigResource]:
@@ -55,18 +71,14 @@ def _resource(request: Request, configs: dict[str, str | None] | None = None) ->
 async def settings_page(request: Request) -> Response:
     kind, resource = _resource(request)
     settings = (await visit_of(request).admin().describe_configs([resource]))[resource]
-    wanted = request.query_params.get("name", "")
     return render(
         request,
         "settings.html",
         kind=kind,
         name=resource.name,
         action=f"/settings/{request.path_params['kind']}/set?of={quote(resource.name, safe='')}",
-        settings=sorted(
-            (setting for setting in settings if wanted.lower() in setting.name.lower()),
-            key=lambda setting: setting.source != kind.source,
-        ),
-        wanted=wanted,
+        settings=settings_table(request, sorted(settings, key=lambda setting: setting.source != kind.source)),
+        changed=sum(setting.source == kind.source for setting in settings),
     )
 
 

@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from functools import partial
+from math import isnan
+from operator import itemgetter
+from typing import Final
 
 from starlette.datastructures import FormData
 from starlette.requests import Request
@@ -17,45 +20,64 @@ from ...client.admin.compaction import reason_not_to_add_partitions
 from ...client.operations.lag import GroupProgress, partition_lags, total_lag
 from ...client.operations.partitions import name_of
 from ...client.operations.status.problems import fault_lines, note_lines, of_topic
-from ...client.operations.status.topic_state import may_be_tiered, topic_state
+from ...client.operations.status.topic_state import HEALTHY, may_be_tiered, topic_state
 from ...client.operations.wording import time_span
-from ...client.structs import EARLIEST, LATEST, ProblemList, TopicInfo
+from ...client.structs import EARLIEST, LATEST, PartitionInfo, PartitionTiers, ProblemList, TopicInfo
 from ...proto.copy_notes import NOTES, Note, lag_ms
+from ..lists import Column, Table, numeric, searched
 from ..mask_notices import mask_notices
 from ..setting_changes import alter_setting
 from ..shown_settings import entered_value, topic_settings
-from ..site import Rows, change, if_allowed, in_steps, number_of, render, rows_of, text_of, visit_of
+from ..site import change, if_allowed, in_steps, number_of, render, text_of, visit_of
 from ..topic_usage import Offsets, offsets_of, readers_of, sizes_of, tiers_of
 from . import schemas
 from .repairs import repair_of
 
-
-async def _listed(request: Request) -> Rows[TopicInfo]:
-    wanted = request.query_params.get("name", "").lower()
-    internal = "internal" in request.query_params
-    topics = await visit_of(request).admin().describe_topics()
-    shown = (topic for topic in topics if internal or not (topic.is_system or topic.delays_for))
-    return rows_of(request, [topic for topic in shown if wanted in topic.name.lower()])
+_CLUSTER_DEFAULT: Final = -1
 
 
 async def listing(request: Request) -> Response:
     admin = visit_of(request).admin()
-    topics = await _listed(request)
-    offsets, sizes, readers = await asyncio.gather(
-        offsets_of(admin, topics.items), sizes_of(admin, topics.items), readers_of(admin)
-    )
+    internal = "internal" in request.query_params
+    described = await admin.describe_topics()
+    listed = [topic for topic in described if internal or not (topic.is_system or topic.delays_for)]
+    states = {topic.name: _state(request, topic) for topic in listed}
+    sizes, readers = await asyncio.gather(sizes_of(admin, listed), readers_of(admin))
+    records: dict[str, int | None] = {}
+    columns: list[Column[TopicInfo]] = [
+        searched("Topic", lambda topic: topic.name),
+        Column("State", lambda topic: states[topic.name]),
+        numeric("Partitions", lambda topic: len(topic.partitions)),
+        numeric("Replicas", lambda topic: min((len(info.replicas) for info in topic.partitions), default=0)),
+        numeric("Records", lambda topic: records.get(topic.name)),
+        numeric("Size", lambda topic: sizes.get(topic.name)),
+        numeric("Records/s", partial(_rate, request)),
+        Column("Groups", lambda topic: ", ".join(readers.of(topic.name)) or None),
+        Column(""),
+    ]
+    topics = Table(request, listed, columns)
+    counted = topics.needing("Records")
+    offsets = await offsets_of(admin, counted)
+    records |= {topic.name: offsets.records(topic) for topic in counted}
     return render(
         request,
         "topics.html",
         topics=topics,
-        wanted=request.query_params.get("name", ""),
-        internal="internal" in request.query_params,
-        state=partial(_state, request),
-        offsets=offsets,
+        internal=internal,
+        partition_count=sum(len(topic.partitions) for topic in listed),
+        total_size=sum(sizes.values()) if len(sizes) == len(listed) else None,
+        unhealthy=sum(not state.startswith(HEALTHY) for state in states.values()),
+        states=states,
+        records=records,
         sizes=sizes,
         readers=readers,
         mask_notices=await mask_notices(request),
     )
+
+
+def _rate(request: Request, topic: TopicInfo) -> float | None:
+    rates = visit_of(request).workspace.sampler.history.rates.get(topic.name)
+    return None if rates is None or isnan(rates.records_in) else rates.records_in
 
 
 def _reported(request: Request) -> ProblemList:
@@ -83,20 +105,47 @@ def _copy_lag(topic: str, groups: Mapping[str, GroupProgress]) -> str | None:
     return None if lag is None else time_span(lag)
 
 
+def _partition_columns(
+    topic: TopicInfo, offsets: Offsets, tiers: Mapping[int, PartitionTiers]
+) -> list[Column[PartitionInfo]]:
+    def of_tiers(label: str, value: Callable[[PartitionTiers], int | None]) -> Column[PartitionInfo]:
+        return numeric(label, lambda info: value(tiers[info.partition]) if info.partition in tiers else None)
+
+    columns: list[Column[PartitionInfo]] = [
+        Column("Partition", lambda info: info.partition),
+        Column("Leader", lambda info: -1 if info.leader is None else info.leader),
+        Column("Replicas", lambda info: info.replicas),
+        Column("In sync", lambda info: (len(info.isr), info.isr)),
+        numeric("First offset", lambda info: offsets.at(topic.name, info.partition, EARLIEST)),
+    ]
+    if tiers:
+        columns += [
+            of_tiers("On disk from", lambda tier: tier.local_start_offset),
+            of_tiers("Uploaded below", lambda tier: tier.uploaded_end_offset),
+            of_tiers("In the bucket", lambda tier: tier.bucket_bytes),
+        ]
+    if topic.restores:
+        columns.append(numeric("Restored end", lambda info: topic.restores[-1].end_of(info.partition)))
+    columns.append(numeric("End", lambda info: offsets.at(topic.name, info.partition, LATEST)))
+    return [*columns, Column("Move to brokers")]
+
+
 async def topic_page(request: Request) -> Response:
     admin = visit_of(request).admin()
     name = request.path_params["topic"]
     (topic,) = await admin.describe_topics([name])
-    partitions = rows_of(request, topic.partitions)
     offsets, sizes, readers, subjects = await asyncio.gather(
         offsets_of(admin, [topic]), sizes_of(admin, [topic]), readers_of(admin), schemas.of_topic(request, name)
     )
     resource = ConfigResource(ConfigResourceType.TOPIC, name)
     settings = await if_allowed(admin.describe_configs([resource]))
-    moves = await if_allowed(
-        admin.list_partition_reassignments([(name, partition.partition) for partition in partitions.items])
-    )
     tiers = await tiers_of(admin, topic) if settings is None or may_be_tiered(settings[resource]) else {}
+    partitions = Table(request, topic.partitions, _partition_columns(topic, offsets, tiers))
+    moves = await if_allowed(admin.list_partition_reassignments([name_of(info) for info in partitions.rows.items]))
+    group_columns: list[Column[tuple[str, int | None]]] = [
+        searched("Group", itemgetter(0)),
+        numeric("Lag", itemgetter(1)),
+    ]
     reported = of_topic(name, _reported(request))
     return render(
         request,
@@ -113,7 +162,7 @@ async def topic_page(request: Request) -> Response:
         copy_lag=_copy_lag(name, readers.by_topic.get(name, {})),
         start_of=partial(offsets.at, name, time=EARLIEST),
         end_of=partial(offsets.at, name, time=LATEST),
-        groups=rows_of(request, _lags(topic, readers.by_topic.get(name, {}), offsets), "groups"),
+        groups=Table(request, _lags(topic, readers.by_topic.get(name, {}), offsets), group_columns, "groups-"),
         subjects=subjects,
         has_all_groups=readers.is_complete,
         settings=None if settings is None else topic_settings(settings[resource]),
@@ -134,8 +183,11 @@ async def _verify(request: Request, _: FormData) -> str:
 
 async def _create(request: Request, form: FormData) -> str:
     name = text_of(form, "name")
-    topic = NewTopic(name, number_of(form, "partitions"), number_of(form, "replication_factor"))
-    await visit_of(request).admin().create_topics([topic])
+    partitions, replicas = (
+        number_of(form, field) if form.get(field) else _CLUSTER_DEFAULT
+        for field in ("partitions", "replication_factor")
+    )
+    await visit_of(request).admin().create_topics([NewTopic(name, partitions, replicas)])
     return f"The topic {name} was created."
 
 

@@ -3,7 +3,6 @@
 const PAUSE_MS = 2500;
 const SPAN_MIN_MS = 60_000;
 const section = document.querySelector("[data-lines]");
-const rated = [...document.querySelectorAll("[data-topic]")];
 
 function amount(value, unit) {
   if (value == null) return "?";
@@ -12,7 +11,7 @@ function amount(value, unit) {
   return `${Number((value / 1000 ** power).toPrecision(3))} ${["", "k", "M", "G"][power]}B/s`;
 }
 
-const clock = (time, timeStyle) => new Date(time).toLocaleTimeString([], { timeStyle });
+const clock = (time, timeStyle) => new Date(time).toLocaleTimeString("en-GB", { timeStyle, timeZone: "UTC" });
 
 function create(canvas, unit) {
   const label = (item) => ` ${item.dataset.label}: ${amount(item.parsed.y, unit)}`;
@@ -33,7 +32,7 @@ function create(canvas, unit) {
       layout: { autoPadding: false, padding: { right: 4 } },
       maintainAspectRatio: false,
       interaction: { mode: "index", intersect: false },
-      plugins: { legend: { display: false }, tooltip: { itemSort: (a, b) => b.raw - a.raw, filter: (item) => item.raw != null, callbacks: { label, title: ([item]) => item && clock(item.parsed.x, "medium") } } },
+      plugins: { legend: { display: false }, tooltip: { itemSort: (a, b) => b.raw - a.raw, filter: (item) => item.raw != null, callbacks: { label, title: ([item]) => item && `${clock(item.parsed.x, "medium")} UTC` } } },
       scales: {
         x: { type: "linear", afterBuildTicks, grid: { drawOnChartArea: false }, ticks: { maxRotation: 0, callback: time } },
         y: { min: 0, suggestedMax: 4, border: { display: false }, ticks: { maxTicksLimit: 6, precision: 0, callback: (value) => amount(value, unit) } },
@@ -65,7 +64,7 @@ function draw(figure, times, lines, note) {
   x.ticks.color = y.ticks.color = getComputedStyle(message).color;
   x.grid.color = y.grid.color = x.border.color = getComputedStyle(figure).borderTopColor;
   chart.update();
-  canvas.setAttribute("aria-label", `${figure.firstElementChild.textContent}, since ${clock(x.min, "short")}. ${summaries.join(" ")}`);
+  canvas.setAttribute("aria-label", `${figure.firstElementChild.firstChild.textContent.trim()}, since ${clock(x.min, "short")} UTC. ${summaries.join(" ")}`);
   message.hidden = lines.some(([, values]) => values.some((value) => value != null));
   canvas.classList.toggle("empty", !message.hidden);
   message.textContent = (!lines.length && (empty || (note && "The console keeps no history of this."))) || "No values yet. The console measures every 5 seconds.";
@@ -73,6 +72,7 @@ function draw(figure, times, lines, note) {
 
 async function refresh() {
   const get = async (address) => (await fetch(address)).json();
+  const rated = document.querySelectorAll("[data-topic]");
   const rates = new Map(rated.length ? await get(`${document.body.dataset.root}/charts/rates.json`).catch(() => []) : []);
   for (const place of rated) place.querySelector(".rate").textContent = amount(rates.get(place.dataset.topic), "");
   if (!section) return;
@@ -90,4 +90,5 @@ async function keepCurrent() {
 
 if (section) await import("/static/chartkick/Chart.bundle.js");
 matchMedia("(prefers-color-scheme: dark)").addEventListener("change", refresh);
+document.addEventListener("rows", refresh); // a filter has replaced them
 keepCurrent();

@@ -99,17 +99,18 @@ def test_a_partition_without_a_commit_has_a_lag_and_is_reset(open_page, admin, p
     fill(producer, "stuck", 250, partition=1)
     admin.alter_consumer_group_offsets("billing", {TopicPartition("stuck", 0): 4})
     admin.delete_records({TopicPartition("stuck", 0): 10})
-    expect(open_page("/topics/stuck").get_by_text("(lag 250)")).to_be_visible()
+    expect(open_page("/topics/stuck").get_by_role("row", name="billing 250")).to_be_visible()
     page = open_page("/groups?name=billing")
-    expect(page.get_by_label("Name")).to_have_value("billing")  # the link has kept its query
+    expect(page.get_by_role("searchbox")).to_have_value("billing")  # the link has kept its query
     expect(page.get_by_role("cell", name="250")).to_be_visible()
     page.get_by_role("link", name="billing").click()
-    expect(page.get_by_text("Its total lag is 250 records")).to_be_visible()
+    expect(page.locator(".figures .lag")).to_have_text("250")
     expect(page.get_by_text("not part of the lag: 6 records")).to_be_visible()
+    page.get_by_role("button", name="Reset offsets…").click()
     page.locator("select[name=to]").select_option("end")
     page.get_by_role("button", name="Show what would change").click()
     page.get_by_role("button", name="Set the new offsets").click()
-    expect(page.get_by_text("It has caught up")).to_be_visible()
+    expect(page.locator(".figures .lag")).to_have_text("0")
     assert admin.list_consumer_group_offsets("billing")[TopicPartition("stuck", 1)].offset == 250
 
 

@@ -529,7 +529,9 @@ def test_a_queue_shows_its_jobs_and_dead_letters(page: Page, cluster: StandingCl
             wait_for(lambda: admin.list_share_group_offsets("mails")[TopicPartition("mails", 0)][2:6] == (2, 0, 1, 1))
             page.get_by_role("link", name="Queues").click()
             page.get_by_role("link", name="mails").click()
-            expect(page.locator("#backlog")).to_contain_text("0 waiting, 1 in work, 1 paused")
+            expect(page.locator("#backlog")).to_contain_text(
+                re.compile(r"Waiting0In work1Paused1.*Dead letters3", re.S)
+            )
             expect(page.locator("#dead-letters")).to_contain_text("550 no such mailbox")
             expect(page.locator("#members")).to_contain_text("mailer")
             picture(page, "queue", is_whole=True)

@@ -27,6 +27,7 @@ def admin(monkeypatch):
     admin.list_consumer_group_offsets.return_value = admin.list_share_group_offsets.return_value = {}
     admin.list_offsets.return_value = admin.list_offsets_of_groups.return_value = {}
     admin.describe_topics.return_value = []
+    admin.describe_transactions.return_value = {}
     admin.list_transactions.return_value = admin.list_open_transactions.return_value = []
     admin.describe_configs.side_effect = lambda resources: dict.fromkeys(resources, ())
     admin.count_scheduled.return_value = 0
@@ -52,8 +53,8 @@ def page_text(path, **settings):
 @pytest.mark.parametrize(
     ("path", "said", "not_said"),
     [
-        ("/groups/shop", "total lag is not known", "0 records"),
-        ("/queues/jobs", "jobs are not known", "0 waiting"),
+        ("/groups/shop", "total lag is not known", 'class="lag">0<'),
+        ("/queues/jobs", "jobs are not known", "Waiting</dt><dd>0<"),
         ("/queues", '<td class="number">?</td>', ">0</td>"),
         ("/transactions", "other topics are not known", "No partition has an open transaction"),
     ],
