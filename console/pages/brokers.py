@@ -18,12 +18,12 @@ from ...client.operations.retention import held_back
 from ...client.operations.status.cluster_status import bucket_line
 from ...client.operations.status.health import is_under_replicated
 from ...client.operations.status.problems import fault_lines
-from ...client.structs import BrokerInfo, QuorumInfo, QuorumNodeInfo, Reassignment
+from ...client.structs import BrokerInfo, ConfigEntry, QuorumInfo, QuorumNodeInfo, Reassignment
 from ...proto.errors import KafkaError, NodeNotReadyError
 from ...proto.identifiers import TopicPartition
 from ..lists import Column, Table, numeric, searched
 from ..setting_changes import alter_setting
-from ..shown_settings import entered_value
+from ..shown_settings import entered_value, input_text
 from ..site import OFFSETS_MS_MAX, change, if_allowed, render, text_of, visit_of
 from .settings import settings_table
 
@@ -110,15 +110,45 @@ async def broker_page(request: Request) -> Response:
     )
 
 
+async def _own_value(admin: AsyncAdmin, broker_id: int, key: str) -> ConfigEntry | None:
+    """Returns the value that was set for this broker alone, which comes before the one for all brokers."""
+    resource = ConfigResource(ConfigResourceType.BROKER, str(broker_id), {key: None})
+    entries = (held_back(entry) or entry for entry in (await admin.describe_configs([resource]))[resource])
+    return next((entry for entry in entries if entry.name == key and entry.source == "BROKER"), None)
+
+
+async def _check_for_all(admin: AsyncAdmin, key: str) -> list[int]:
+    """Checks that a change for all brokers would apply to all. Returns the brokers that cannot be asked.
+
+    :raises ValueError: a broker has its own value
+    """
+    unasked = []
+    for broker in (await admin.describe_cluster()).brokers:
+        if broker.fenced:
+            unasked.append(broker.broker_id)
+        elif own := await _own_value(admin, broker.broker_id, key):
+            shown = "" if own.is_sensitive else f" ({input_text(own) or 'empty'})"
+            raise ValueError(
+                f"broker {broker.broker_id} has its own value{shown}, which would stay in force. "
+                "Reset it on the page of that broker first, or untick “all brokers”"
+            )
+    return unasked
+
+
 async def _configure(request: Request, form: FormData) -> str:
+    admin = visit_of(request).admin()
+    broker_id = request.path_params["broker"]
     key = text_of(form, "setting")
     value = entered_value(key, form)
-    everywhere = "everywhere" in form
-    resource = ConfigResource(
-        ConfigResourceType.BROKER, "" if everywhere else str(request.path_params["broker"]), {key: value}
-    )
-    await alter_setting(request, form, resource)
-    return f"{key} was changed{' for all brokers' if everywhere else ''}."
+    if "everywhere" not in form:
+        if value is None and not await _own_value(admin, broker_id, key):
+            raise ValueError(f"broker {broker_id} has no value of its own. To reset the shared one, tick “all brokers”")
+        await alter_setting(request, form, ConfigResource(ConfigResourceType.BROKER, str(broker_id), {key: value}))
+        return f"{key} was changed."
+    unasked = await _check_for_all(admin, key)
+    await alter_setting(request, form, ConfigResource(ConfigResourceType.BROKER, "", {key: value}))
+    doubts = "".join(f" Broker {number} is fenced, and keeps its own value if it has one." for number in unasked)
+    return f"{key} was changed for all brokers.{doubts}"
 
 
 async def _elect(request: Request, _: FormData) -> str:

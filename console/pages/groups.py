@@ -12,13 +12,14 @@ from starlette.requests import Request
 from starlette.responses import RedirectResponse, Response
 from starlette.routing import Route
 
-from ...client import TopicPartition
+from ...client import AsyncAdmin, TopicPartition
 from ...client.operations.dead_letters import origin_of
 from ...client.operations.lag import LOG_RANGE, GroupProgress, PartitionLag, partition_lags
 from ...client.operations.offset_reset import DEAD, SHARE, WITHOUT_MEMBERS, OffsetReset
 from ...client.operations.offsets import OffsetsByTime, offsets_by_time_within
+from ...client.operations.wording import count_of
 from ...client.sent_back import owner_of, progress_group_text
-from ...client.structs import EARLIEST, LATEST, GroupListing, MemberDescription
+from ...client.structs import EARLIEST, LATEST, GroupDescription, GroupListing, MemberDescription
 from ...proto.errors import GroupIdNotFoundError, NonEmptyGroupError
 from ..lists import Column, Table, numeric, searched
 from ..site import (
@@ -94,6 +95,8 @@ def parse_reset(query: Mapping[str, str]) -> OffsetReset | None:
     match query.get("to", ""):
         case "":
             return None
+        case "start" | "end" if at:
+            raise ValueError(f"to go to {at!r}, choose “the time” or “the offset”. Otherwise, leave that field empty")
         case "start":
             return OffsetReset(timestamp=EARLIEST)
         case "end":
@@ -107,37 +110,50 @@ def parse_reset(query: Mapping[str, str]) -> OffsetReset | None:
     raise ValueError("choose start, end, offset or time")
 
 
+def is_chosen(query: Mapping[str, str], partition: TopicPartition) -> bool:
+    """Returns True if the form "Reset offsets" means this partition. An empty field means all."""
+    number = query.get("partition", "").strip()
+    return query.get("topic", "") in ("", partition.topic) and number in ("", str(partition.partition))
+
+
 def new_offsets(
-    reset: OffsetReset, only: str, lags: Iterable[PartitionLag], offsets: Mapping[TopicPartition, OffsetsByTime]
+    reset: OffsetReset, lags: Iterable[PartitionLag], offsets: Mapping[TopicPartition, OffsetsByTime]
 ) -> dict[TopicPartition, int]:
-    """Returns the new offsets, as far as they are known. `only` is a partition such as orders-0, or empty for all."""
+    """Returns the new offsets, as far as they are known."""
     targets = {
         lag.topic_partition: reset.new_offset(lag.topic_partition, lag.current_offset, offsets[lag.topic_partition])
         for lag in lags
-        if lag.topic_partition in offsets and only in ("", f"{lag.topic}-{lag.partition}")
+        if lag.topic_partition in offsets
     }
     return {partition: offset for partition, offset in targets.items() if offset is not None}
+
+
+async def _described(admin: AsyncAdmin, group_id: str) -> GroupDescription | None:
+    try:
+        return (await admin.describe_consumer_groups([group_id]))[group_id]
+    except GroupIdNotFoundError:
+        return None  # it may have offsets all the same
+
+
+def _is_missing(group: GroupDescription | None, committed: Mapping[TopicPartition, object]) -> bool:
+    return not committed and (group is None or group.state == DEAD)
 
 
 async def group_page(request: Request) -> Response:
     admin = visit_of(request).admin()
     group_id = request.path_params["group"]
-    try:
-        group = (await admin.describe_consumer_groups([group_id]))[group_id]
-    except GroupIdNotFoundError:
-        group = None  # it may have offsets all the same
+    group = await _described(admin, group_id)
     if group is not None and group.type == SHARE:
         return RedirectResponse(f"{root_of(request)}/queues/{quote(group_id, safe='')}", 303)
     reset = None
     error = ""
-    only = request.query_params.get("partition", "")
     try:
         reset = parse_reset(request.query_params)
     except ValueError as refused:
         error = str(refused)
     without_leader = await visit_of(request).workspace.watcher.without_leader()
     committed = await admin.list_consumer_group_offsets(group_id)
-    if not committed and (group is None or group.state == DEAD):
+    if _is_missing(group, committed):
         raise HTTPException(404, f"There is no group {group_id}.")
     topics = {topic.name: topic for topic in await admin.describe_topics()}
     progress = GroupProgress(committed, () if group is None else group.members)
@@ -145,10 +161,11 @@ async def group_page(request: Request) -> Response:
     led = [partition for partition in partitions if partition.topic in topics and partition not in without_leader]
     offsets = await offsets_by_time_within(admin, led, LOG_RANGE if reset is None else reset.timestamps, OFFSETS_MS_MAX)
     lags = partition_lags(progress, partitions, offsets)
-    new = {} if reset is None else new_offsets(reset, only, lags, offsets)
+    chosen = [lag for lag in lags if is_chosen(request.query_params, lag.topic_partition)]
+    new = {} if reset is None else new_offsets(reset, chosen, offsets)
     if reset is not None and not new:
-        error = f"There is no {only or 'partition'} with a leader in the topics of this group."
-    left_out = [] if not new or only else [str(partition) for partition in partitions if partition not in new]
+        error = f"There is no {'partition with a leader' if chosen else 'such partition'} in the topics of this group."
+    left_out = [str(lag.topic_partition) for lag in chosen if lag.topic_partition not in new]
     old = {lag.topic_partition: lag.current_offset for lag in lags}
     changed = {partition: offset for partition, offset in new.items() if offset != old[partition]}
     # The cluster does not know a service's dead-letter topic, so the default is the name that the guide advises.
@@ -166,6 +183,7 @@ async def group_page(request: Request) -> Response:
         unknown_lags=sum(partition.lag is None for partition in lags),
         deleted=sum(partition.deleted or 0 for partition in lags),
         left_out=left_out,
+        topics=sorted(progress.topics),
         is_preview=bool(new),
         to=request.query_params.get("to", ""),
         given=request.query_params,
@@ -184,9 +202,12 @@ async def _reset(request: Request, form: FormData) -> str:
         topic, partition, offset = line.rsplit(":", 2)
         offsets[TopicPartition(topic, int(partition))] = int(offset)
     group_id = request.path_params["group"]
+    admin = visit_of(request).admin()
+    if _is_missing(await _described(admin, group_id), await admin.list_consumer_group_offsets(group_id)):
+        raise ValueError(f"the group {group_id} was deleted in the meantime")  # a commit would create it again
     with in_steps(len({partition.topic for partition in offsets}) > 1, unless=(NonEmptyGroupError,)):
-        await visit_of(request).admin().alter_consumer_group_offsets(group_id, offsets)
-    return f"The group {group_id} continues from the new offsets in {len(offsets)} partitions."
+        await admin.alter_consumer_group_offsets(group_id, offsets)
+    return f"The group {group_id} continues from the new offsets in {count_of(len(offsets), 'partition')}."
 
 
 async def _delete(request: Request, form: FormData) -> str:

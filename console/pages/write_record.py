@@ -70,6 +70,7 @@ def _refuse_misplaced_keys(settings: Mapping[str, Any], topic: str, is_tombstone
 
 
 async def _send(request: Request, form: FormData) -> str:
+    await visit_of(request).admin().describe_topics([request.path_params["topic"]])  # a stale tab learns it at once
     partition = number_of(form, "partition") if _typed(form, "partition").strip() else None
     headers = _headers(form)
     key, _ = await _bytes_of(request, form, "key")
@@ -79,7 +80,7 @@ async def _send(request: Request, form: FormData) -> str:
         settings = settings | {"partitioner": partitioner}
     elif key and partition is None:
         await asyncio.to_thread(_refuse_misplaced_keys, settings, request.path_params["topic"], value is None)
-    async with AsyncProducer(**settings) as producer:
+    async with AsyncProducer(**settings, allow_auto_create_topics=False) as producer:
         written = await producer.send_and_wait(
             request.path_params["topic"], value, key or None, headers=headers, partition=partition
         )

@@ -18,6 +18,22 @@ document.addEventListener("submit", async (event) => {
   else showError(form, result.text);
 });
 
+// A typed offset or time selects its kind, and a choice that needs neither clears the field.
+for (const field of document.querySelectorAll("[data-position-for]")) {
+  const choice = field.form.elements[field.dataset.positionFor];
+  const needsField = () => ["offset", "time"].includes(choice.value);
+  let isChosen = needsField();
+  field.addEventListener("input", () => {
+    const text = field.value.trim();
+    if (!text || (isChosen && /^\d+$/.test(text))) return; // digits can be either
+    choice.value = /^\d{1,9}$/.test(text) ? "offset" : "time";
+  });
+  choice.addEventListener("change", () => {
+    isChosen = needsField();
+    if (!isChosen) field.value = "";
+  });
+}
+
 // The browser may bring a page back as it was when it was left.
 addEventListener("pageshow", () => {
   for (const form of document.forms) form.ariaBusy = null;

@@ -222,7 +222,7 @@ def test_offsets_are_shown_before_they_are_set(cluster: LocalCluster) -> None:
         change = re.findall(r'name="changes" value="([^"]+)"', (await client.get(page)).text)
         assert change == ["orders:0:2"]
         said = await post(client, page, "/groups/billing/offsets", changes=change[0], next="/groups/billing")
-        assert "continues from the new offsets in 1 partitions" in said
+        assert "continues from the new offsets in 1 partition." in said
         assert ">2</td>" in (await client.get("/groups/billing")).text
         assert "whole number" in (await client.get("/groups/billing?to=offset&at=x")).text
 

@@ -6,7 +6,7 @@ import pytest
 from klamm.client import OffsetAndMetadata, TopicPartition
 from klamm.client.operations.lag import GroupProgress, partition_lags
 from klamm.client.structs import EARLIEST, LATEST
-from klamm.console.pages.groups import new_offsets, parse_reset
+from klamm.console.pages.groups import is_chosen, new_offsets, parse_reset
 
 PARTITION = TopicPartition("orders", 0)
 LOG = {EARLIEST: 2, LATEST: 9}
@@ -30,8 +30,10 @@ def test_without_the_form_nothing_is_reset() -> None:
         (NOON, {**LOG, NOON_MS: None}, 9),
         ({"to": "time", "at": "2026-01-31T07:00-05:00"}, {**LOG, NOON_MS: 4}, 4),
         ({"to": "end"}, {}, None),
-        ({"to": "end", "partition": "orders-1"}, LOG, None),
-        ({"to": "end", "partition": "orders-0"}, LOG, 9),
+        ({"to": "end", "partition": "1"}, LOG, None),
+        ({"to": "end", "topic": "orders-0"}, LOG, None),
+        ({"to": "end", "topic": "orders"}, LOG, 9),
+        ({"to": "end", "topic": "orders", "partition": "0"}, LOG, 9),
         # A lookup that has timed out must not send the group to the end of the log.
         ({"to": "start"}, {LATEST: 9}, None),
         (NOON, LOG, None),
@@ -41,7 +43,8 @@ def test_new_offsets_are_within_the_log(given: dict[str, str], found: dict[int, 
     reset, offsets = parse_reset(given), {PARTITION: found}
     assert reset is not None
     lags = partition_lags(GroupProgress({PARTITION: OffsetAndMetadata(3)}), [PARTITION], offsets)
-    assert new_offsets(reset, given.get("partition", ""), lags, offsets).get(PARTITION) == new
+    chosen = [lag for lag in lags if is_chosen(given, lag.topic_partition)]
+    assert new_offsets(reset, chosen, offsets).get(PARTITION) == new
 
 
 @pytest.mark.parametrize(
@@ -49,6 +52,7 @@ def test_new_offsets_are_within_the_log(given: dict[str, str], found: dict[int, 
     [
         ({"to": "offset", "at": "x"}, "a whole number"),
         ({"to": "time", "at": "noon"}, "must be a time such as"),
+        ({"to": "start", "at": "-1h"}, "choose “the time”"),
         ({"to": "moon"}, "choose start"),
     ],
 )
