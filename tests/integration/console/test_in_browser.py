@@ -638,6 +638,7 @@ def test_records_that_cannot_be_repaired_are_given_up(browser: Browser, tmp_path
             dialog.get_by_label("Type the name").fill("ledger")
             dialog.get_by_role("button", name="Give up").click()
             expect(page.locator("#notice")).to_contain_text("Gave up the offsets 1 to 1")
+            expect(page.get_by_role("button", name="Give up damaged records")).to_have_count(0)
 
 
 def repair(browser: Browser, klamm: Kit, folder: Path, button: str) -> None:
@@ -653,6 +654,7 @@ def repair(browser: Browser, klamm: Kit, folder: Path, button: str) -> None:
         dialog.get_by_label("Type the name").fill("ledger")
         dialog.get_by_role("button", name=button).click()
         expect(page.locator("#notice")).to_contain_text("ledger-0")
+        expect(page.get_by_role("button", name=button)).to_have_count(0)
 
 
 def wait_for_advice(klamm: Kit, command: str) -> None:
