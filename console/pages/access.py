@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 from starlette.datastructures import FormData
@@ -29,8 +29,9 @@ from ...proto.access_control import (
 )
 from ...proto.errors import ErrorCode, KafkaError
 from ..lists import Column, Table, numeric, searched
-from ..site import change, if_allowed, in_steps, render, text_of, visit_of
+from ..site import UnconfirmedError, change, if_allowed, in_steps, render, text_of, visit_of
 
+_LOCK_OUT: Final = "This may take away your own permission to change rules, unless you are a super user."
 _RULE_COLUMNS: Final[tuple[Column[AccessControlEntry], ...]] = (
     searched("Principal", lambda entry: entry.principal),
     Column("Permission", lambda entry: entry.permission.name),
@@ -50,6 +51,32 @@ _QUOTA_COLUMNS: Final[tuple[Column[tuple[Mapping[str, str | None], str, float]],
     numeric("Limit", lambda row: row[2]),
     Column(""),
 )
+
+
+class _LockOutError(UnconfirmedError):
+    """A new rule would take the visitor's permission to change rules."""
+
+    warning: Final = "Only another administrator can then undo it."
+
+
+def _is_about_own_permission(entry: AccessControlEntry, login: str) -> bool:
+    """Returns True if a rule decides whether the visitor may change rules.
+
+    Without a login, the console does not know its principal, which may be that of a certificate.
+    """
+    is_own = not login or entry.principal in (f"User:{login}", f"User:{ANYTHING}")
+    return (
+        is_own and entry.resource_type is ResourceType.CLUSTER and entry.operation in (Operation.ALTER, Operation.ALL)
+    )
+
+
+def _last_allows(entries: Sequence[AccessControlEntry], login: str) -> list[AccessControlEntry]:
+    """Returns the rules without which the visitor may be unable to change rules."""
+    allows = [
+        entry for entry in entries if entry.permission is Permission.ALLOW and _is_about_own_permission(entry, login)
+    ]
+    certain = {entry for entry in allows if login and entry.host == ANYTHING}
+    return [entry for entry in allows if not certain - {entry}]
 
 
 async def page(request: Request) -> Response:
@@ -72,6 +99,8 @@ async def page(request: Request) -> Response:
         "access.html",
         entries=Table(request, entries, _RULE_COLUMNS),
         has_authorizer=has_authorizer,
+        own_rules=_last_allows(entries, visit_of(request).login),
+        lock_out=_LOCK_OUT,
         users=Table(request, await admin.describe_user_scram_credentials(), _USER_COLUMNS, "users-"),
         quotas=None if quotas is None else Table(request, limits, _QUOTA_COLUMNS, "quotas-"),
         entity_text=entity_text,
@@ -105,6 +134,9 @@ async def _add(request: Request, form: FormData) -> str:
     entry = _entry(form)
     if mistake := entry.mistake():
         raise ValueError(mistake)
+    is_own_deny = entry.permission is Permission.DENY and _is_about_own_permission(entry, visit_of(request).login)
+    if is_own_deny and "confirmed" not in form:
+        raise _LockOutError("Add the rule", [f"{entry}.", _LOCK_OUT])
     await visit_of(request).admin().create_acls([entry])
     return f"Added: {entry}."
 
