@@ -1,7 +1,8 @@
 """Which dead letters of a queue or a service were sent back. Pure.
 
 A consumer group holds this. Its offset in a partition says how far `send-back` has come, and the offset's metadata
-lists the dead letters before it that were skipped. So one transaction stores both, together with the jobs.
+lists the dead letters before it that were skipped, and single ones that were sent back or discarded out of turn. So one
+transaction stores all that, together with the jobs.
 """
 
 from __future__ import annotations
@@ -16,7 +17,8 @@ from ..proto.dead_letter_headers import PROGRESS_PREFIX
 from ..proto.errors import KafkaError
 from .structs import OffsetAndMetadata
 
-_SKIPPED: Final = "skipped:"
+_LISTS: Final = ("skipped", "ahead", "discarded")
+"""The sets of `Progress`. The metadata has each as "name:data", with spaces in between."""
 _METADATA_LENGTH_MAX: Final = 4_096
 """The default of `offset.metadata.max.bytes`."""
 
@@ -27,44 +29,81 @@ class Progress:
 
     end: int = 0
     skipped: set[int] = field(default_factory=set)  # all are below `end`
+    ahead: set[int] = field(default_factory=set)  # sent back out of turn; none is below `end`
+    discarded: set[int] = field(default_factory=set)  # in neither of the other sets
 
     @classmethod
     def of(cls, committed: OffsetAndMetadata) -> Self:
         """Reads a committed offset. Metadata that another tool has written is ignored."""
-        try:
-            steps = zlib.decompress(base64.b64decode(committed.metadata.removeprefix(_SKIPPED))).split()
-            skipped = {offset for offset in accumulate(map(int, steps)) if 0 <= offset < committed.offset}
-        except ValueError, zlib.error:
-            skipped = set()
-        return cls(committed.offset, skipped)
+        end = committed.offset
+        parts = (part.partition(":") for part in committed.metadata.split())
+        texts = {name: text for name, _, text in parts}
+        skipped, ahead, discarded = (_unpacked(texts.get(name, "")) for name in _LISTS)
+        skipped = {offset for offset in skipped - discarded if offset < end}
+        return cls(end, skipped, {offset for offset in ahead - discarded if offset >= end}, discarded)
 
     def to_commit(self) -> OffsetAndMetadata:
-        """Returns the offset to commit. Skipped dead letters come in runs, so their distances compress well.
+        """Returns the offset to commit.
 
-        :raises KafkaError: too many were skipped
+        :raises KafkaError: too many were skipped or chosen singly
         """
-        if not self.skipped:
-            return OffsetAndMetadata(self.end)
-        steps = " ".join(str(offset - before) for before, offset in pairwise([0, *sorted(self.skipped)]))
-        metadata = _SKIPPED + base64.b64encode(zlib.compress(steps.encode())).decode()
+        lists = zip(_LISTS, (self.skipped, self.ahead, self.discarded), strict=True)
+        metadata = " ".join(f"{name}:{_packed(offsets)}" for name, offsets in lists if offsets)
         if len(metadata) > _METADATA_LENGTH_MAX:
-            raise KafkaError("no more dead letters can be skipped. Discard the skipped ones, or send their copies")
+            raise KafkaError(
+                "no more dead letters can be skipped or chosen singly. Discard the oldest ones, or send their copies"
+            )
         return OffsetAndMetadata(self.end, metadata)
 
     def is_sent_back(self, offset: int) -> bool:
-        return offset < self.end and offset not in self.skipped
+        is_passed = offset < self.end and offset not in self.skipped and offset not in self.discarded
+        return is_passed or offset in self.ahead
 
     def count_open(self, first: int, end: int) -> int:
-        """Returns how many offsets in this range were not sent back."""
-        return max(0, end - max(first, self.end)) + sum(first <= offset < end for offset in self.skipped)
+        """Returns how many offsets in this range were neither sent back nor discarded."""
+        unreached = range(max(first, self.end), end)
+        done = sum(offset in unreached for offset in self.ahead | self.discarded)
+        return len(unreached) - done + sum(first <= offset < end for offset in self.skipped)
 
     def note(self, offset: int, *, is_sent: bool) -> None:
-        """Notes that a dead letter was sent or skipped. One that was sent back earlier remains so."""
+        """Notes that a dead letter was sent or skipped in its turn. One that was sent back earlier remains so."""
         if is_sent:
             self.skipped.discard(offset)
-        elif offset >= self.end:
+        elif offset >= self.end and offset not in self.ahead:
             self.skipped.add(offset)
         self.end = max(self.end, offset + 1)
+        self.ahead = {later for later in self.ahead if later >= self.end}
+
+    def note_single(self, offset: int) -> None:
+        """Notes that a dead letter was sent out of turn. Those before it stay as they are."""
+        self.skipped.discard(offset)
+        if offset >= self.end:
+            self.ahead.add(offset)
+
+    def discard(self, offset: int) -> None:
+        """Notes that a dead letter must never be sent back, unless that has happened already."""
+        if not self.is_sent_back(offset):
+            self.skipped.discard(offset)
+            self.discarded.add(offset)
+
+    def forget_before(self, first: int) -> None:
+        """Drops the offsets that the log no longer has, so that they do not take up the room for others."""
+        for offsets in (self.skipped, self.ahead, self.discarded):
+            offsets.difference_update([offset for offset in offsets if offset < first])
+
+
+def _packed(offsets: set[int]) -> str:
+    """Such dead letters come in runs, so their distances compress well."""
+    steps = " ".join(str(offset - before) for before, offset in pairwise([0, *sorted(offsets)]))
+    return base64.b64encode(zlib.compress(steps.encode())).decode()
+
+
+def _unpacked(text: str) -> set[int]:
+    try:
+        steps = zlib.decompress(base64.b64decode(text)).split()
+        return {offset for offset in accumulate(map(int, steps)) if offset >= 0}
+    except ValueError, zlib.error:
+        return set()
 
 
 def owner_of(group_id: str) -> str | None:

@@ -13,7 +13,7 @@ import itertools
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import ExitStack
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from uuid import UUID
@@ -99,6 +99,13 @@ class Selection:
     offsets: dict[int, range] = field(default_factory=dict)  # by partition of the dead-letter topic
     count: int = 0
     examples: list[ConsumerRecord] = field(default_factory=list)  # the first few
+    singles: frozenset[tuple[int, int]] = frozenset()
+    """Partitions and offsets, if dead letters were chosen one by one. They then count instead of `offsets`."""
+
+    def has(self, record: ConsumerRecord) -> bool:
+        if self.singles:
+            return (record.partition, record.offset) in self.singles
+        return record.offset in self.offsets.get(record.partition, ())
 
     def add(self, dead_letter: DeadLetter) -> None:
         """Adds a dead letter to the selection. Call this in the order of each partition's offsets."""
@@ -106,7 +113,7 @@ class Selection:
         earlier = self.offsets.get(record.partition)
         self.offsets[record.partition] = range(earlier.start if earlier else record.offset, record.offset + 1)
         self.count += 1
-        if len(self.examples) < _EXAMPLES_MAX:
+        if self.singles or len(self.examples) < _EXAMPLES_MAX:
             self.examples.append(record)
 
 
@@ -169,7 +176,8 @@ class DeadLetters:
     ) -> None:
         """Reads the dead letters that are in the topic now, in order within each partition.
 
-        Those that were sent back are left out unless `with_sent`. Queues can share a topic: `on_other` gets the rest.
+        Those that were discarded are left out, and so are those that were sent back unless `with_sent`.
+        Queues can share a topic: `on_other` gets the rest.
         """
         progress = self._progress()
 
@@ -180,7 +188,7 @@ class DeadLetters:
             else:
                 done = progress[TopicPartition(self.topic, record.partition)]
                 is_sent_back = done.is_sent_back(record.offset)
-                if with_sent or not is_sent_back:
+                if (with_sent or not is_sent_back) and record.offset not in done.discarded:
                     on_dead_letter(DeadLetter(record, origin, is_sent_back, record.offset in done.skipped))
 
         with self._consumer() as consumer:
@@ -239,9 +247,6 @@ class DeadLetters:
         again: bool,
         skip_lost: bool,
     ) -> SentBack:
-        from ..arguments import FOR_ANY_RECORD
-        from ..producer import Producer
-
         chosen = self._new_selection(only)
         partitions = self._input_partitions()
         skipped_before = 0
@@ -253,9 +258,11 @@ class DeadLetters:
         def read(add: Callable[[DeadLetter], None]) -> None:
             def add_if_chosen(dead_letter: DeadLetter) -> None:
                 nonlocal skipped_before
+                if chosen.singles and not chosen.has(dead_letter.record):
+                    return
                 if stays_skipped(dead_letter):
                     skipped_before += 1
-                elif only is None or dead_letter.record.offset in only.offsets.get(dead_letter.record.partition, ()):
+                elif only is None or only.has(dead_letter.record):
                     add(dead_letter)
 
             self.read(add_if_chosen, with_sent=again)
@@ -269,14 +276,9 @@ class DeadLetters:
             originals = RecordLookup(consumer, self._on_poll)
             producer = None
             if execute:
-                arguments: Any = {**self._settings, **FOR_ANY_RECORD, "transactional_id": PROGRESS_PREFIX + self._queue}
-                producer = stack.enter_context(Producer(**arguments))
+                producer = stack.enter_context(self._producer())
                 producer.init_transactions()
-            progress = self._progress()
-            for partition, first in consumer.beginning_offsets(partitions_of(consumer, [self.topic], ())).items():
-                # Those that were discarded must not take up the room for others.
-                progress[partition].skipped = {offset for offset in progress[partition].skipped if offset >= first}
-            sender = Sender(producer, self._queue, progress)
+            sender = Sender(producer, self._queue, self._progress_to_change(consumer), is_in_turn=not chosen.singles)
             try:
                 lost = sender.send_all(read, job, limit=limit, skip_lost=skip_lost or not execute)
             except KafkaError as error:
@@ -284,6 +286,12 @@ class DeadLetters:
                     error.args = (f"stopped after sending {targets_text(sender.sent)}: {error}",)
                 raise
         return SentBack(sender.sent, lost, chosen, skipped_before=skipped_before)
+
+    def select(self, singles: Iterable[tuple[int, int]]) -> Selection:
+        """Returns those of the dead letters at these partitions and offsets that are still open."""
+        chosen = replace(self._new_selection(), singles=frozenset(singles))
+        self.read(lambda dead_letter: chosen.add(dead_letter) if chosen.has(dead_letter.record) else None)
+        return chosen
 
     def plan_discard(self, limit: int | None = None) -> Selection:
         """Returns the first `limit` dead letters that were not sent back, or all. Changes nothing.
@@ -308,18 +316,50 @@ class DeadLetters:
         return chosen
 
     def discard(self, dead_letters: Selection) -> None:
-        """Deletes the dead letters that `plan_discard` has returned, and the older ones, which were sent back."""
+        """Deletes the dead letters that `plan_discard` has returned, and the older ones, which were sent back.
+
+        A log cannot lose single records, so those that `select` has returned are only marked as discarded.
+        """
         self._new_selection(dead_letters)
+        if dead_letters.singles:
+            self._mark_discarded(dead_letters.singles)
+            return
         self._admin.delete_records(
             {(self.topic, number): offsets.stop for number, offsets in dead_letters.offsets.items()}
         )
+
+    def _mark_discarded(self, singles: Iterable[tuple[int, int]]) -> None:
+        with self._consumer() as consumer, self._producer() as producer:
+            producer.init_transactions()
+            progress = self._progress_to_change(consumer)
+            places = set()
+            for number, offset in singles:
+                places.add(place := TopicPartition(self.topic, number))
+                progress[place].discard(offset)
+            offsets = {place: progress[place].to_commit() for place in places}
+            with producer.transaction():
+                producer.send_offsets_to_transaction(offsets, PROGRESS_PREFIX + self._queue)
 
     def _new_selection(self, earlier: Selection | None = None) -> Selection:
         """Returns an empty selection, and checks that the offsets of an earlier one still mean the same records."""
         (topic,) = self._admin.describe_topics([self.topic])
         if earlier is not None and earlier.topic_id != topic.topic_id:
             raise UnknownTopicIdError(f"the dead-letter topic of {self._queue} was replaced in the meantime")
-        return Selection(topic.topic_id)
+        return Selection(topic.topic_id, singles=frozenset() if earlier is None else earlier.singles)
+
+    def _producer(self) -> Producer:
+        from ..arguments import FOR_ANY_RECORD
+        from ..producer import Producer
+
+        arguments: Any = {**self._settings, **FOR_ANY_RECORD, "transactional_id": PROGRESS_PREFIX + self._queue}
+        return Producer(**arguments)
+
+    def _progress_to_change(self, consumer: Consumer) -> defaultdict[TopicPartition, Progress]:
+        """Call this after `init_transactions`, which ends an earlier run."""
+        progress = self._progress()
+        for partition, first in consumer.beginning_offsets(partitions_of(consumer, [self.topic], ())).items():
+            progress[partition].forget_before(first)
+        return progress
 
     def _progress(self) -> defaultdict[TopicPartition, Progress]:
         committed = self._admin.list_consumer_group_offsets(PROGRESS_PREFIX + self._queue)
@@ -437,11 +477,21 @@ def _own_headers(record: ConsumerRecord) -> list[tuple[str, bytes | None]]:
 class Sender:
     """Writes jobs to the end of their partitions. The producer has the transactional id `PROGRESS_PREFIX` + group."""
 
-    def __init__(self, producer: Producer | None, group_id: str, progress: Mapping[TopicPartition, Progress]) -> None:
+    def __init__(
+        self,
+        producer: Producer | None,
+        group_id: str,
+        progress: Mapping[TopicPartition, Progress],
+        *,
+        is_in_turn: bool = True,
+    ) -> None:
         """Prepares to send jobs back.
 
         Read `progress` after `init_transactions`, which ends an earlier run. Without a producer, it counts.
+
+        :param is_in_turn: False if it gets single dead letters, so that those before them must stay open
         """
+        self._is_in_turn = is_in_turn
         self._producer = producer
         self._progress_group = PROGRESS_PREFIX + group_id
         self._progress = defaultdict(Progress, progress)
@@ -489,7 +539,10 @@ class Sender:
             places = set()
             for (record, *_), job in waiting:
                 place = TopicPartition(record.topic, record.partition)
-                self._progress[place].note(record.offset, is_sent=job is not None)
+                if self._is_in_turn:
+                    self._progress[place].note(record.offset, is_sent=job is not None)
+                elif job is not None:
+                    self._progress[place].note_single(record.offset)
                 places.add(place)
             offsets = {place: self._progress[place].to_commit() for place in places}
             with self._producer.transaction():

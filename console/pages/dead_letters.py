@@ -5,9 +5,10 @@ For a service, the address has its group in place of a queue, and `?topic=` name
 
 from __future__ import annotations
 
+import re
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from typing import Final
 from uuid import UUID
@@ -40,6 +41,8 @@ from ..site import REFUSALS, admit_reader, change, if_allowed, in_steps, render,
 from .messages import unreadable_partitions
 
 DEAD_LETTERS_MAX: Final = 20
+MORE_DEAD_LETTERS_MAX: Final = 500
+_SINGLE: Final = re.compile(r"([0-9]{1,9}):([0-9]{1,18})")
 SECONDS_MAX: Final = 60
 """A thread cannot be cancelled, so its work ends after this time, even if the visitor has left long before."""
 _RETRYING: Final = WeakValueDictionary[str, threading.Lock]()
@@ -56,23 +59,35 @@ class NewestDeadLetters:
     leaves_out_older: bool = False
     error: str = ""  # why the topic cannot be read
 
+    @property
+    def can_show_more(self) -> bool:
+        return self.leaves_out_older and len(self.records) == DEAD_LETTERS_MAX
+
     def state_of(self, record: ShownRecord) -> str:
-        """Returns "retried", "skipped", or "" if no retry has reached this dead letter."""
+        """Returns "retried", "skipped", "discarded", or "" if no retry has reached this dead letter."""
         progress = self.progress.get(record.partition, Progress())
         if record.offset in progress.skipped:
             return "skipped"
+        if record.offset in progress.discarded:
+            return "discarded"
         return "retried" if progress.is_sent_back(record.offset) else ""
 
 
-async def newest_dead_letters(request: Request, group_id: str, topic: str) -> NewestDeadLetters:
-    """Searches the end of a topic for the dead letters of a group."""
-    admit_reader(request)
+async def newest_dead_letters(request: Request, group_id: str, topics: Iterable[str]) -> list[NewestDeadLetters]:
+    """Searches the ends of these topics for the dead letters of a group, with one reader at a time."""
+    if topics := list(topics):
+        admit_reader(request)
+    return [await _newest_in(request, group_id, topic) for topic in topics]
+
+
+async def _newest_in(request: Request, group_id: str, topic: str) -> NewestDeadLetters:
+    limit = MORE_DEAD_LETTERS_MAX if "more" in request.query_params else DEAD_LETTERS_MAX
     visit = visit_of(request)
     workspace = visit.workspace
     scanned = Scanned()
     try:
         without = await unreadable_partitions(request, topic)
-        query = Query(topic, without=without, limit=DEAD_LETTERS_MAX, header=(GROUP, group_id))
+        query = Query(topic, without=without, limit=limit, header=(GROUP, group_id))
         records = [record async for record in search(workspace.settings, query, scanned, workspace.contents)]
     except KafkaError as error:
         return NewestDeadLetters(topic, error=str(error))
@@ -100,6 +115,14 @@ async def _with_dead_letters[Result](request: Request, work: Callable[[DeadLette
     return await run_in_threadpool(run)
 
 
+def _singles(request: Request) -> frozenset[tuple[int, int]]:
+    """Returns the partitions and offsets of the ticked dead letters. A preview's form is sent to the same address."""
+    places = [_SINGLE.fullmatch(text) for text in request.query_params.getlist("only")]
+    if None in places or ("ticked" in request.query_params and not places):
+        raise HTTPException(400, "Go back, and tick at least one dead letter.")
+    return frozenset((int(place[1]), int(place[2])) for place in places if place)
+
+
 async def preview(request: Request) -> Response:
     action = request.path_params["action"]
     asked = request.query_params.get("limit", "").strip()
@@ -109,11 +132,14 @@ async def preview(request: Request) -> Response:
         raise HTTPException(400, "The number of dead letters must be a whole number.")
     limit = int(asked) if asked else None
     trust_copies = "trust_copies" in request.query_params
+    singles = _singles(request)
 
     def plan(dead_letters: DeadLetters) -> tuple[str, SentBack]:
-        if action == "retry":
-            return dead_letters.topic, dead_letters.send_back(execute=False, limit=limit, trust_copies=trust_copies)
-        return dead_letters.topic, SentBack({}, [], dead_letters.plan_discard(limit))
+        only = dead_letters.select(singles) if singles else None
+        if action == "discard":
+            return dead_letters.topic, SentBack({}, [], only or dead_letters.plan_discard(limit))
+        planned = dead_letters.send_back(execute=False, only=only, limit=limit, trust_copies=trust_copies)
+        return dead_letters.topic, planned
 
     try:
         topic, planned = await _with_dead_letters(request, plan)
@@ -128,6 +154,7 @@ async def preview(request: Request) -> Response:
         queue=request.path_params["queue"],
         action=action,
         limit=asked,
+        singles=sorted(singles),
         topic=topic,
         is_service=bool(request.query_params.get("topic")),
         trust_copies=trust_copies,
@@ -141,13 +168,14 @@ async def preview(request: Request) -> Response:
     )
 
 
-def _confirmed(form: FormData) -> Selection:
+def _confirmed(request: Request, form: FormData) -> Selection:
     parts = (map(int, part.split(":")) for part in text_of(form, "offsets").split())
-    return Selection(UUID(text_of(form, "topic_id")), {number: range(first, end) for number, first, end in parts})
+    offsets = {number: range(first, end) for number, first, end in parts}
+    return Selection(UUID(text_of(form, "topic_id")), offsets, singles=_singles(request))
 
 
 async def _retry(request: Request, form: FormData) -> str:
-    only = _confirmed(form)
+    only = _confirmed(request, form)
     skip_lost = "skip_lost" in form
     trust_copies = "trust_copies" in form
     force = "force" in form
@@ -170,8 +198,14 @@ async def _retry(request: Request, form: FormData) -> str:
 
 
 async def _discard(request: Request, form: FormData) -> str:
-    chosen = _confirmed(form)
-    await _with_dead_letters(request, lambda dead_letters: dead_letters.discard(chosen))
+    chosen = _confirmed(request, form)
+    lock = _RETRYING.setdefault(request.path_params["queue"], threading.Lock())
+
+    def discard(dead_letters: DeadLetters) -> None:
+        with lock:  # marking single ones would abort the transaction of a retry
+            dead_letters.discard(chosen)
+
+    await _with_dead_letters(request, discard)
     return "The dead letters were discarded."
 
 

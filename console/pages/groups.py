@@ -170,7 +170,7 @@ async def group_page(request: Request) -> Response:
     changed = {partition: offset for partition, offset in new.items() if offset != old[partition]}
     # The cluster does not know a service's dead-letter topic, so the default is the name that the guide advises.
     usual_topics = {f"{topic}.dead" for topic in progress.topics} & topics.keys()
-    dead_letter_topic = request.query_params.get("dead_letters", "").strip() or min(usual_topics, default="")
+    dead_letter_topics = sorted({*usual_topics, request.query_params.get("dead_letters", "").strip()} - {""})
     return render(
         request,
         "group.html",
@@ -190,7 +190,7 @@ async def group_page(request: Request) -> Response:
         error=error,
         changed=changed,
         changes=[f"{topic}:{number}:{offset}" for (topic, number), offset in changed.items()],
-        dead_letters=await newest_dead_letters(request, group_id, dead_letter_topic) if dead_letter_topic else None,
+        dead_letters=await newest_dead_letters(request, group_id, dead_letter_topics),
         origin_of=origin_of,
     )
 

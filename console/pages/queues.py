@@ -145,7 +145,7 @@ async def queue_page(request: Request) -> Response:
         scheduled=await admin.count_scheduled({partition.topic for partition in offsets}),
         topic=topic,
         usual_topic=dead_letter_topic_of(group_id),
-        dead_letters=await newest_dead_letters(request, group_id, topic) if topic else None,
+        dead_letters=await newest_dead_letters(request, group_id, [topic] if topic else []),
         origin_of=origin_of,
         new_defaults=new_defaults,
         attempts=attempts_text,

@@ -11,6 +11,7 @@ from urllib.parse import urlencode
 
 from ...client import ConsumerRecord
 from ...client.operations.searched_text import searched_text
+from ...proto.dead_letter_headers import source_topics
 from ...proto.exact_json import dump_json, parse_json
 from ...proto.identifiers import USUAL_BATCH_BYTES_MAX
 from ...schemas.record_encoder import key_as_json, other_key_reading
@@ -157,10 +158,9 @@ class Contents:
 
     async def show(self, topic: str, records: Sequence[ConsumerRecord]) -> list[ShownRecord]:
         """Decodes and masks records of one topic."""
-        schemas = self._settings.schemas_of(topic)
         masks = (mask_of_record(topic, record.headers, self._settings.masks) for record in records)
-        keys = await self._decode(topic, records, "key", schemas.key)
-        values = await self._decode(topic, records, "value", schemas.value)
+        keys = await self._decode(topic, records, "key")
+        values = await self._decode(topic, records, "value")
         return list(map(_shown_record, records, masks, keys, values, strict=True))
 
     async def encode(self, topic: str, part: Part, text: str, message: str = "") -> tuple[bytes, str]:
@@ -196,11 +196,14 @@ class Contents:
                 return encoded.data
         raise ValueError(f"the {part} cannot be encoded with {name}: {results[0].problem}")
 
-    async def _decode(
-        self, topic: str, records: Sequence[ConsumerRecord], part: Part, file: FileSchema | None
-    ) -> list[Content | None]:
+    def _file_of(self, topic: str, record: ConsumerRecord, part: Part) -> FileSchema | None:
+        """Returns the schema of the topic. A dead letter is a copy, so it falls back on that of its source."""
+        entries = map(self._settings.schemas_of, (topic, *source_topics(record.headers)))
+        return next(filter(None, (entry.key if part == "key" else entry.value for entry in entries)), None)
+
+    async def _decode(self, topic: str, records: Sequence[ConsumerRecord], part: Part) -> list[Content | None]:
         """Decodes with the topic's schema, or with the schemas that the records name."""
-        prepared = [await self._prepare(topic, record, part, file) for record in records]
+        prepared = [await self._prepare(topic, record, part, self._file_of(topic, record, part)) for record in records]
         jobs = [job for _, job in prepared if job is not None]
         try:
             results = iter(await self.sandbox.decode(jobs) if jobs else ())

@@ -48,3 +48,19 @@ for (const list of document.querySelectorAll(".list")) {
   const form = list.querySelector("[role=search]");
   if (form) filterWhileTyping(list, form);
 }
+
+// The buttons for ticked dead letters work only while some are ticked.
+for (const form of document.querySelectorAll(".ticks")) {
+  const all = form.querySelector(".all");
+  if (!all) continue;
+  const boxes = [...form.querySelectorAll("[name=only]")];
+  const update = (event) => {
+    if (event?.target === all) for (const box of boxes) box.checked = all.checked;
+    const count = boxes.filter((box) => box.checked).length;
+    Object.assign(all, { hidden: !boxes.length, checked: count === boxes.length, indeterminate: count > 0 && count < boxes.length });
+    for (const button of form.querySelectorAll("[formaction]")) button.disabled = count === 0;
+  };
+  form.addEventListener("change", update);
+  addEventListener("pageshow", update); // Back brings the ticks back
+  update();
+}
