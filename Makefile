@@ -6,7 +6,7 @@ VENV ?= .venv
 BIN := $(VENV)/bin
 
 .PHONY: help dev compile cluster-up cluster-down cluster-status cluster-clean demo-failover
-.PHONY: test test-all check simulate chaos disasters bench proto messages docs site wheels clean
+.PHONY: test test-all check simulate chaos disasters bench proto messages docs pictures site wheels clean
 .PHONY: check-types check-style check-layers check-platforms check-proto check-messages
 
 # Keep bytecode even where the environment says not to. Otherwise every node, command and test would compile its modules again.
@@ -199,6 +199,12 @@ docs: $(VENV)/.docs $(MERMAID)  ## update the generated pages, and build the sit
 	$(BIN)/python docs/write_configuration.py
 	$(BIN)/python docs/write_problems.py
 	$(MKDOCS) $(if $(SERVE),serve --no-strict --livereload,build)
+
+pictures: dev compile  ## take all pictures of the manual again, in docs/images; needs Chromium and the font DejaVu Sans Mono
+	@command -v chromium >/dev/null || command -v google-chrome >/dev/null || { echo "Install Chromium first." >&2; exit 1; }
+	PICTURES="$(CURDIR)/docs/images" $(BIN)/python -m pytest -p no:randomly tests/integration/console/test_in_browser.py \
+	  tests/integration/sdk/test_examples.py::test_a_frame_is_written_scanned_queried_and_drawn
+	$(BIN)/python docs/record_demo.py
 
 site: $(VENV)/.docs $(MERMAID)  ## only build the site; SITE=FOLDER says where
 	$(MKDOCS) build $(if $(SITE),--site-dir $(SITE))

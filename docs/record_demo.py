@@ -1,6 +1,6 @@
 """Runs `make demo-failover` in a terminal, and saves what it shows as docs/images/demo-failover.gif.
 
-The picture plays at the speed of the run. It needs the packages pillow and pyte, and the font DejaVu Sans Mono
+The picture plays at the speed of the run. `make pictures` runs this. It needs the font DejaVu Sans Mono
 (`apt install fonts-dejavu-core`).
 """
 

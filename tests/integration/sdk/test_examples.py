@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import runpy
 import subprocess
@@ -83,6 +84,8 @@ def test_a_frame_is_written_scanned_queried_and_drawn(
     monkeypatch.chdir(tmp_path)
     assert run(example("dataframes.py")) == ["wrote 5000 orders", "read 5000 orders", "the best item is coffee"]
     assert (tmp_path / "revenue.png").read_bytes().startswith(b"\x89PNG")
+    if pictures := os.environ.get("PICTURES"):  # make pictures
+        (tmp_path / "revenue.png").copy(Path(pictures) / "dataframes-revenue.png")
 
 
 def test_change_events_become_the_databases_rows(klamm: Kit) -> None:
