@@ -40,7 +40,7 @@ from .dead_letters import newest_dead_letters
 async def listing(request: Request) -> Response:
     admin = visit_of(request).admin()
     listed, topics = await asyncio.gather(admin.list_consumer_groups(), admin.describe_topics())
-    records: dict[str, int | None] = {}
+    records: dict[str, float] = {}
     columns: list[Column[GroupListing]] = [
         searched("Group", lambda group: group.group_id),
         Column("State", lambda group: group.state),
