@@ -6,10 +6,12 @@ A page must not wait for a broker that hangs. So each figure has a time limit, a
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Final
+from weakref import WeakKeyDictionary
 
 from ..client import AsyncAdmin
 from ..client.operations.lag import GroupProgress
@@ -23,6 +25,8 @@ from .site import OFFSETS_MS_MAX
 from .watch.group_lags import in_portions, progress_of
 
 _GROUPS_AT_ONCE: Final = 16
+_MANY_GROUPS: Final = 500
+_KEPT_S: Final = 30.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,13 +59,20 @@ class Readers:
 
     by_topic: dict[str, dict[str, GroupProgress]] = field(default_factory=dict)
     is_complete: bool = False
+    group_count: int = 0
+    asked_s: float = field(default_factory=time.monotonic)
 
     def add(self, group_id: str, progress: GroupProgress) -> None:
+        self.group_count += 1
         for topic in progress.topics:
             self.by_topic.setdefault(topic, {})[group_id] = progress
 
     def of(self, topic: str) -> list[str]:
         return sorted(self.by_topic.get(topic, ()))
+
+
+_KEPT_READERS: Final = WeakKeyDictionary[AsyncAdmin, Readers]()
+"""By client, so that visitors never get an answer that was given with other permissions."""
 
 
 async def offsets_of(admin: AsyncAdmin, topics: Sequence[TopicInfo]) -> Offsets:
@@ -86,6 +97,16 @@ async def sizes_of(admin: AsyncAdmin, topics: Sequence[TopicInfo]) -> dict[str, 
     with suppress(KafkaError):  # it takes the permission to describe the cluster
         return topic_sizes(topics, await admin.describe_log_dirs(within_ms=OFFSETS_MS_MAX))
     return {}
+
+
+async def recent_readers_of(admin: AsyncAdmin) -> Readers:
+    """Returns `readers_of`, or with many groups a recent result. Each sort and filter would ask them all again."""
+    readers = _KEPT_READERS.get(admin)
+    if readers is None or time.monotonic() - readers.asked_s > _KEPT_S:
+        readers = await readers_of(admin)
+        if readers.is_complete and readers.group_count > _MANY_GROUPS:
+            _KEPT_READERS[admin] = readers
+    return readers
 
 
 async def readers_of(admin: AsyncAdmin) -> Readers:

@@ -29,7 +29,7 @@ from ..mask_notices import mask_notices
 from ..setting_changes import alter_setting
 from ..shown_settings import entered_value, topic_settings
 from ..site import change, if_allowed, in_steps, number_of, render, text_of, visit_of
-from ..topic_usage import Offsets, offsets_of, readers_of, sizes_of, tiers_of
+from ..topic_usage import Offsets, offsets_of, readers_of, recent_readers_of, sizes_of, tiers_of
 from . import schemas
 from .repairs import repair_of
 
@@ -42,7 +42,7 @@ async def listing(request: Request) -> Response:
     described = await admin.describe_topics()
     listed = [topic for topic in described if internal or not (topic.is_system or topic.delays_for)]
     states = {topic.name: _state(request, topic) for topic in listed}
-    sizes, readers = await asyncio.gather(sizes_of(admin, listed), readers_of(admin))
+    sizes, readers = await asyncio.gather(sizes_of(admin, listed), recent_readers_of(admin))
     records: dict[str, int | None] = {}
     columns: list[Column[TopicInfo]] = [
         searched("Topic", lambda topic: topic.name),
