@@ -7,7 +7,7 @@ import time
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
-from ..client.operations.reading import Offsets
+from ..client.operations.reading import Offsets, held_back_from, held_back_text, transaction_starts
 from ..proto.errors import KafkaError
 from ..proto.identifiers import TopicPartition
 from .terminal.output import say
@@ -23,9 +23,7 @@ _CHECK_TIMEOUT_MS: Final = 500
 
 def report_shortened_range(consumer: Consumer, ends: Offsets) -> None:
     """Prints a note if an open transaction is the reason why a range ends at these offsets."""
-    high_watermarks = consumer.end_offsets(ends, isolation_level="read_uncommitted")
-    starts = _transaction_starts(consumer, high_watermarks)
-    _report({partition: start for partition, start in starts.items() if start <= ends[partition]})
+    _report(held_back_from(consumer, ends))
 
 
 class TransactionWatch:
@@ -44,7 +42,7 @@ class TransactionWatch:
         earlier = self._high_watermarks
         self._high_watermarks = {}
         with suppress(KafkaError):  # the consumer's reads report an outage or a refusal
-            starts = _transaction_starts(self._consumer, earlier, _CHECK_TIMEOUT_MS)
+            starts = transaction_starts(self._consumer, earlier, _CHECK_TIMEOUT_MS)
             _report(starts)
             self._reported.update(starts)
             watched = self._consumer.assignment() - self._reported
@@ -54,19 +52,6 @@ class TransactionWatch:
         self._due_s = time.monotonic() + _CHECK_INTERVAL_S
 
 
-def _transaction_starts(consumer: Consumer, high_watermarks: Offsets, timeout_ms: float | None = None) -> Offsets:
-    """Returns where the first open transaction begins, in each partition that has one below its given offset."""
-    stable_offsets = consumer.end_offsets(high_watermarks, timeout_ms)
-    return {partition: offset for partition, offset in stable_offsets.items() if offset < high_watermarks[partition]}
-
-
 def _report(starts: Offsets) -> None:
-    if not starts:
-        return
-    first = min(starts)
-    others = f" ({len(starts)} partitions have one)" if len(starts) > 1 else ""
-    say(
-        f"An open transaction holds back the records of {first} from offset {starts[first]}{others}. "
-        "To see them now, use --isolation-level read_uncommitted.",
-        sys.stderr,
-    )
+    if starts:
+        say(f"{held_back_text(starts)} To see them now, use --isolation-level read_uncommitted.", sys.stderr)

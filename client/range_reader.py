@@ -2,27 +2,34 @@
 
 from __future__ import annotations
 
+import logging
 import time
-from collections.abc import AsyncGenerator, Collection, Generator, Iterator, Mapping
+from collections.abc import AsyncGenerator, Collection, Generator, Iterator
+from datetime import datetime
 from typing import Any, Final, Unpack
 
 from ..proto.errors import KafkaConfigurationError, KafkaTimeoutError, OffsetOutOfRangeError
 from ..transport.real_time import monotonic_s
-from .arguments import ConsumerArguments, checked_values
+from .arguments import ConsumerArguments
 from .batch_consumer import BatchConsumer
+from .consume.config import split_arguments
 from .consume.consumer_base import is_receiving
 from .consume.fetched_records import Polled
 from .consumer_record import ConsumerRecord, K, V
 from .network.closing import outside_cancel_scopes
-from .operations.reading import Offsets, offsets_of_range, partitions_of, polls_until
-from .operations.record_range import END, RecordRange, parse_offset_range
-from .serialization.config import pop_deserializer
+from .operations.reading import Offsets, held_back_from, held_back_text, offsets_of_range, partitions_of, polls_until
+from .operations.record_range import END, RecordRange, parse_offset_range, range_between
+from .range_records import AsyncRangeRecords, RangeRecords
 from .serialization.conversion import refuse_async
-from .serialization.deserializer import RecordDeserializer
 from .threads import in_thread
 
+logger = logging.getLogger(__name__)
+
+type Range = str | datetime | tuple[datetime | None, datetime | None]
+
 _REFUSED_ARGUMENTS: Final = {
-    "group_id": "it commits nothing; to continue where a group left off, use a Consumer",
+    "group_id": "it commits nothing; to continue where a group left off, use a Consumer with until_end=True",
+    "until_end": "it always ends with its range",
     "auto_offset_reset": "offset says where it begins",
     "consumer_timeout_ms": "it ends with its range, and default_api_timeout_ms limits the wait for the brokers",
 }
@@ -31,15 +38,17 @@ _REFUSED_ARGUMENTS: Final = {
 def read(
     topic: str,
     *,
-    offset: str = ":end",
+    offset: Range = ":end",
     partitions: Collection[int] | None = None,
     **arguments: Unpack[ConsumerArguments[V, K]],
-) -> Generator[ConsumerRecord[V, K]]:
+) -> RangeRecords[V, K]:
     """Returns an iterator over a range of a topic, by default over all records that it has now.
 
     A loop over it either gets every record of the range or raises an error. The records of each partition are in
     order, and those of different partitions are mixed. It joins no group and commits nothing. It disconnects when it
-    ends, or when you close or drop it.
+    ends, or when you close or drop it. If an open transaction holds records back, it logs a warning.
+
+    After a `BadRecordError`, the same iterator goes on with the next record. After any other error, it never skips one.
 
     Example:
 
@@ -50,10 +59,11 @@ def read(
 
     :param topic: the name of the topic
     :param offset: the range in each partition, as for `klamm consume --offset`, such as "5:7", "-100" or
-        "@2026-01-30T00:00Z:1d". It never includes records that are written after the call.
+        "@2026-01-30T00:00Z:1d". A `datetime` is the start of a range of time, and a pair of them its start and end, of
+        which either can be None. The range never includes records that are written after the call.
     :param partitions: their numbers; None for all
     :param arguments: keyword arguments, such as `bootstrap_servers` and `value_type`. `ConsumerArguments` describes
-        each one. `group_id`, `auto_offset_reset` and `consumer_timeout_ms` are not allowed.
+        each one. `group_id`, `until_end`, `auto_offset_reset` and `consumer_timeout_ms` are not allowed.
     :raises UnknownTopicOrPartitionError: the topic does not exist
     :raises OffsetOutOfRangeError: the range begins at an offset that was deleted, or loses records while it is read
     :raises KafkaTimeoutError: the brokers have sent nothing for `default_api_timeout_ms`
@@ -62,7 +72,7 @@ def read(
     :raises ValueError: `offset` is not a range
     """
     wanted = _closed_range(offset)
-    deserializer, consumer_arguments = _split_arguments("read", arguments)
+    deserializer, consumer_arguments = split_arguments("read", arguments, _REFUSED_ARGUMENTS)
     try:
         refuse_async(deserializer, "Consumer")
     except KafkaConfigurationError:
@@ -73,16 +83,16 @@ def read(
     except BaseException:
         consumer.close()
         raise
-    return _records(consumer, polls, deserializer)
+    return RangeRecords(_then_close(consumer, polls), deserializer)
 
 
-async def async_read(
+def async_read(
     topic: str,
     *,
-    offset: str = ":end",
+    offset: Range = ":end",
     partitions: Collection[int] | None = None,
     **arguments: Unpack[ConsumerArguments[V, K]],
-) -> AsyncGenerator[ConsumerRecord[V, K]]:
+) -> AsyncRangeRecords[V, K]:
     """Returns a range of a topic as `read` does, for `async for`. It raises the same errors.
 
     The range ends at the records that exist when the loop begins.
@@ -104,51 +114,35 @@ async def async_read(
     :param arguments: keyword arguments, as for `read`. Deserializers may be async.
     """
     wanted = _closed_range(offset)
-    deserializer, consumer_arguments = _split_arguments("async_read", arguments)
-    # The blocking consumer waits in a thread, so that one implementation of ranges serves both functions.
-    consumer = _RangeConsumer(**consumer_arguments)
-    try:
-        polls = await in_thread(consumer.begin, topic, partitions, wanted)
-        while (records := await in_thread(next, polls, None)) is not None:
-            for record in records:
-                if deserializer is None:
-                    yield record
-                elif deserializer.is_async:
-                    yield await deserializer.deserialize_async(record)
-                else:
-                    yield deserializer.deserialize(record)
-    finally:
-        with outside_cancel_scopes():
-            await in_thread(consumer.close)
+    deserializer, consumer_arguments = split_arguments("async_read", arguments, _REFUSED_ARGUMENTS)
+
+    async def polls_in_thread() -> AsyncGenerator[list[ConsumerRecord]]:
+        # The blocking consumer waits in a thread, so that one implementation of ranges serves both functions.
+        consumer = _RangeConsumer(**consumer_arguments)
+        try:
+            polls = await in_thread(consumer.begin, topic, partitions, wanted)
+            while (records := await in_thread(next, polls, None)) is not None:
+                yield records
+        finally:
+            with outside_cancel_scopes():
+                await in_thread(consumer.close)
+
+    return AsyncRangeRecords(polls_in_thread(), deserializer)
 
 
-def _closed_range(offset: str) -> RecordRange:
+def _closed_range(offset: Range) -> RecordRange:
+    match offset:
+        case datetime():
+            return range_between(offset, None)
+        case (datetime() | None as start, datetime() | None as end):
+            return range_between(start, end)
     wanted = parse_offset_range(str(offset), time.time_ns() // 10**6)
     return wanted._replace(end=wanted.end or END)
 
 
-def _split_arguments(function: str, arguments: Mapping[str, Any]) -> tuple[RecordDeserializer | None, dict[str, Any]]:
-    """Returns the deserializer, and the arguments of a consumer that has none.
-
-    The consumer also fetches records outside of the range, which must not fail the read if they are bad.
-    """
-    for name, reason in _REFUSED_ARGUMENTS.items():
-        if name in arguments:
-            raise KafkaConfigurationError(f"{function} takes no {name}: {reason}")
-    values = checked_values(function, ConsumerArguments, arguments)
-    deserializer = pop_deserializer(values)
-    return deserializer, {name: values[name] for name in arguments if name in values}
-
-
-def _records(
-    consumer: _RangeConsumer, polls: Iterator[list[ConsumerRecord]], deserializer: RecordDeserializer | None
-) -> Generator[ConsumerRecord]:
+def _then_close(consumer: _RangeConsumer, polls: Iterator[list[ConsumerRecord]]) -> Generator[list[ConsumerRecord]]:
     with consumer:
-        for records in polls:
-            if deserializer is None:
-                yield from records
-            else:
-                yield from map(deserializer.deserialize, records)
+        yield from polls
 
 
 class _RangeConsumer(BatchConsumer):
@@ -166,6 +160,9 @@ class _RangeConsumer(BatchConsumer):
             return iter(())
         starts, ends = offsets_of_range(self, partitions, wanted.to_read)
         assert ends is not None
+        if starts_of_open := held_back_from(self, ends):
+            advice = 'To read them now, pass isolation_level="read_uncommitted".'
+            logger.warning("records_held_back: %s %s", held_back_text(starts_of_open), advice)
         self.assign(partitions)
         for partition, start in starts.items():
             self.seek(partition, start)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from contextlib import suppress
+from datetime import datetime
 from typing import Final, NamedTuple
 
 from ..structs import EARLIEST, LATEST
@@ -79,6 +80,16 @@ def parse_time_range(text: str, now_ms: int) -> RecordRange:
     """
     first, last = _split_times(text, now_ms)
     return _checked(_time_range(first, last, now_ms), text)
+
+
+def range_between(start: datetime | None, end: datetime | None) -> RecordRange:
+    """Returns the range from one moment to before another. None stands for the start or the end of the partitions.
+
+    :raises ValueError: it ends before it starts, or a moment has no zone although the machine's time differs from UTC
+    """
+    first = START if start is None else Position(parse_time_ms(start.isoformat(), 0))
+    last = END if end is None else Position(parse_time_ms(end.isoformat(), 0))
+    return _checked(RecordRange(first, last), f"{start} to {end}")
 
 
 def _split_times(text: str, now_ms: int) -> tuple[str, str]:

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from dataclasses import dataclass
+from datetime import datetime, timedelta, timezone
 from typing import Any
 
 import pytest
@@ -20,6 +22,7 @@ from klamm.client import (
     KafkaTimeoutError,
     OffsetOutOfRangeError,
     Producer,
+    RetriableError,
     UnknownTopicOrPartitionError,
     async_read,
     read,
@@ -56,7 +59,10 @@ def read_all(request: pytest.FixtureRequest, cluster: FakeCluster) -> ReadAll:
         return [record async for record in async_read(topic, **arguments)]
 
     def read_all(topic: str = "orders", **arguments: Any) -> list[ConsumerRecord]:
-        return list(read(topic, **arguments)) if request.param == "read" else asyncio.run(collect(topic, arguments))
+        if request.param != "read":
+            return asyncio.run(collect(topic, arguments))
+        with closing(read(topic, **arguments)) as records:  # after a bad record, it could go on
+            return list(records)
 
     return read_all
 
@@ -102,6 +108,41 @@ def test_a_range_of_time_has_all_its_records_and_decodes_no_others(read_all: Rea
         read_all(value_type=Order)
 
 
+def test_a_range_can_have_datetimes(read_all: ReadAll) -> None:
+    send((b"", NOON - 1), (b"", NOON), (b"", NOON + HOUR))
+    noon = datetime(2026, 1, 31, 13, tzinfo=timezone(timedelta(hours=1)))
+    assert offsets(read_all(offset=noon)) == offsets(read_all(offset=(noon, None))) == [1, 2]
+    assert offsets(read_all(offset=(noon, noon + timedelta(hours=1)))) == [1]
+    assert offsets(read_all(offset=(None, noon))) == [0]
+    with pytest.raises(ValueError, match="ends before it starts"):
+        read_all(offset=(noon, noon - timedelta(hours=1)))
+
+
+@pytest.mark.usefixtures("cluster")
+@pytest.mark.parametrize("function", [read, async_read])
+def test_a_read_goes_on_after_a_bad_record_and_repeats_one_that_is_not_at_fault(function: Any) -> None:
+    send((b"1", NOON), (b"bad", NOON), (b"3", NOON), (b"4", NOON))
+    outages = [RetriableError("the registry is down")]
+
+    def number_of(data: bytes) -> int:
+        if data == b"3" and outages:
+            raise outages.pop()
+        return int(data)
+
+    async def steps() -> list[object]:
+        records = function("orders", value_deserializer=number_of)
+        outcomes: list[object] = []
+        while None not in outcomes:
+            try:
+                record = next(records, None) if function is read else await anext(records, None)
+                outcomes.append(record and record.value)
+            except KafkaError as error:
+                outcomes.append(type(error))
+        return outcomes
+
+    assert asyncio.run(steps()) == [1, BadRecordError, RetriableError, 3, 4, None]
+
+
 def test_the_retries_of_a_queue_are_left_out(cluster: FakeCluster, read_all: ReadAll) -> None:
     partition = cluster.partition("orders", 0)
     for offset in (1, 3):
@@ -127,8 +168,9 @@ def test_records_that_are_deleted_during_the_read_are_an_error(cluster: FakeClus
     records = read("orders", **ONE_BATCH)
     next(records)
     cluster.partition("orders", 0).log_start_offset = 90
-    with pytest.raises(OffsetOutOfRangeError, match="deleted before they could be read"):
-        list(records)
+    for _ in range(2):  # a program that goes on must not take the range for complete
+        with pytest.raises(OffsetOutOfRangeError, match="deleted before they could be read"):
+            list(records)
 
 
 def test_an_outage_during_the_read_is_an_error(cluster: FakeCluster) -> None:
