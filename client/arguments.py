@@ -193,6 +193,10 @@ class ConsumerArguments(_ReaderArguments[V, K], total=False):
     """Where to start without a valid offset. "none" raises an error instead. None: a group begins at the oldest record,
     and raises an error if records were deleted before it read them. A consumer without a group begins at the end.
     """
+    until_end: Annotated[bool, _boolean(default=False)]
+    """Whether to stop at the records that the topics have when the consumer starts. A loop, `run` and `run_batches`
+    then end when the group has finished them, and a missing topic is an error. It needs a `group_id`.
+    """
     isolation_level: Annotated[IsolationLevel, _one_of("read_committed", IsolationLevel)]
     """With "read_committed", a consumer skips aborted transactions and waits for open ones to end."""
     max_poll_records: Annotated[int | None, _or_default(_integer(500, least=1))]

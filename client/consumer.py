@@ -60,7 +60,7 @@ class Consumer(ConsumerBase, Generic[V, K]):
     has their defaults.
 
     With a `group_id`, it begins at the group's committed offsets, or else at the oldest record. Without one, it follows
-    the end of all partitions. Iteration never ends unless `consumer_timeout_ms` is set.
+    the end of all partitions. Iteration never ends unless `until_end` or `consumer_timeout_ms` is set.
 
     Example:
 

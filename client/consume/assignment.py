@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import threading
 from collections import OrderedDict
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 
 from ...proto.identifiers import TopicPartition
@@ -33,6 +33,7 @@ class Assignment:
         # these, so that partitions without records cost them nothing.
         self.order: OrderedDict[TopicPartition, PartitionPosition] = OrderedDict()
         self.subscription = Subscription()
+        self._stop_offsets: Mapping[TopicPartition, int] | None = None  # only with `until_end`
         # True if a partition was dropped with records that were returned but not committed, until a transaction notices
         self.dropped_uncommitted = False
         self.in_transaction = False  # True while a transaction is open that will commit the positions
@@ -50,11 +51,20 @@ class Assignment:
             for topic_partition in partitions:
                 if topic_partition not in self.positions:
                     position = PartitionPosition(topic_partition, reset=None, with_retries=self._with_retries)
+                    if self._stop_offsets is not None:
+                        position.stop_offset = self._stop_offsets.get(topic_partition, 0)
                     start(position)
                     self.positions[topic_partition] = position
                     self.offer(position)
                     added = True
         return added
+
+    def stop_at(self, offsets: Mapping[TopicPartition, int]) -> None:
+        """Lets each partition be read only up to its offset, and one without an offset not at all."""
+        with self.lock:
+            self._stop_offsets = offsets
+            for topic_partition, position in self.positions.items():
+                position.stop_offset = offsets.get(topic_partition, 0)
 
     def offer(self, position: PartitionPosition) -> None:
         """Makes polls look at a position that may have got records or an error. The caller holds the lock."""

@@ -10,6 +10,7 @@ from ...proto.errors import KafkaConfigurationError
 from ..arguments import (
     WITH_RETRIES,
     ConsumerArguments,
+    checked_values,
     invalid,
 )
 from ..config import CommonConfig, common_values
@@ -42,6 +43,7 @@ class ConsumerConfig(CommonConfig):
     auto_offset_reset: str
     stops_at_deleted_records: bool
     """True for a group without `auto_offset_reset`, which neither skips records nor reads a topic again."""
+    until_end: bool
     deserializer: RecordDeserializer | None
     max_poll_records: int
     fetch_min_bytes: int
@@ -89,9 +91,28 @@ def consumer_config(arguments: Mapping[str, Any]) -> ConsumerConfig:
     return ConsumerConfig(**values, deserializer=deserializer)
 
 
+def split_arguments(
+    reader: str, arguments: Mapping[str, Any], refused: Mapping[str, str]
+) -> tuple[RecordDeserializer | None, dict[str, Any]]:
+    """Returns the deserializer, and the arguments of a consumer that has none, for a reader that goes on after bad
+    records.
+
+    :param refused: the arguments that the reader does not take, each with the reason
+    :raises KafkaConfigurationError: names the argument that is not valid
+    """
+    for name, reason in refused.items():
+        if name in arguments:
+            raise KafkaConfigurationError(f"{reader} takes no {name}: {reason}")
+    values = checked_values(reader, ConsumerArguments, arguments)
+    deserializer = pop_deserializer(values)
+    return deserializer, {name: values[name] for name in arguments if name in values}
+
+
 def _check_group(values: dict[str, Any]) -> None:
     if values["group_instance_id"] is not None and values["group_id"] is None:
         raise KafkaConfigurationError("group_instance_id requires a group_id")
+    if values["until_end"] and values["group_id"] is None:
+        raise KafkaConfigurationError("until_end requires a group_id; to read a topic once without one, use `read`")
     if values["heartbeat_interval_ms"] >= values["session_timeout_ms"]:
         raise invalid("heartbeat_interval_ms", values["heartbeat_interval_ms"], "less than session_timeout_ms")
     values["partition_assignment_strategy"] = _assignors(values["partition_assignment_strategy"])

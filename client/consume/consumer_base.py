@@ -135,6 +135,13 @@ class ConsumerBase:
         measure = None if self._core is None else self._core.stalled_seconds
         return 0.0 if measure is None else measure()
 
+    def has_reached_end(self) -> bool:
+        """Returns True if the consumer has `until_end`, and nothing is left to read. A loop of polls ends with it.
+
+        :raises UnknownTopicOrPartitionError: a topic is missing
+        """
+        return self._of_core().has_reached_end()
+
     def wakeup(self) -> None:
         """Ends the current or the next read with a WakeupError. It can be called from any thread."""
         core = self._of_core()

@@ -34,6 +34,7 @@ from .group.consumer_group import ConsumerGroup
 from .group.offset_messages import checked_partition
 from .group.rebalance import OnLoop, Steps
 from .group.transactional_reads import TransactionalReads
+from .noted_ends import NotedEnds
 from .offset_lookup import look_up_offsets
 from .positions import PartitionPosition
 from .start_offsets import StartOffsets
@@ -83,6 +84,8 @@ class ConsumerCore:
         self.loop = asyncio.get_running_loop()
         self._looking: asyncio.Task[None] | None = None
         self._starting: asyncio.Task[None] | None = None
+        self._ends: NotedEnds | None = None  # only with `until_end`
+        self._following_ends: asyncio.Task[None] | None = None
         self._started: Subscription | None = None  # the last subscription whose topics were looked up
         self._pending_leaves = 0
         self._counts_at_start: dict[str, int] = {}  # the number of partitions of each topic
@@ -143,6 +146,18 @@ class ConsumerCore:
         positions = list(self.positions.values())
         return all(position.position is not None or position.error is not None for position in positions)
 
+    def has_reached_end(self) -> bool:
+        """Returns True if the consumer has `until_end`, and its group has nothing left to do.
+
+        :raises KafkaError: the end cannot be reached, for example because a topic is missing
+        """
+        ends = self._ends
+        if ends is None:
+            return False
+        if ends.error is not None:
+            raise ends.error
+        return ends.are_reached(in_service=self.runs_service) and not self.is_joining
+
     def change(self, subscription: Subscription) -> None:
         """Reads what the subscription says from now on. Partitions that stay keep their positions."""
         dropped = self._dropped_by(subscription)
@@ -150,6 +165,9 @@ class ConsumerCore:
             self.group.commit_finished(dropped)
         self._start_offsets.change(subscription)
         self.assignment.drop(dropped)
+        if self.config.until_end and self.group is not None:
+            self.assignment.stop_at({})
+            self._ends = NotedEnds(self.config, self.cluster, self.assignment, self.group, self._on_group)
         start = self._start_offsets.start if self.group is None else PartitionPosition.await_committed
         self.assignment.add(subscription.partitions, start)
         self._watch_subscription()
@@ -289,6 +307,8 @@ class ConsumerCore:
             raise WakeupError("wakeup() was called")
         if self.group is not None:
             self.group.offsets.check_results()
+        if self._ends is not None and self._ends.error is not None:
+            raise self._ends.error
         error = self._refused
         if error is not None:
             self._refused = None
@@ -326,6 +346,7 @@ class ConsumerCore:
 
         :raises WrongPortError: the bootstrap servers are not Klamm's
         :raises SaslAuthenticationFailedError: user or password are wrong
+        :raises UnknownTopicOrPartitionError: the consumer has `until_end`, and a topic is missing
         """
         await asyncio.sleep(0)  # lets the callbacks of `change` run
         try:
@@ -339,6 +360,11 @@ class ConsumerCore:
             return False
         if self._starting is not None:
             await asyncio.wait([self._starting], timeout=_START_OFFSETS_WAIT_S)
+        if (ends := self._ends) is not None and not self.subscription.is_empty:
+            with suppress(TimeoutError):  # the records that the program sends next must lie beyond the ends
+                await asyncio.wait_for(ends.are_noted.wait(), self.config.default_api_timeout_ms / 1000)
+            if ends.error is not None:
+                raise ends.error
         return True
 
     async def _refresh_subscribed(self) -> None:
@@ -346,8 +372,10 @@ class ConsumerCore:
         await self.cluster.refresh(topics, every=not topics)
 
     def _on_new_subscription(self, subscription: Subscription) -> None:
-        if self._starting is not None:
-            self._starting.cancel()
+        for task in filter(None, (self._starting, self._following_ends)):
+            task.cancel()
+        if not self.closed and self._ends is not None and not subscription.is_empty:
+            self._following_ends = start_task(self._ends.follow(), name="follow-ends")
         needs_end = subscription.is_manual and self.config.auto_offset_reset == "latest"
         if not self.closed and (subscription.is_automatic or needs_end):
             self._starting = start_task(self._find_start(subscription), name="find-start")
@@ -400,7 +428,7 @@ class ConsumerCore:
                     return
                 if not has_warned and self.cluster.clock.monotonic_ms() >= warn_at_ms:
                     has_warned = True
-                    self._warn_of_missing_topics()
+                    self.warn_of_missing_topics()
             await asyncio.sleep(self.cluster.pause_ms(backoff.next_ms()) / 1000)
 
     def _hidden_topic(self) -> KafkaError | None:
@@ -418,7 +446,7 @@ class ConsumerCore:
             return None
         return error_for(code, f"topic {topic!r}: {self.cluster.cache.error_message(topic)}")
 
-    def _warn_of_missing_topics(self) -> None:
+    def warn_of_missing_topics(self) -> None:
         """Logs a warning for each missing topic, because a mistyped name would otherwise look like an empty topic."""
         for name in self._missing_topics():
             code = self.cluster.cache.topic_errors.get(name, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
@@ -536,7 +564,7 @@ class ConsumerCore:
         self.callers.close()
         if self.reads is not None:
             self.reads.closed = True
-        await end_tasks(self._looking, self._starting)
+        await end_tasks(self._looking, self._starting, self._following_ends)
         if self.group is not None:
             await self.group.close()
         await self.fetcher.close()

@@ -1,4 +1,4 @@
-"""Applies `consumer_timeout_ms`, so that a loop ends when it has read everything, and not because of an outage."""
+"""Ends a loop by `until_end` or `consumer_timeout_ms`: when it has read everything, and not because of an outage."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ class LoopTimeout:
     def wait_ms(self) -> float:
         """How long the next read may wait."""
         remaining_ms = self._config.consumer_timeout_ms - self._at_end_ms
-        if remaining_ms == math.inf:
+        if remaining_ms == math.inf and not self._config.until_end:
             return remaining_ms
         return remaining_ms if 0 < remaining_ms < _CHECK_INTERVAL_MS else _CHECK_INTERVAL_MS
 
@@ -41,6 +41,14 @@ class LoopTimeout:
 
         :raises KafkaTimeoutError: the brokers have not responded for `default_api_timeout_ms`
         """
+        if self._core.has_reached_end():
+            return True
+        if self._config.consumer_timeout_ms == math.inf or not self._has_timed_out():
+            return False
+        self._core.warn_of_missing_topics()
+        return True
+
+    def _has_timed_out(self) -> bool:
         core = self._core
         now_ms = self._clock.monotonic_ms()
         fetch_wait_ms = self._config.fetch_max_wait_ms
@@ -74,7 +82,8 @@ class LoopTimeout:
         return self._at_end_ms >= self._config.consumer_timeout_ms and answered_ms > self._began_ms
 
     def _is_read(self, position: PartitionPosition) -> bool:
-        return not position.paused and not self._core.is_missing(position.topic_partition)
+        has_stopped = position.position is not None and position.position >= position.stop_offset
+        return not (position.paused or has_stopped or self._core.is_missing(position.topic_partition))
 
     def _metadata_at_ms(self, now_ms: int) -> int | None:
         """Returns when a broker last sent metadata, and asks again. Without fetches, nothing else shows an outage.

@@ -10,6 +10,7 @@ not new events, and with isolation level read_committed those of aborted transac
 
 from __future__ import annotations
 
+import math
 from collections import deque
 from collections.abc import Sequence
 from typing import Any, Final, NamedTuple, Protocol
@@ -94,6 +95,7 @@ class PartitionPosition:
         # transaction was aborted.
         self.sent_offset: int | None = None
         self.fetch_offset: int | None = None
+        self.stop_offset: float = math.inf  # with `until_end`, nothing is fetched from here on
         self.reset = reset  # EARLIEST or LATEST if the offset must be looked up before fetching
         self.last_fetched_epoch: int | None = None
         self.topic_id: UUID | None = None  # the topic that data was fetched from since the last change of position
@@ -137,6 +139,7 @@ class PartitionPosition:
         """True if more data should be fetched."""
         return (
             self.fetch_offset is not None
+            and self.fetch_offset < self.stop_offset
             and not self.paused
             and self.fetching is None
             and self.error is None
@@ -365,7 +368,11 @@ class PartitionPosition:
         assert self.fetch_offset is not None
         next_offset = self.fetch_offset
         epoch = self.last_fetched_epoch
-        for _, header in batches(data):
+        for start, header in batches(data):
+            if header.base_offset >= self.stop_offset:  # a partition always ends between two batches
+                data = data[:start]
+                next_offset = max(next_offset, int(self.stop_offset))
+                break
             next_offset = header.next_offset
             epoch = header.partition_leader_epoch
         if next_offset > self.fetch_offset:

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
-from ...proto.errors import WakeupError
+from ...proto.errors import KafkaError, WakeupError
 from ...transport.cancellation import end_tasks
 from ..consume.async_membership import AsyncMembership
 from ..consume.consumer_core import ConsumerCore
@@ -134,6 +134,7 @@ class WindowLoop(ServiceLoop):
         now_ms = self._clock.monotonic_ms()
         # A call that never returns must cost the partitions, as it does without concurrency.
         self._group.member.last_poll_ms = int(next(iter(self._window.running.values()), now_ms))
+        self._stop_at_end()
         self._review_partitions()
         self._start_calls(now_ms)
         self._cancel_late_calls(now_ms)
@@ -153,6 +154,13 @@ class WindowLoop(ServiceLoop):
             deadline_ms = min(deadline_ms, self._commit_at_ms)
         await self._membership.wait(max(1, deadline_ms - now_ms) / 1000)
         return False
+
+    def _stop_at_end(self) -> None:
+        try:
+            if self._core.has_reached_end():
+                self.stop()
+        except KafkaError as error:  # the service ends with it when the running calls have
+            self._calls.error = self._calls.error or error
 
     async def _guarded(self, work: Callable[[], Awaitable[object]]) -> bool:
         """Runs work for which no record is at fault. Returns False if it has failed."""

@@ -187,6 +187,10 @@ class ConsumerGroup:
         self._next_auto_commit_ms = now_ms + self._config.auto_commit_interval_ms
         return self.offsets.finished()
 
+    def auto_commit_soon(self) -> None:
+        """Makes the next read commit, without waiting for `auto_commit_interval_ms`."""
+        self._next_auto_commit_ms = self._clock.monotonic_ms()
+
     def auto_commit_due_in_s(self) -> float | None:
         """Returns how long poll() may sleep until the next auto-commit."""
         if not self.offsets.auto_commits:
