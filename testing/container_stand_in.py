@@ -26,7 +26,7 @@ from ..proto.install_advice import install_advice
 from .host_process import HostProcess
 from .hosted_cluster import HostedCluster
 from .lazy_cluster import LazyCluster
-from .options import TEST_SETTINGS
+from .options import cluster_settings
 from .relay import HOST
 
 try:
@@ -274,7 +274,7 @@ def _cluster_arguments(named: Mapping[str, str], settings: Mapping[str, str]) ->
     own = {name: value for name, value in named.items() if not _OF_DEPLOYMENT.fullmatch(name)}
     node_id = max(0, int(own.pop("node.id", own.pop("broker.id", "1"))))
     # As in Kafka, a name that the broker does not know is only a warning.
-    chosen = {**TEST_SETTINGS, "config.strict.enable": "false", **own, **settings}
+    chosen = {**cluster_settings(), "config.strict.enable": "false", **own, **settings}
     return {"brokers": 1, "controllers": 1, "settings": chosen, "first_broker_id": node_id}
 
 

@@ -35,7 +35,7 @@ from .healing import await_health
 from .job_queue import AsyncQueue, Queue, ensure_queue
 from .kit_core import KitCore
 from .moved_time import AsyncMovedTime, MovedTime
-from .options import TEST_SETTINGS
+from .options import Defaults, cluster_settings
 from .program import AsyncProgram, Command, Program
 from .topic import AsyncTopic, Topic, ensure_topic
 from .unnoticed import expect_await, must_await
@@ -69,6 +69,7 @@ class Kit(Assertions):
         secure: bool = False,
         bucket: bool | str = False,
         spare: bool = True,
+        defaults: Defaults = "kafka",
     ) -> None:
         """Creates a kit.
 
@@ -80,13 +81,14 @@ class Kit(Assertions):
         :param secure: whether clients need TLS, a login and permissions
         :param bucket: the URL of a bucket for tiered topics and restores, or True for a temporary folder
         :param spare: whether to start a spare cluster in the background, so that the next test need not wait for one
+        :param defaults: whose defaults apply where the two differ, as for retention and queues: "kafka" or "klamm"
         :raises ValueError: an argument is not valid
         :raises DeployError: nodes cannot run on this operating system, or a setting does not suit a local cluster
         """
         self.cluster: LocalCluster = cluster or LocalCluster(
             brokers,
             controllers,
-            settings={**TEST_SETTINGS, **as_texts(settings or {})},
+            settings={**cluster_settings(defaults), **as_texts(settings or {})},
             secure=secure,
             bucket=bucket,
             testing=True,

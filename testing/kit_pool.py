@@ -15,7 +15,7 @@ from ..deploy.machine.errors import DeployError
 from ..deploy.machine.registry_extra import check_registry_extra, has_registry_extra
 from ..proto.operating_system import can_run_servers
 from .environment import LOGIN_VARIABLE, REGISTRY_PLACEHOLDER, Addresses, variables_for
-from .options import TEST_SETTINGS, ClusterOptions, TopicOptions
+from .options import ClusterOptions, TopicOptions, cluster_settings
 
 if TYPE_CHECKING:
     from .host_process import HostProcess
@@ -62,7 +62,7 @@ class KitPool:
         arguments = {
             "brokers": self.options.brokers,
             "controllers": self.options.controllers,
-            "settings": {**TEST_SETTINGS, **self.options.settings},
+            "settings": {**cluster_settings(self.options.defaults), **self.options.settings},
             "bucket": self.options.bucket,
         }
         if can_run_servers():
@@ -233,6 +233,7 @@ def _new_kit(options: ClusterOptions, topics: Sequence[TopicOptions]) -> Kit:
         secure=options.secure,
         bucket=options.bucket,
         spare=options.isolated,
+        defaults=options.defaults,
     )
     with contextlib.ExitStack() as on_error:
         on_error.callback(kit.core.close)

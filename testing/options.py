@@ -5,29 +5,46 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
-from typing import Any, Final
+from typing import Any, Final, Literal
 
-from ..deploy.machine.settings import as_texts
+from ..deploy.machine.settings import STANDS_IN_FOR_KAFKA, as_texts
 from .environment import KAFKA_PLACEHOLDER, USUAL_VARIABLES
 
-TEST_SETTINGS: Final[Mapping[str, object]] = {
+type Defaults = Literal["kafka", "klamm"]
+
+_FASTER: Final[Mapping[str, object]] = {
     "transaction.state.log.num.partitions": 3,
     "group.share.min.record.lock.duration.ms": 1_000,
     "log.flush.interval.messages": 2**63 - 1,  # no syncs: only a power failure would show the difference
-    "log.retention.hours": 168,  # in hours, so that a test's own retention in any unit takes precedence
-    "offsets.retention.minutes": 10_080,
-    "log.cleaner.tombstone.hold.ms": 0,
-    "group.share.auto.offset.reset": "latest",
-    "group.share.isolation.level": "read_uncommitted",
-    "group.share.delivery.count.limit": 5,
-    "group.share.retry.backoff.ms": 0,
-    "group.share.drop.failed.records": "true",
-    "group.share.describe.kafka.defaults": "true",  # the SDK's workers never run on Kafka, so they replace Kafka's
 }
-"""A test cluster stands in for Kafka, so records and offsets expire after Kafka's week, no group holds tombstones,
-and share groups have Kafka's start, isolation level and retries. The rest makes tests faster."""
+_DEFAULTS: Final[Mapping[str, Mapping[str, object]]] = {
+    "kafka": {
+        "log.retention.hours": 168,  # in hours, so that a test's own retention in any unit takes precedence
+        "offsets.retention.minutes": 10_080,
+        "log.cleaner.tombstone.hold.ms": 0,
+        "group.share.auto.offset.reset": "latest",
+        "group.share.isolation.level": "read_uncommitted",
+        "group.share.delivery.count.limit": 5,
+        "group.share.retry.backoff.ms": 0,
+        "group.share.drop.failed.records": "true",
+        STANDS_IN_FOR_KAFKA: "true",  # the SDK's workers never run on Kafka, so they replace Kafka's defaults
+    },
+    "klamm": {STANDS_IN_FOR_KAFKA: "false"},
+}
+"""A test cluster usually stands in for Kafka, so records and offsets expire after Kafka's week, no group holds
+tombstones, and share groups have Kafka's start, isolation level and retries."""
 _NAME: Final = re.compile(r"[A-Za-z0-9_.-]+")
-_MARK_ARGUMENTS: Final = ("brokers", "controllers", "settings", "secure", "bucket", "isolated")
+_MARK_ARGUMENTS: Final = ("brokers", "controllers", "settings", "secure", "bucket", "isolated", "defaults")
+
+
+def cluster_settings(defaults: Defaults = "kafka") -> dict[str, object]:
+    """Returns the settings of a test cluster.
+
+    :raises ValueError: there are no such defaults
+    """
+    if defaults not in _DEFAULTS:
+        raise ValueError(f'the defaults of a test cluster must be "kafka" or "klamm", not {defaults!r}')
+    return {**_FASTER, **_DEFAULTS[defaults]}
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,8 +57,10 @@ class ClusterOptions:
     secure: bool = False
     bucket: bool | str = False
     isolated: bool = False
+    defaults: Defaults = "kafka"
 
     def __post_init__(self) -> None:
+        cluster_settings(self.defaults)
         for name, count in (("brokers", self.brokers), ("controllers", self.controllers)):
             if not isinstance(count, int) or count < 1:
                 raise ValueError(f"the number of {name} must be at least 1, not {count!r}")

@@ -90,6 +90,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     )
     parser.addini("klamm_settings", 'settings of the cluster, such as "num.partitions=3"', "linelist")
     parser.addini("klamm_bucket", "give the cluster a bucket, for tiered topics and restores", "bool", default=False)
+    parser.addini("klamm_defaults", 'whose defaults the cluster has: "kafka" or "klamm"', default="kafka")
     warning_report.add_options(parser, group)
 
 
@@ -110,8 +111,8 @@ def pytest_configure(config: pytest.Config) -> None:
     """Registers the mark."""
     config.addinivalue_line(
         "markers",
-        "klamm(brokers=3, controllers=1, settings={}, secure=False, bucket=False, isolated=False): choose the cluster "
-        "of the fixture klamm; a secure one needs TLS, a login and permissions, "
+        "klamm(brokers=3, controllers=1, settings={}, secure=False, bucket=False, isolated=False, defaults='kafka'): "
+        "choose the cluster of the fixture klamm; a secure one needs TLS, a login and permissions, "
         "one with a bucket can have tiered topics, "
         "and an isolated one is new for this test",
     )
@@ -139,7 +140,8 @@ def _pool(config: pytest.Config) -> KitPool:
     if _POOL not in config.stash:
         try:
             settings = parse_settings(config.getini("klamm_settings"))
-            options = ClusterOptions(*_size(config), settings, bucket=config.getini("klamm_bucket"))
+            bucket, defaults = config.getini("klamm_bucket"), config.getini("klamm_defaults")
+            options = ClusterOptions(*_size(config), settings, bucket=bucket, defaults=defaults)
             topics = parse_topics(config.getini("klamm_topics"))
             variables = parse_variables(config.getini("klamm_env"))
         except (ValueError, TypeError) as error:

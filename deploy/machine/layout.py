@@ -33,7 +33,15 @@ from . import security_files
 from .errors import ClusterStateError
 from .folder_trust import check_owner
 from .properties import properties_text
-from .settings import AUTHORIZER, BUCKET_ENABLE, BUCKET_URL, METRICS_TOKEN_FILE, NO_AUTHORIZER, REHEARSAL_DIR
+from .settings import (
+    AUTHORIZER,
+    BUCKET_ENABLE,
+    BUCKET_URL,
+    METRICS_TOKEN_FILE,
+    NO_AUTHORIZER,
+    REHEARSAL_DIR,
+    STANDS_IN_FOR_KAFKA,
+)
 
 Role = Literal["controller", "broker", "registry"]
 CONTROLLER: Final = "controller"
@@ -301,6 +309,7 @@ class ClusterLayout:
         return given or (security_files.PERMISSIONS[AUTHORIZER] if self.is_secure else "")
 
     def _registry_config(self, node: NodeSpec) -> dict[str, str]:
+        is_stand_in = self.is_testing and self.broker_config.get(STANDS_IN_FOR_KAFKA) != "false"
         return {
             "listeners": f"{self.registry_scheme}://{node.address}",
             "bootstrap.servers": self.bootstrap_servers,
@@ -308,7 +317,7 @@ class ClusterLayout:
             "kafkastore.topic.replication.factor": str(min(3, len(self.brokers))),  # as for the brokers' own topics
             # With a protocol, it does not read the file of KLAMM_CLIENT_CONFIG, which may be for another cluster.
             "security.protocol": "PLAINTEXT",
-            **({"schema.refuse.wrong.values": "false"} if self.is_testing else {}),  # it stands in for Confluent's
+            **({"schema.refuse.wrong.values": "false"} if is_stand_in else {}),  # as Confluent's
             **(security_files.registry_config(self.folder) if self.is_secure else {}),
         }
 

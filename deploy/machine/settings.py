@@ -10,6 +10,8 @@ from typing import Final, NamedTuple
 
 from ...proto.bucket_url import BucketUrl
 
+STANDS_IN_FOR_KAFKA: Final = "group.share.describe.kafka.defaults"
+"""The test kit sets it to "false" for a cluster with Klamm's own defaults, whose registry then has them too."""
 OF_CONTROLLERS: Final = frozenset(
     {
         "auto.leader.rebalance.enable",
