@@ -103,6 +103,7 @@ if TYPE_CHECKING:
     from .share_consumer import AsyncShareConsumer, ShareConsumer
     from .strategies.assignors import AssignableMember, Assignor, RangePartitionAssignor, RoundRobinPartitionAssignor
     from .strategies.sticky_assignor import CooperativeStickyAssignor, StickyPartitionAssignor
+    from .table_view import AsyncTableView, TableView
     from .transactions import TransactionBlock
 
     AIOKafkaAdminClient = AsyncAdmin
@@ -129,6 +130,7 @@ _LAZY = {
     ".share_consumer": "AsyncShareConsumer ShareConsumer",
     ".strategies.assignors": "AssignableMember Assignor RangePartitionAssignor RoundRobinPartitionAssignor",
     ".strategies.sticky_assignor": "CooperativeStickyAssignor StickyPartitionAssignor",
+    ".table_view": "AsyncTableView TableView",
     ".transactions": "TransactionBlock",
 }
 _OTHER_NAMES = {
@@ -155,6 +157,7 @@ __all__ = [
     "AsyncDeliveryFuture",
     "AsyncProducer",
     "AsyncShareConsumer",
+    "AsyncTableView",
     "BadRecordError",
     "BrokerAddress",
     "BrokerInfo",
@@ -242,6 +245,7 @@ __all__ = [
     "ShareSnapshot",
     "StickyPartitionAssignor",
     "StoredCredential",
+    "TableView",
     "TopicAlreadyExistsError",
     "TopicAuthorizationFailedError",
     "TopicInfo",

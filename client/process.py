@@ -32,6 +32,8 @@ class Part(Enum):
 
     SIGNALS = auto()
     """The handlers of running services. A child gets the usual ones back."""
+    VIEWS = auto()
+    """They disconnect at exit, and raise in a child."""
     CONSUMERS = auto()
     """They commit and leave their groups at exit, and count as closed in a child."""
     SHARE_CONSUMERS = auto()

@@ -51,6 +51,10 @@ class RecordDeserializer(RecordConversion):
             _raise_for(cause, record, part)
         return self._completed(record, key, value)
 
+    def for_keys(self) -> RecordDeserializer:
+        """Returns a deserializer that leaves the values as they are."""
+        return RecordDeserializer(self._for_key, None)
+
     def _completed(self, record: ConsumerRecord, key: Any, value: Any) -> ConsumerRecord:
         if key is None and self._for_key is not None and not self._for_key.for_topic(record.topic).allows_none:
             raise _bad_record(record, "key", "it is missing; to allow that, add `| None` to key_type")

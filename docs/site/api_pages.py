@@ -60,6 +60,7 @@ SECTIONS: Final = {
         ApiPage(
             "sdk/async-consumer", "AsyncConsumer", "The consumer for asyncio.", "AsyncConsumer -transactional_reads"
         ),
+        ApiPage("sdk/table-view", "TableView", "Holds the newest value of each key.", "TableView, AsyncTableView"),
         ApiPage("sdk/read", "read", "Returns a range of a topic, and then ends.", "read, async_read"),
         ApiPage(
             "sdk/consumer-record",
