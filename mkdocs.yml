@@ -90,6 +90,7 @@ nav:
       - Write a service:
           - use/service.md
           - use/service-failures.md
+          - use/web-servers.md
       - Test a program:
           - testing/index.md
           - testing/faults.md

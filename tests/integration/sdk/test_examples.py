@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import runpy
@@ -15,8 +16,10 @@ from uuid import UUID
 
 import pytest
 from harness.free_ports import free_range
+from harness.least_permissions import RequiredPermission, User
 from harness.postgres import USER, NoPostgresError, Postgres, postgres
 from harness.repository import ROOT
+from harness.samples import run_shell, sample
 from harness.waiting import COMMAND_TIMEOUT_S, WAIT_S
 from klamm.client import Admin, Producer
 from klamm.testing import Kit, Program
@@ -182,9 +185,14 @@ def test_the_sink_outlasts_many_refused_rows_and_a_read_only_database(klamm: Kit
     assert database.query("shop", "SELECT id FROM readings") == [["100"]]
 
 
+def set_prices(klamm: Kit) -> None:
+    klamm.topic("web-prices", settings={"cleanup.policy": "compact"}).seed(["350"], key="tea")
+
+
 @contextmanager
 def web_service(klamm: Kit) -> Iterator[tuple[Program, Any]]:
     httpx = pytest.importorskip("httpx")
+    set_prices(klamm)
     port = free_range(1)
     service = klamm.run(example("fastapi_service.py"), restart=False, env={"PORT": port})
     service.wait_for_output("Uvicorn running")
@@ -256,6 +264,7 @@ def test_the_web_service_is_unhealthy_without_billing_and_can_start_again_in_one
     klamm: Kit, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     testclient = pytest.importorskip("fastapi.testclient")
+    set_prices(klamm)
     monkeypatch.setattr("opentelemetry.trace.set_tracer_provider", lambda _: None)  # a process can set only one
     monkeypatch.setattr("signal.raise_signal", lambda _: None)
     with monkeypatch.context() as patches:
@@ -276,6 +285,7 @@ def test_the_web_service_is_unhealthy_without_billing_and_can_start_again_in_one
 def test_two_workers_of_gunicorn_bill_each_order_once(klamm: Kit) -> None:
     httpx = pytest.importorskip("httpx")
     pytest.importorskip("gunicorn")
+    set_prices(klamm)
     klamm.topic("web-orders", partitions=2)
     invoices = klamm.topic("web-invoices")
     address = f"127.0.0.1:{free_range(1)}"
@@ -296,6 +306,67 @@ def test_two_workers_of_gunicorn_bill_each_order_once(klamm: Kit) -> None:
     server.stop()
     assert sorted(invoice.json["order_id"] for invoice in invoices.wait_for(count=20)) == sorted(order_ids)
     assert server.output.count("Booting worker") == 2 and "Traceback" not in server.output
+
+
+def events_of(response: Any) -> Iterator[dict[str, str]]:
+    event: dict[str, str] = {}
+    for line in response.iter_lines():
+        if line and not line.startswith(":"):
+            name, _, text = line.partition(": ")
+            event[name] = text
+        elif event:
+            yield event
+            event = {}
+
+
+@pytest.mark.usefixtures("database")
+def test_a_stream_of_the_web_service_resumes_after_its_last_event(klamm: Kit) -> None:
+    invoices = klamm.topic("web-invoices", partitions=2)
+    with web_service(klamm) as (_, client):
+        assert client.get("/events", headers={"Last-Event-ID": "0:x"}).status_code == 422
+        assert client.post("/orders", json={"item": "salt", "quantity": 1}).status_code == 422
+        assert client.put("/prices/tea", json=100).json() == 100
+        with client.stream("GET", "/events") as response:
+            events = events_of(response)
+            assert next(events)["event"] == "ready"
+            order_tea(client, 2)
+            last = next(events)
+            assert json.loads(last["data"])["cents"] == 200
+    missed = range(2500)  # more than the feed keeps in memory
+    invoices.seed([{"order_id": str(UUID(int=n)), "cents": n} for n in missed], key=lambda invoice: invoice["order_id"])
+    with (
+        web_service(klamm) as (_, client),
+        client.stream("GET", "/events", headers={"Last-Event-ID": last["id"]}) as response,
+    ):
+        events = events_of(response)
+        assert next(events)["id"] == last["id"]
+        assert sorted(json.loads(next(events)["data"])["cents"] for _ in missed) == list(missed)
+        order_tea(client, 10)
+        assert json.loads(next(events)["data"])["cents"] == 3500
+
+
+@pytest.mark.klamm(secure=True, brokers=1, defaults="klamm")
+@pytest.mark.usefixtures("database")
+def test_the_web_service_needs_only_the_permissions_of_its_page(klamm: Kit, tmp_path: Path) -> None:
+    for name in ("web-invoices", "web-orders.dead"):
+        klamm.topic(name)
+    klamm.topic("web-orders").seed(["no order"])
+    admin = User(klamm.cluster, tmp_path, [RequiredPermission("Alter", "cluster", "*")])
+    run_shell(sample("web-acls"), tmp_path, admin.environment)
+    with web_service(klamm) as (service, client), client.stream("GET", "/events") as response:
+        events = events_of(response)
+        next(events)
+        assert client.put("/prices/tea", json=100).json() == 100
+        order_tea(client, 3)
+        assert json.loads(next(events)["data"])["cents"] == 300
+        klamm.topic("web-orders.dead").wait_for(count=1)
+    assert "AUTHORIZATION" not in service.output.upper()
+
+
+def test_the_page_on_web_servers_shows_parts_of_the_example() -> None:
+    source = Path(example("fastapi_service.py")[-1]).read_text(encoding="utf-8")
+    for part in (sample("web-order"), sample("web-price"), sample("web-background"), sample("web-events")):
+        assert part in source
 
 
 def test_a_killed_leader_loses_no_record() -> None:
