@@ -102,7 +102,7 @@ class _Table:
         pattern = self.text("topics")
         if not _TOPIC_PATTERN.fullmatch(pattern):
             raise ValueError(
-                f'{self.name}: no topic can fit {pattern!r}; write one name or one shell pattern, such as '
+                f"{self.name}: no topic can fit {pattern!r}; write one name or one shell pattern, such as "
                 '"customers*", and for several topics an entry for each'
             )
         return pattern
