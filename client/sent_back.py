@@ -91,6 +91,11 @@ class Progress:
         for offsets in (self.skipped, self.ahead, self.discarded):
             offsets.difference_update([offset for offset in offsets if offset < first])
 
+    def within(self, log: range) -> Progress:
+        """Returns the progress for a log that has only these offsets. New dead letters will get those after them."""
+        marks = (set(filter(log.__contains__, offsets)) for offsets in (self.skipped, self.ahead, self.discarded))
+        return Progress(min(max(self.end, log.start), log.stop), *marks)
+
 
 def _packed(offsets: set[int]) -> str:
     """Such dead letters come in runs, so their distances compress well."""

@@ -11,6 +11,7 @@ from collections.abc import Collection, Iterator, Mapping
 from ....proto.errors import OffsetMetadataTooLargeError
 from ....proto.identifiers import TopicPartition
 from ...admin import AsyncAdmin
+from ...sent_back import Progress, owner_of
 from ...structs import OffsetAndMetadata
 from ..wording import count_of
 from .manifest import Manifest
@@ -41,7 +42,7 @@ async def restore_consumer_groups(
         if not saved:
             continue
         texts = {(topic, number): text for topic, number, text in manifest.offset_metadata.get(group_id, ())}
-        commits = {name: _commit(offset, texts.get(name, ""), logs[name]) for name, offset in saved.items()}
+        commits = {name: _commit(group_id, offset, texts.get(name, ""), logs[name]) for name, offset in saved.items()}
         try:
             await admin.alter_consumer_group_offsets(group_id, commits)
         except OffsetMetadataTooLargeError:  # the other groups must come back all the same
@@ -55,8 +56,10 @@ async def restore_consumer_groups(
     return positions
 
 
-def _commit(offset: int, metadata: str, log: range) -> OffsetAndMetadata:
+def _commit(group_id: str, offset: int, metadata: str, log: range) -> OffsetAndMetadata:
     """Returns what to commit. A moved offset loses its metadata, in which a program may count from that offset."""
+    if owner_of(group_id):  # its metadata marks dead letters by their own offsets, also after the committed one
+        return Progress.of(OffsetAndMetadata(offset, metadata)).within(log).to_commit()
     within = min(max(offset, log.start), log.stop)
     return OffsetAndMetadata(within, metadata if within == offset else "")
 
