@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from ..client.operations import reading
 from ..client.operations.record_range import END, START, RecordRange
 from ..client.structs import ConsumerRecord
+from ..proto.escaping import printable
 from .registry_client import RegistryClient, RegistryError, path_of
 from .resolver import Resolver, StraySchemaError
 from .sandbox import BlockingSandbox, Job
@@ -38,7 +39,7 @@ class Misfit(NamedTuple):
 
     def __str__(self) -> str:
         schema = "" if self.schema_id is None else f" (schema {self.schema_id})"
-        return f"partition {self.partition}, offset {self.offset}, {self.part}{schema}: {self.problem}"
+        return f"partition {self.partition}, offset {self.offset}, {self.part}{schema}: {printable(self.problem)}"
 
 
 def decode_all(

@@ -10,6 +10,7 @@ from typing import Final
 
 from ...faults.fault_rule import BUCKET, RequestFilter, Selector
 from ...faults.seen_request import SeenPartition, SeenRequest
+from ...proto.escaping import printable
 from .fault_table import FaultStatus
 
 EARLIER_FAULTS_MAX: Final = 5
@@ -139,8 +140,8 @@ def _row(run: Sequence[SeenRequest], start: float) -> tuple[str, ...]:
     return (
         f"{first.began - start:.3f}",
         "registry" if last.is_for_registry else str(last.broker),
-        last.client,
-        " ".join(words),
+        printable(last.client),
+        printable(" ".join(words)),
     )
 
 

@@ -9,7 +9,7 @@ import pytest
 from harness.seen_requests import seen
 from klamm.deploy.control import request_log
 from klamm.deploy.control.fault_table import FaultStatus
-from klamm.deploy.control.timeline import timeline, why_not_hit
+from klamm.deploy.control.timeline import line_of, timeline, why_not_hit
 from klamm.faults.fault_rule import Action, FaultRule, Selector
 from klamm.faults.messages import encode, request_of
 from klamm.faults.seen_request import SeenPartition, SeenRequest
@@ -27,6 +27,12 @@ def test_a_request_arrives_as_it_was_sent() -> None:
     request = produce(1.5, 3, client="a\nb\udc80", acks=-1)
     assert encode("seen", request).count(b"\n") == 1
     assert request_of(json.loads(encode("seen", request))[1]) == request
+
+
+def test_a_line_break_in_a_name_begins_no_line() -> None:
+    request = seen("JoinGroup", client="a\nb", group="c\nd")
+    assert line_of(request, request.began).split()[2:5] == [r"a\nb", "JoinGroup", r"group=c\nd"]
+    assert len(timeline([request], 1).splitlines()) == 2
 
 
 def test_idle_clients_push_nothing_out(monkeypatch: pytest.MonkeyPatch) -> None:
