@@ -16,7 +16,6 @@ from pathlib import Path
 from typing import Final
 
 from ..cluster.security.scram_credential import ITERATIONS_MIN, ScramCredential, ScramMechanism
-from ..proto.access_control import user_name_mistake
 from ..proto.command_pb2 import AlterScramCredentialsCommand
 from ..proto.errors import KafkaConfigurationError
 from ..proto.scram_salt import new_salt
@@ -80,8 +79,6 @@ def _parse_user(option: str) -> ScramCredential:
     name, file, iterations = (values.pop(key, "") for key in ("name", "password-file", "iterations"))
     if values or not name:
         raise ValueError(f"a user must have the form {_FORM}; iterations=NUMBER can be added")
-    if mistake := user_name_mistake(name):
-        raise ValueError(f"user {name!r}: {mistake}")
     if iterations and not iterations.isdecimal():
         raise ValueError(f"iterations={iterations} must be a number")
     credential = ScramCredential.of_password(

@@ -131,15 +131,15 @@ class NotedEnds:
         return list(subscription.partitions) or partitions
 
     async def _offsets(self, partitions: list[TopicPartition], which: int) -> dict[TopicPartition, int]:
-        found: dict[TopicPartition, OffsetAndTimestamp | None] = {}
+        entries: dict[TopicPartition, OffsetAndTimestamp | None] = {}
         await look_up_offsets(
             self._cluster,
             dict.fromkeys(partitions, which),
             isolation_level=ISOLATION_LEVELS[self._config.isolation_level],
             timeout_ms=self._config.request_timeout_ms,
-            on_found=found.__setitem__,
+            on_found=entries.__setitem__,
         )
-        return {name: 0 if entry is None else entry.offset for name, entry in found.items()}
+        return {name: 0 if entry is None else entry.offset for name, entry in entries.items()}
 
 
 def _offset_of(position: PartitionPosition, in_service: bool) -> int:

@@ -49,9 +49,9 @@ def readable(text: str) -> str:
     return _ESCAPE.sub(_character, text) if "\\u" in text and _JSON_START.match(text) else text
 
 
-def _character(found: re.Match[str]) -> str:
-    character = json.loads(f'"{found[0]}"') if "U" not in found[0] else ""
-    return character if character and character.isprintable() and character not in '"\\' else found[0]
+def _character(escape: re.Match[str]) -> str:
+    character = json.loads(f'"{escape[0]}"') if "U" not in escape[0] else ""
+    return character if character and character.isprintable() and character not in '"\\' else escape[0]
 
 
 def excerpt(text: str, wanted: str = "", length: int | None = None, *, first_match_within: int = 0) -> Excerpt:

@@ -7,21 +7,14 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping, Sequence
-from typing import NamedTuple
 
 from ....proto.identifiers import TopicPartition
 from ....proto.queues import KEEPS_JOBS
 from ....proto.restores import keeps_more
 from ...queue_settings import TOPICS
 from .manifest import ArchivedTopic, Manifest
+from .restored import Expiry
 from .saved_topic import SavedTopic
-
-
-class Expiry(NamedTuple):
-    """How many of the records that a restore brings back are beyond the retention of their topic."""
-
-    expired: int
-    total: int
 
 
 def expiry_of(

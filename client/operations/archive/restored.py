@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-
-from .expiry import Expiry
+from typing import NamedTuple
 
 
 @dataclass(slots=True)
@@ -41,3 +40,10 @@ class Restored:
     settings_refused: list[str] = field(default_factory=list)  # whose settings the cluster has not taken, and why
     groups_refused: list[str] = field(default_factory=list)  # groups that could not be changed, and why
     settings_left_out: dict[str, str] = field(default_factory=dict)  # cluster-wide ones that this cluster has not
+
+
+class Expiry(NamedTuple):
+    """How many of the records that a restore brings back are beyond the retention of their topic."""
+
+    expired: int
+    total: int

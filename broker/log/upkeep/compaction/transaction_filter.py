@@ -10,7 +10,7 @@ producer, because it keeps earlier epochs away.
 from __future__ import annotations
 
 from array import array
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from .....proto.records.batch import RecordBatchHeader
 from ...producers.open_transactions import AbortMarker
@@ -80,19 +80,17 @@ class _Aborts:
 class TransactionFilter:
     """Decides about transactional batches. One per compaction; takes every one of the log, in order."""
 
-    def __init__(self, end_offset: int) -> None:
+    def __init__(self, end_offset: int, with_batches: Iterable[int] = ()) -> None:
         """Begins to follow the transactions of one compaction.
 
         Transactions that were aborted at or after `end_offset` are left for a later compaction.
         """
         self._end_offset = end_offset
-        self._with_batches: set[int] = set()  # producers with a batch since their last marker
+        self._with_batches = set(with_batches)  # producers with a batch since their last marker
 
     def copy(self) -> TransactionFilter:
         """Returns a filter that goes on from the same batch."""
-        other = TransactionFilter(self._end_offset)
-        other._with_batches = set(self._with_batches)
-        return other
+        return TransactionFilter(self._end_offset, self._with_batches)
 
     def filter(self, batch: bytes, header: RecordBatchHeader, rules: CleaningRules, aborted: AbortedRecords) -> Cleaned:
         """Returns the remaining part of a complete, checked batch.
