@@ -7,9 +7,9 @@ from datetime import UTC, datetime
 
 from ...admin import AsyncAdmin
 from ..wording import count_of
-from .expiry import Expiry
 from .manifest import ArchivedTopic, Manifest
 from .permissions import has_acls
+from .restored import Expiry
 
 
 async def lost_acls(admin: AsyncAdmin, manifest: Manifest) -> list[str]:

@@ -21,14 +21,14 @@ from ...queue_settings import DEAD_LETTER_TOPIC
 from ...structs import SCHEMAS_TOPIC, ConfigResource, ConfigResourceType, TopicInfo
 from .archive import Archive
 from .backup import READING
-from .expiry import Expiry, expiry_of
+from .expiry import expiry_of
 from .former_queues import expiring_dead_letter_topics, unmarked_job_topics
 from .group_offsets import describe_moves, restore_consumer_groups
 from .manifest import ArchivedTopic, Manifest
 from .permissions import has_acls, note_missing_permissions, restore_permissions, restore_quotas
 from .refusals import early_clock, emptied_topics, lost_acls, lost_replicas
 from .restore_target import examine_target
-from .restored import Restored
+from .restored import Expiry, Restored
 from .saved_topic import SavedTopic
 from .settings import mark_job_topic, restore_cluster_settings, restore_settings, settings_of_readers
 from .share_groups import restore_share_groups
