@@ -119,6 +119,10 @@ class ServiceLoop(ABC):
     def _must_stop(self) -> bool:
         return self._is_stopping or self._core.woken or self._core.is_closing
 
+    def _has_reached_end(self) -> bool:
+        """A job that starts at the latest offsets must commit them, or its next run would start at later ones."""
+        return self._core.has_reached_end() and not self._start_offsets()
+
     @property
     def _is_joining(self) -> bool:
         return self._group.member.state in (MemberState.JOINING, MemberState.SYNCING)

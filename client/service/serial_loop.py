@@ -45,7 +45,7 @@ class SerialLoop(ServiceLoop):
         self._dead_letters_in_a_row = 0
 
     def _work(self) -> Steps:
-        while not self._must_stop and not self._core.has_reached_end():
+        while not self._must_stop and not self._has_reached_end():
             try:
                 yield from self._handle_one_poll()
             except WakeupError:

@@ -157,7 +157,7 @@ class WindowLoop(ServiceLoop):
 
     def _stop_at_end(self) -> None:
         try:
-            if self._core.has_reached_end():
+            if self._has_reached_end():
                 self.stop()
         except KafkaError as error:  # the service ends with it when the running calls have
             self._calls.error = self._calls.error or error

@@ -159,6 +159,19 @@ def test_a_missing_topic_is_an_error(way: str) -> None:
     play(story)
 
 
+@pytest.mark.parametrize("way", ["serial", "concurrent", "batches"])
+def test_a_service_that_starts_at_the_latest_offsets_goes_on_there(way: str) -> None:
+    async def story(shop: Shop) -> None:
+        for order in range(3):
+            await shop.order([order])
+            service = await shop.service("billing-1", until_end=True, auto_offset_reset="latest")
+            await start(service, way)
+            await service.consumer.close()
+        assert await shop.invoices() == [1, 2]
+
+    play(story)
+
+
 def test_it_needs_a_group() -> None:
     with pytest.raises(KafkaConfigurationError, match="use `read`"):
         AsyncConsumer("orders", until_end=True)
