@@ -100,7 +100,10 @@ class NotedEnds:
             starts = await self._offsets(others, EARLIEST)
             committed = await self._group.offsets.fetch(others, self._config.request_timeout_ms)
             starts |= {name: max(starts[name], entry.offset) for name, entry in committed.items()}
-            self._finished = self._finished | {name for name in others if starts[name] >= ends[name]}
+            finished = {name for name in others if starts[name] >= ends[name]}
+            if self._config.auto_offset_reset == "latest":
+                finished |= set(others) - committed.keys()  # they begin at their ends, so nobody may ever commit them
+            self._finished = self._finished | finished
 
     async def _partitions(self) -> list[TopicPartition]:
         """Returns the partitions of the subscription.

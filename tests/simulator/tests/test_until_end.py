@@ -28,6 +28,20 @@ async def run_job(shop: Shop, **arguments: Any) -> list[int]:
         return sorted([record.value async for record in orders])
 
 
+async def run_two_jobs(shop: Shop, **arguments: Any) -> list[list[int]]:
+    """Starts two members at once, and lets them read when each has one partition."""
+
+    async def work(orders: AsyncConsumer) -> list[int]:
+        return [record.value async for record in orders]
+
+    one, two = job(shop, client_id="one", **arguments), job(shop, client_id="two", **arguments)
+    await asyncio.gather(one.start(), two.start())
+    async with one, two:
+        while len(one.assignment()) != 1 or len(two.assignment()) != 1:
+            await asyncio.gather(one.getmany(("none", 0), timeout_ms=100), two.getmany(("none", 0), timeout_ms=100))
+        return sorted(await asyncio.gather(work(one), work(two)))
+
+
 async def keep_ordering(shop: Shop) -> None:
     async with AsyncProducer(**shop.settings) as producer:
         while True:
@@ -130,16 +144,7 @@ def test_members_that_commit_after_their_loops_do_not_wait_for_each_other() -> N
     async def story(shop: Shop) -> None:
         await shop.order(range(5))
         await shop.order(range(5, 10), partition=1)
-
-        async def work(orders: AsyncConsumer) -> list[int]:
-            return [record.value async for record in orders]
-
-        one, two = job(shop, enable_auto_commit=False), job(shop, enable_auto_commit=False)
-        await asyncio.gather(one.start(), two.start())
-        async with one, two:
-            while len(one.assignment()) != 1 or len(two.assignment()) != 1:
-                await asyncio.gather(one.getmany(("none", 0), timeout_ms=100), two.getmany(("none", 0), timeout_ms=100))
-            assert sorted(await asyncio.gather(work(one), work(two))) == [[0, 1, 2, 3, 4], [5, 6, 7, 8, 9]]
+        assert await run_two_jobs(shop, enable_auto_commit=False) == [[0, 1, 2, 3, 4], [5, 6, 7, 8, 9]]
 
     play(story)
 
@@ -170,6 +175,15 @@ def test_a_service_that_starts_at_the_latest_offsets_goes_on_there(way: str) -> 
         assert await shop.invoices() == [1, 2]
 
     play(story)
+
+
+def test_members_that_start_at_the_latest_offsets_do_not_wait_for_each_other() -> None:
+    async def story(shop: Shop) -> None:
+        await shop.order([0])
+        await shop.order([1], partition=1)
+        assert await run_two_jobs(shop, enable_auto_commit=False, auto_offset_reset="latest") == [[], []]
+
+    play(story, timeout_s=60)
 
 
 def test_it_needs_a_group() -> None:
