@@ -42,6 +42,7 @@ class NotedEnds:
         self._on_change = on_change
         self._subscription: Subscription = assignment.subscription
         self._ends: dict[TopicPartition, int] | None = None
+        self._awaited: dict[TopicPartition, int] = {}  # how far the other members must commit; see `_check`
         self._finished: set[TopicPartition] = set()  # committed up to their ends, or without records
         self._has_asked_for_commit = False
         self.error: KafkaError | None = None
@@ -88,6 +89,11 @@ class NotedEnds:
     async def _check(self) -> None:
         current = await self._partitions()
         noted = self._ends
+        if noted is None:
+            # The leaders answer at different times. Of two members that start together, each could thus note the later
+            # end for the other's partition, and wait for ever. That cannot happen if they wait only for the ends of an
+            # earlier lookup than the one at which they stop.
+            self._awaited = await self._offsets(current, LATEST)
         ends = await self._offsets(current if noted is None else list(noted), LATEST)
         if noted is not None:  # a log that has lost records may never reach its noted end again
             ends = {name: min(end, noted[name]) for name, end in ends.items()}
@@ -100,7 +106,7 @@ class NotedEnds:
             starts = await self._offsets(others, EARLIEST)
             committed = await self._group.offsets.fetch(others, self._config.request_timeout_ms)
             starts |= {name: max(starts[name], entry.offset) for name, entry in committed.items()}
-            finished = {name for name in others if starts[name] >= ends[name]}
+            finished = {name for name in others if starts[name] >= min(ends[name], self._awaited[name])}
             if self._config.auto_offset_reset == "latest":
                 finished |= set(others) - committed.keys()  # they begin at their ends, so nobody may ever commit them
             self._finished = self._finished | finished

@@ -13,6 +13,8 @@ from klamm.client import (
     KafkaConfigurationError,
     UnknownTopicOrPartitionError,
 )
+from klamm.client.consume import noted_ends
+from klamm.client.consume.offset_lookup import look_up_offsets
 from simulator.shop import Service, Shop, in_both_modes, play
 
 pytestmark = pytest.mark.job("sdk")
@@ -42,10 +44,10 @@ async def run_two_jobs(shop: Shop, **arguments: Any) -> list[list[int]]:
         return sorted(await asyncio.gather(work(one), work(two)))
 
 
-async def keep_ordering(shop: Shop) -> None:
+async def keep_ordering(shop: Shop, partition: int = 0) -> None:
     async with AsyncProducer(**shop.settings) as producer:
         while True:
-            await producer.send_and_wait("orders", b"999", partition=0)
+            await producer.send_and_wait("orders", b"999", partition=partition)
             await asyncio.sleep(0.02)
 
 
@@ -184,6 +186,30 @@ def test_members_that_start_at_the_latest_offsets_do_not_wait_for_each_other() -
         assert await run_two_jobs(shop, enable_auto_commit=False, auto_offset_reset="latest") == [[], []]
 
     play(story, timeout_s=60)
+
+
+@pytest.mark.parametrize("first", [0, 1])
+def test_members_whose_ends_cross_do_not_wait_for_each_other(first: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    clients: dict[object, int] = {}
+
+    async def look_up_in_turn(cluster: Any, timestamps: Any, **arguments: Any) -> None:
+        """Lets the leaders answer the two members in opposite orders."""
+        number = clients.setdefault(cluster, len(clients))
+        for partition in sorted(timestamps, reverse=number == first):
+            await look_up_offsets(cluster, {partition: timestamps[partition]}, **arguments)
+            await asyncio.sleep(0.1)
+
+    monkeypatch.setattr(noted_ends, "look_up_offsets", look_up_in_turn)
+
+    async def story(shop: Shop) -> None:
+        busy = [asyncio.create_task(keep_ordering(shop, partition)) for partition in range(2)]
+        await asyncio.sleep(1)
+        assert all(await run_two_jobs(shop))
+        for task in busy:
+            task.cancel()
+        await asyncio.wait(busy)
+
+    play(story, timeout_s=30)
 
 
 def test_it_needs_a_group() -> None:
