@@ -146,6 +146,12 @@ class ConsumerCore:
         positions = list(self.positions.values())
         return all(position.position is not None or position.error is not None for position in positions)
 
+    def has_stopped(self, position: PartitionPosition) -> bool:
+        """Returns True if the consumer has `until_end`, and this position is at its noted end."""
+        if self._ends is None or not self._ends.are_noted.is_set():
+            return False
+        return position.position is not None and position.position >= position.stop_offset
+
     def has_reached_end(self) -> bool:
         """Returns True if the consumer has `until_end`, and its group has nothing left to do.
 

@@ -82,8 +82,8 @@ class LoopTimeout:
         return self._at_end_ms >= self._config.consumer_timeout_ms and answered_ms > self._began_ms
 
     def _is_read(self, position: PartitionPosition) -> bool:
-        has_stopped = position.position is not None and position.position >= position.stop_offset
-        return not (position.paused or has_stopped or self._core.is_missing(position.topic_partition))
+        core = self._core
+        return not (position.paused or core.has_stopped(position) or core.is_missing(position.topic_partition))
 
     def _metadata_at_ms(self, now_ms: int) -> int | None:
         """Returns when a broker last sent metadata, and asks again. Without fetches, nothing else shows an outage.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import AsyncExitStack
 from typing import Any
 
 import pytest
@@ -11,11 +12,16 @@ from klamm.client import (
     AsyncConsumer,
     AsyncProducer,
     KafkaConfigurationError,
+    KafkaTimeoutError,
+    NewTopic,
     UnknownTopicOrPartitionError,
 )
 from klamm.client.consume import noted_ends
 from klamm.client.consume.offset_lookup import look_up_offsets
+from simulator.lone_client import simulate_client
 from simulator.shop import Service, Shop, in_both_modes, play
+from simulator.topic_creation import create_topics
+from simulator.worlds.cluster import ClusterWorld
 
 pytestmark = pytest.mark.job("sdk")
 
@@ -210,6 +216,20 @@ def test_members_whose_ends_cross_do_not_wait_for_each_other(first: int, monkeyp
         await asyncio.wait(busy)
 
     play(story, timeout_s=30)
+
+
+def test_a_timeout_does_not_end_a_loop_whose_ends_are_unknown() -> None:
+    async def client(settings: dict[str, Any], world: ClusterWorld) -> None:
+        shop = Shop(settings, world, AsyncExitStack())
+        await create_topics(world.bootstrap_servers, [NewTopic("orders", 3, 1)])
+        assert await run_job(shop) == []
+        await shop.order([0])
+        next(iter(world.brokers.values())).kill()
+        await asyncio.sleep(20)
+        with pytest.raises(KafkaTimeoutError):
+            await run_job(shop, consumer_timeout_ms=1000, default_api_timeout_ms=10_000)
+
+    simulate_client(client, brokers=3)
 
 
 def test_it_needs_a_group() -> None:
