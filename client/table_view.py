@@ -64,9 +64,14 @@ class _View(Mapping[K, V], Generic[K, V]):
         self._on_change = on_change
         self._follower: Follower | None = None
 
+    @property
+    def _is_following(self) -> bool:
+        return self._follower is not None and self._follower.error is None
+
     async def _start(self) -> None:
-        if self._follower in _running:
+        if self._is_following:
             return
+        await self._close()  # it may have failed
         source = Source(self._topic, self._arguments)
         follower = Follower(source, self._deserializer, self._on_change, may_block=self._is_blocking)
         await follower.start()
@@ -75,7 +80,8 @@ class _View(Mapping[K, V], Generic[K, V]):
         weakref.finalize(self, _abandon, follower).atexit = False
 
     async def _close(self) -> None:
-        if self._follower is not None and _running.pop(self._follower, None) is not None:
+        # The connections of an event loop that has ended cannot be closed from another one.
+        if self._follower is not None and (loop := _running.pop(self._follower, None)) and not loop.is_closed():
             await self._follower.close()
 
     def _started(self) -> Follower:
@@ -150,7 +156,7 @@ class TableView(_View[K, V]):
     """
 
     def start(self) -> None:
-        """Loads the topic, and then follows it in the background. A closed view can be started again.
+        """Loads the topic, and then follows it in the background. A closed or failed view can be started again.
 
         :raises UnknownTopicOrPartitionError: the topic does not exist
         :raises KafkaTimeoutError: the brokers have sent nothing for `default_api_timeout_ms`

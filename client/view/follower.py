@@ -78,6 +78,7 @@ class Follower:
             await self.close()
             raise
         self._task = asyncio.create_task(self._run(), name="klamm-view")
+        self._task.add_done_callback(self._on_task_done)
 
     async def close(self) -> None:
         """Stops following, and disconnects."""
@@ -133,6 +134,10 @@ class Follower:
                 logger.exception("view_failed topic=%s", self._source.topic)
             self._end(error)
             await self._source.close()
+
+    def _on_task_done(self, _: object) -> None:
+        """A cancellation or a callback's SystemExit also ends the task, which must not leave the values frozen."""
+        self._end(IllegalStateError("the view no longer follows its topic: its task or its event loop has ended"))
 
     def _end(self, error: Exception) -> None:
         self.error = self.error or error

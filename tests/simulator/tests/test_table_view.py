@@ -227,6 +227,20 @@ def test_a_passing_error_skips_nothing_and_a_lasting_one_is_raised_by_every_acce
     play(story)
 
 
+def test_a_view_whose_task_was_cancelled_raises_until_it_is_started_again() -> None:
+    async def story(prices: Prices) -> None:
+        async with prices.view() as view:
+            [task] = (task for task in asyncio.all_tasks() if task.get_name() == "klamm-view")
+            task.cancel()  # as at the end of `asyncio.run`
+            await prices.set(tea=1)
+            with pytest.raises(IllegalStateError, match="no longer follows"):
+                view.get("tea")
+            await view.start()
+            assert view == {"tea": 1}
+
+    play(story)
+
+
 def test_keys_must_be_hashable() -> None:
     async def story(prices: Prices) -> None:
         await prices.producer.send_and_wait("prices", b"1", b"[1]", partition=0)
