@@ -75,6 +75,9 @@ class _View(Mapping[K, V], Generic[K, V]):
         source = Source(self._topic, self._arguments)
         follower = Follower(source, self._deserializer, self._on_change, may_block=self._is_blocking)
         await follower.start()
+        if self._is_following:  # another task or thread has started the view at the same time
+            await follower.close()
+            return
         self._follower = follower
         _running[follower] = asyncio.get_running_loop()
         weakref.finalize(self, _abandon, follower).atexit = False

@@ -241,6 +241,21 @@ def test_a_view_whose_task_was_cancelled_raises_until_it_is_started_again() -> N
     play(story)
 
 
+def test_two_starts_at_once_leave_one_follower() -> None:
+    async def story(prices: Prices) -> None:
+        changes = []
+        view = prices.view(on_change=lambda key, _: changes.append(key))
+        await asyncio.gather(view.start(), view.start())
+        await prices.set(tea=1)
+        await asyncio.sleep(2)
+        await view.close()
+        await prices.set(milk=2)
+        await asyncio.sleep(2)
+        assert changes == ["tea"]
+
+    play(story)
+
+
 def test_keys_must_be_hashable() -> None:
     async def story(prices: Prices) -> None:
         await prices.producer.send_and_wait("prices", b"1", b"[1]", partition=0)
