@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import sys
 from collections.abc import Iterable, Sequence
 
 from ...proto.errors import BadRecordError, KafkaConfigurationError
@@ -59,19 +60,33 @@ async def _outcomes(
     if not deserializer.is_async:
         return _deserialize_all(deserializer, records)
     outcomes: list[_Outcome] = []
+    outer = sys.exception()
     for record in records:
         try:
             outcomes.append(await deserializer.deserialize_async(record))
         except BadRecordError as error:
-            outcomes.append(error.with_traceback(None))
+            outcomes.append(_without_frames(error, outer))
     return outcomes
 
 
 def _deserialize_all(deserializer: RecordDeserializer, records: Sequence[ConsumerRecord]) -> list[_Outcome]:
     outcomes: list[_Outcome] = []
+    outer = sys.exception()
     for record in records:
         try:
             outcomes.append(deserializer.deserialize(record))
         except BadRecordError as error:
-            outcomes.append(error.with_traceback(None))  # its frames would keep all of these records
+            outcomes.append(_without_frames(error, outer))
     return outcomes
+
+
+def _without_frames(error: BadRecordError, outer: BaseException | None) -> BadRecordError:
+    """The view keeps the error, and any traceback in its chain would keep all records of the same poll.
+
+    :param outer: the exception that the program is handling, which ends the chain and keeps its traceback
+    """
+    link: BaseException | None = error
+    while link is not None and link is not outer:
+        link.__traceback__ = None
+        link = link.__context__
+    return error

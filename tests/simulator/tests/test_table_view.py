@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import gc
+import weakref
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
 from random import Random
@@ -252,6 +254,26 @@ def test_two_starts_at_once_leave_one_follower() -> None:
         await prices.set(milk=2)
         await asyncio.sleep(2)
         assert changes == ["tea"]
+
+    play(story)
+
+
+def test_a_bad_record_does_not_keep_the_replaced_values_of_other_keys() -> None:
+    class Price:
+        def __init__(self, data: bytes) -> None:
+            self.cents = int(data)
+            alive.add(self)
+
+    alive = weakref.WeakSet[Price]()
+
+    async def story(prices: Prices) -> None:
+        await prices.set(tea=1, salt="?")
+        await prices.set(tea=2)
+        async with prices.view(value_type=None, value_deserializer=Price) as view:
+            await prices.set(tea=3)
+            await view.refresh()
+            gc.collect()
+            assert [price.cents for price in alive] == [3]
 
     play(story)
 
