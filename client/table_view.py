@@ -46,7 +46,8 @@ class _View(Mapping[K, V], Generic[K, V]):
 
         :param topic: the name of the topic. Each key must stay in one partition, and records without a key are ignored.
         :param on_change: is called with each key and its new value, or None for a tombstone, once the first load is
-            complete. The view waits for it, and only logs its exceptions. A `TableView` calls it in another thread.
+            complete. The view waits for it, so it must not call `refresh`. Its exceptions are only logged. A
+            `TableView` calls it in another thread.
         :param arguments: keyword arguments, such as `bootstrap_servers`, `key_type` and `value_type`.
             `ConsumerArguments` describes each one. `group_id`, `auto_offset_reset`, `until_end` and
             `consumer_timeout_ms` are not allowed.

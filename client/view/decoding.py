@@ -44,11 +44,12 @@ async def changes_of(
             logger.warning("bad_record_in_view: %s", outcome)
         if not isinstance(with_key, BadRecordError):
             changes.append((with_key.key, DELETED if record.value is None else value))
-    if changes and type(changes[0][0]).__hash__ is None:
-        raise KafkaConfigurationError(
-            f"a TableView needs keys that a dict can have, and not a {type(changes[0][0]).__name__}; "
-            "use a key_type such as str, or a frozen class"
-        )
+    for kind in {type(key) for key, _ in changes}:
+        if kind.__hash__ is None:
+            raise KafkaConfigurationError(
+                f"a TableView needs keys that a dict can have, and not a {kind.__name__}; "
+                "use a key_type such as str, or a frozen class"
+            )
     return changes
 
 

@@ -109,11 +109,15 @@ class Follower:
         """Returns False if it must be tried again, as after a load: the ends may then be those of another log."""
         source = self._source
         loads = self._loads
+        applied = self._applied or {}
         try:
             ends = await source.end_offsets(await source.current_partitions(), isolation_level="read_uncommitted")
         except KafkaError as error:
             if not error.retriable:
                 raise
+            await asyncio.sleep(_OUTAGE_PAUSE_S)
+            return False
+        if not _covers(ends, applied):  # the log has lost records, and the view will soon notice that
             await asyncio.sleep(_OUTAGE_PAUSE_S)
             return False
         source.wakeup()
