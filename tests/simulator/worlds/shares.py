@@ -136,7 +136,8 @@ class ShareWorld(TransactionWorld):
         compacted = {"cleanup_policy": "compact,delete", "segment_bytes": "500", "min_cleanable_dirty_ratio": "0.01"}
         self.outputs = [Place(JOBS, number) for number in range(random.choice((1, 2)))]
         create(JOBS, len(self.outputs), **random.choice(({}, {}, {}, compacted)))
-        create(OFFSETS_TOPIC, 1, cleanup_policy="compact", segment_bytes=random.choice(("2000", "1000000")))
+        # A segment must hold the largest snapshot, which has a range between any two aborted transactions.
+        create(OFFSETS_TOPIC, 1, cleanup_policy="compact", segment_bytes=random.choice(("4000", "1000000")))
         create(DEAD_LETTERS, 1, errors_deadletterqueue_group_enable="true")
         if random.random() < 0.2:
             create(STATE_TOPIC, 1, cleanup_policy="compact")
