@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Final
 
 from ...client.operations.archive.schema_log import is_bound_to_offset
 from ...client.operations.key_placement import compaction_of, reason_not_to_write_keys
-from ...client.operations.topic_limits import TopicLimits
 from ...client.structs import SCHEMAS_TOPIC, ConfigResource, ConfigResourceType, NewTopic
 from ...proto.client_warnings.typos import meant_topic
 from ...proto.errors import (
@@ -29,6 +28,7 @@ from .formats import Record
 from .sending import Destination
 
 if TYPE_CHECKING:
+    from ...client.operations.topic_limits import TopicLimits
     from ...client.producer import Producer
 
 _TOPIC_WAIT_MS: Final = 3000
@@ -104,6 +104,8 @@ class RecordCheck:
 
     def _read_limits(self) -> TopicLimits:
         """Writing needs no permission to see the topic's settings. Without them, only the brokers check records."""
+        from ...client.operations.topic_limits import TopicLimits  # its codec would slow down `klamm --help`
+
         topic = self.destination.topic
         settings = {}
         try:

@@ -7,6 +7,7 @@ import io
 import pytest
 from klamm.cli.terminal.output import _with_advice, say
 from klamm.client.network.cluster_client import _advice
+from klamm.proto.escaping import Lines
 
 ADDRESSES = "127.0.0.1:9192,127.0.0.1:9193"
 
@@ -25,7 +26,7 @@ class Terminal(io.StringIO):
             "klamm broker unregister 2",
         ),
         (f"{'word ' * 13}`klamm broker start 2` and more", "`klamm broker start 2`"),
-        (f"first line\n{'word ' * 30}\nlast line", "\nlast line"),
+        (Lines(f"first line\n{'word ' * 30}\nlast line"), "\nlast line"),
     ],
 )
 def test_lines_break_between_words_and_not_inside_commands(
