@@ -112,8 +112,8 @@ def test_the_command_goes_on_where_the_table_ends_and_keeps_bad_records(topic: T
     assert topic.group_offsets() == [4, 0]
     topic.send({"n": 3}, {"n": 4}, {"n": 5})
     of_topic, of_group = asyncio.run(topic.console_pages("/topics/orders", f"/groups/{topic.group()}"))
-    assert f"{topic.group()}</a> (lag 3)" in of_topic
-    assert "<strong>3 records</strong>" in of_group
+    assert f'{topic.group()}</a></td><td class="number">3</td>' in of_topic
+    assert '<dd class="lag">3</dd>' in of_group
 
 
 @pytest.mark.parametrize("policy", ["delete", "compact"])
