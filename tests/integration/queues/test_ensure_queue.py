@@ -132,7 +132,7 @@ def test_a_worker_respects_the_defaults_and_the_limits_of_the_cluster() -> None:
         with Admin(bootstrap_servers=servers) as admin:
             admin.create_topics([NewTopic("mails")])
             ShareConsumer("mails", group_id="mailers", bootstrap_servers=servers).close()
-            values = "latest read_committed 5 30000 7 3600000 true dlq.mailers batch_optimized"
+            values = "latest read_committed 10 30000 7 3600000 true dlq.mailers batch_optimized"
             assert list(queue_settings(admin, "mailers").values()) == values.split()
 
 

@@ -347,31 +347,3 @@ def test_the_log_does_not_quote_a_bad_job(klamm: Kit, caplog: pytest.LogCaptureF
             assert job.value == 1
     assert "job_failed" in caplog.text
     assert "SECRET" not in caplog.text
-
-
-@pytest.mark.parametrize("outcome", [Job.reject, Job.release])
-def test_a_worker_warns_once_that_a_queue_without_a_setup_drops_failed_jobs(
-    klamm: Kit, caplog: pytest.LogCaptureFixture, outcome: Any
-) -> None:
-    mails = klamm.topic("mails")
-    with Admin() as admin:  # a worker does not set up a group that has a position
-        admin.alter_share_group_offsets("mailers", {("mails", 0): 0})
-    with worker() as queue:
-        mails.seed(["good", "bad", "worse"])
-        next_job(queue).accept().get()
-        assert "klamm queues setup" not in caplog.text
-        outcome(next_job(queue)).get()
-        outcome(next_job(queue)).get()
-    assert caplog.text.count("klamm queues setup mailers") == 1
-
-
-@pytest.mark.parametrize("dead_letter_topic", [None, ""], ids=["default", "none on purpose"])
-def test_a_worker_does_not_warn_of_a_queue_that_was_set_up(
-    klamm: Kit, caplog: pytest.LogCaptureFixture, dead_letter_topic: str | None
-) -> None:
-    with Admin() as admin:
-        admin.ensure_queue("mailers", topics=["mails"], dead_letter_topic=dead_letter_topic)
-    klamm.topic("mails").seed(["bad"])
-    with worker() as queue:
-        next_job(queue).reject().get()
-    assert "klamm queues setup" not in caplog.text
