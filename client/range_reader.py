@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import AsyncGenerator, Collection, Generator, Iterator
-from datetime import datetime
+from datetime import date, datetime
 from typing import Any, Final, Unpack
 
 from ..proto.errors import KafkaConfigurationError, KafkaTimeoutError, OffsetOutOfRangeError
@@ -136,6 +136,8 @@ def _closed_range(offset: Range) -> RecordRange:
             return range_between(offset, None)
         case (datetime() | None as start, datetime() | None as end):
             return range_between(start, end)
+        case date() | tuple():
+            raise ValueError(f"offset must be text, a datetime with a zone, or a pair of them, not {offset!r}")
     wanted = parse_offset_range(str(offset), time.time_ns() // 10**6)
     return wanted._replace(end=wanted.end or END)
 

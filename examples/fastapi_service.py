@@ -73,7 +73,12 @@ class Invoice(BaseModel):
 
 
 # All requests share one producer. The invoices need another one, because `run` controls its transactions.
-producer = AsyncProducer(value_type={"web-orders": Order, "web-prices": int}, max_block_ms=5_000)
+producer = AsyncProducer(
+    value_type={"web-orders": Order, "web-prices": int},
+    max_block_ms=5_000,
+    request_timeout_ms=10_000,
+    delivery_timeout_ms=15_000,
+)
 prices = AsyncTableView("web-prices", key_type=str, value_type=int)
 
 

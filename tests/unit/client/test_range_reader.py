@@ -116,6 +116,9 @@ def test_a_range_can_have_datetimes(read_all: ReadAll) -> None:
     assert offsets(read_all(offset=(None, noon))) == [0]
     with pytest.raises(ValueError, match="ends before it starts"):
         read_all(offset=(noon, noon - timedelta(hours=1)))
+    for mistake in (noon.date(), (noon, timedelta(hours=1))):
+        with pytest.raises(ValueError, match="a datetime with a zone"):
+            read_all(offset=mistake)
 
 
 @pytest.mark.usefixtures("cluster")
