@@ -57,7 +57,8 @@ def read_lines(stream: BufferedIOBase, line_bytes_max: int, advance: Callable[[i
     if len(start) == 2 and _is_unfinished_json(start[0]) and _json_error_position(b"\n".join(start)) != "inside":
         command = "jq -c '.[]'" if start[0].lstrip().startswith(b"[") else "jq -c ."
         raise ValueError(
-            f"the input is JSON over several lines, but each record takes one; pipe it through `{command}`"
+            f"the input is JSON over several lines, but each record takes one; pipe it through `{command}`, or "
+            "through `jq -c '.FIELD[]'` if the records are a list in a field"
         )
     yield held
     yield from chunks

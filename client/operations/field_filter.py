@@ -86,7 +86,8 @@ def parse_filter(text: str, now_ms: int, *, is_utc: bool = False) -> tuple[Condi
         if match is None or not (field := _field(match["path"])):
             raise ValueError(
                 f"The filter cannot be read from {text[position:]!r} on. Write it like this: total > 100 and "
-                '"ship to".city = "New York". The operators are = != < <= > >= and ~ (contains).'
+                '"ship to".city = "New York". The operators are = != < <= > >= and ~ (contains). Only "and" joins '
+                "conditions, and a value with a space, such as a time, needs quotes."
             )
         comparison = None
         if value := match["value"]:

@@ -26,7 +26,8 @@ for (const field of document.querySelectorAll("[data-position-for]")) {
   field.addEventListener("input", () => {
     const text = field.value.trim();
     if (!text || (isChosen && /^\d+$/.test(text))) return; // digits can be either
-    choice.value = /^\d{1,9}$/.test(text) ? "offset" : "time";
+    const isDate = /^20\d\d(0[1-9]|1[0-2])(0[1-9]|[12]\d|3[01])$/.test(text); // as in 20260131
+    choice.value = /^\d{1,9}$/.test(text) && !isDate ? "offset" : "time";
   });
   choice.addEventListener("change", () => {
     isChosen = needsField();

@@ -320,7 +320,7 @@ async function ask() {
   let message = null;
   try {
     const response = await fetch(`${root}/live/state?after=${moments.at(-1)?.number ?? 0}`, { redirect: "manual" });
-    if (response.type === "opaqueredirect") return showProblem("Your visit has ended. Load the page again.");
+    if (response.type === "opaqueredirect") return showProblem("Your visit has ended. Load the page again, or start the console if it has stopped.");
     message = await response.json();
   } catch {
     showProblem("The console does not answer. Is `klamm console` still running?");

@@ -105,7 +105,7 @@ async function ask(signal) {
   try {
     const response = await fetch(`${location.pathname}/live${page.search}&after=${position}`, { signal, redirect: "manual" });
     if (response.ok) return { news: await response.json() };
-    if (response.type === "opaqueredirect") return { problem: "Your visit has ended. Load the page again.", isFinal: true };
+    if (response.type === "opaqueredirect") return { problem: "Your visit has ended. Load the page again, or start the console if it has stopped.", isFinal: true };
     const errorPage = new DOMParser().parseFromString(await response.text(), "text/html");
     const problem = errorPage.querySelector("[role=alert]")?.textContent ?? `The HTTP status is ${response.status}.`;
     return { problem, isFinal: [400, 403].includes(response.status) };
