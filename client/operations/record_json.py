@@ -79,6 +79,8 @@ def parse_json_line(line: bytes, *, can_encode: bool = False, always: Collection
     document = parse_object(line, _EXAMPLE, unique_names=True)
     if unknown := sorted(document.keys() - _FIELDS):
         hint = did_you_mean(unknown[0], _FIELDS) or f"; a line must look like {_EXAMPLE}"
+        if not document.keys() & _FIELDS:
+            hint += ". To store each line as a value, leave out --json"
         raise ValueError(f"a record has no field {unknown[0][:50]!r}{hint}")
     if not document.keys() & {"value", "value_base64", "value_decoded"}:
         raise ValueError('the field "value" is missing; for a tombstone, write "value": null')
