@@ -148,9 +148,9 @@ def test_merged_files_and_those_of_deleted_keys_are_skipped_too(
     lake.commit(row(10), row(11, None))
     lake.commit(row(12), row(13, None))
     lake.open().maintain()
-    assert files_read == [1, 1]
+    assert files_read == [1, 1, 1, 1]  # the upkeep merges two files of the table, and two of its deleted keys
     lake.commit(row(14))
-    assert files_read == [1, 1]
+    assert files_read == [1, 1, 1, 1]
 
 
 def test_a_truncate_is_found_among_the_deletes_of_other_keys(tmp_path: Path) -> None:

@@ -287,7 +287,7 @@ def test_one_sink_owns_an_upsert_and_another_takes_over(topic: Topic, through: s
             wait_for(have_both_joined)
             send_to_all(1, count=2)
             wait_for(lambda: topic.group_offsets() == [1, 1])
-            topic.admin.create_partitions({"orders": NewPartitions(3)})
+            topic.admin.create_partitions({"orders": NewPartitions(3)}, force=True)
             wait_for(lambda: sorted(map(partition_count, sinks)) == [0, 3])
             standby, owner = sorted(sinks, key=partition_count)
 
