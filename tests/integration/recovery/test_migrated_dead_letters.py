@@ -8,8 +8,9 @@ from collections.abc import Iterator
 import pytest
 from harness.migration import KafkaSide, migrate
 from klamm.client import Admin, ConfigResource, NewTopic
-from klamm.client.queue_settings import DEAD_LETTER_TOPIC, TAKES_DEAD_LETTERS, TOPICS
+from klamm.client.queue_settings import DEAD_LETTER_TOPIC, TOPICS
 from klamm.deploy.local import LocalCluster
+from klamm.proto.queues import TAKES_DEAD_LETTERS
 
 
 class Clusters:
