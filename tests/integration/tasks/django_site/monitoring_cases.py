@@ -10,7 +10,7 @@ import pytest
 import sentry_sdk
 from checks.tasks import add, say
 from django.db import connection, transaction
-from django.tasks import task
+from django.tasks import default_task_backend, task
 from django.utils import timezone
 from klamm.client import KafkaTimeoutError
 from klamm.tasks.connection import Connection
@@ -122,6 +122,8 @@ def test_the_upkeep_continues_stored_traces_and_begins_one_only_for_a_tick(queue
 
     options = {"schedule": {"checks.tasks.add": {"cron": "* * * * *", "args": [1, 2]}}}
     settings.TASKS = {"default": settings.TASKS["default"] | {"OPTIONS": options}}
+    [entry] = default_task_backend.schedule()
+    StoredResult.ticks_owed_after(entry, [entry], timezone.now() - timedelta(minutes=1))  # a new entry would wait
     outage = mock.patch.object(Connection, "send", side_effect=KafkaTimeoutError("no broker responds"))
     with outage, tracer.start_as_current_span("request"):
         add.enqueue(1, 2)
