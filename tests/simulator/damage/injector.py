@@ -60,6 +60,8 @@ class Injector:
             TopicIdPartition, tuple[BrokerId, ...]
         ] = {}  # without the broker that stays dead
         self.deleted_names: set[str] = set()  # the brokers whose `meta.properties` the operator has deleted
+        # Nodes that have lost a folder since their last start. One missing log makes all others doubtful (rule 19).
+        self.with_lost_folder: set[str] = set()
         self.without_run_marker: set[str] = set()  # nodes whose marker, or the lock file that it names, was hit
         self.on_damage: Callable[[BrokerNode, str | None], None] = lambda *_: None
         """Called with the partition whose segments were damaged or exchanged; None stands for all."""
@@ -98,7 +100,11 @@ class Injector:
 
     def lose(self, node: DiskNode, path: str) -> bool:
         """Removes a file, or a folder with all that is in it."""
-        return self._replace(node, path, {}, "lose")
+        is_folder = path not in node.disk.contents()
+        is_lost = self._replace(node, path, {}, "lose")
+        if is_lost and is_folder:
+            self.with_lost_folder.add(node.name)
+        return is_lost
 
     def fail_sector(self, node: DiskNode, path: str, begin: int, size: int = 512) -> bool:
         """Reading these bytes gives EIO until they are written again.

@@ -244,7 +244,10 @@ class _Logs:
     def _loaded(self, _: None, manager: LogDirs, *__: Any) -> None:
         oracles = self._oracles
         node = oracles.world.brokers[current_node_id()]
-        oracles.commits.started(node.broker_id, has_run_marker=node.name not in oracles.world.damage.without_run_marker)
+        damage = oracles.world.damage
+        is_provable = node.name not in damage.without_run_marker and node.name not in damage.with_lost_folder
+        damage.with_lost_folder.discard(node.name)
+        oracles.commits.started(node.broker_id, has_run_marker=is_provable)
         for partition, log in manager.logs.items():
             if log.topic_id == placeholder_id(log.topic_partition.topic):
                 self._lost_topic_id(node.broker_id, log)
