@@ -13,7 +13,17 @@ import grpc
 import pytest
 from harness.plain_records import PlainClient, error_of, logged_in
 from harness.waiting import PROMPT_S, WAIT_S, wait_for
-from klamm.client import AccessControlFilter, Admin, ClientQuota, Consumer, NewTopic, Producer, TopicPartition
+from klamm.client import (
+    AccessControlFilter,
+    Admin,
+    ClientQuota,
+    ConfigResource,
+    ConfigResourceType,
+    Consumer,
+    NewTopic,
+    Producer,
+    TopicPartition,
+)
 from klamm.deploy.local import LocalCluster
 from klamm.proto import records_pb2 as pb
 from klamm.proto.errors import ErrorCode
@@ -192,6 +202,8 @@ def test_a_record_that_cannot_be_decoded_is_reported_and_given_up(
     plain_cluster: LocalCluster, admin: Admin, clients: dict[int, PlainClient]
 ) -> None:
     topic = new_topic(admin, 1)
+    quick_attempts = {"share.delivery.count.limit": "5", "share.retry.backoff.ms": "0"}
+    admin.alter_configs([ConfigResource(ConfigResourceType.GROUP, topic, quick_attempts)])
     worker = clients[1].join(topic, topic)
     with Producer(bootstrap_servers=plain_cluster.bootstrap_servers) as producer:
         for value, count in ((b"before", 0), (b"bad", 10_001), (b"after", 0)):
