@@ -104,11 +104,11 @@ def test_an_operator_sets_up_a_queue_and_sends_its_dead_letters_back(klamm: Kit)
         assert "run: klamm queues describe" in command(klamm, "klamm groups describe mailers")
         assert "stop them first" in command(klamm, "klamm queues reset mailers --all-topics --to-earliest", 1)
         pages = asyncio.run(console_pages(klamm, "/queues", "/groups/mailers", "/topics/dlq.mailers/messages"))
-        assert "/queues/mailers" in pages[0] and "1 in work" in pages[1] and "mails-0 at 1" in pages[1]
+        assert "/queues/mailers" in pages[0] and "<dt>In work</dt><dd>1</dd>" in pages[1] and "mails-0 at 1" in pages[1]
         assert all("&#34;n&#34;: 7" in page and "secret" not in page for page in pages[1:])
         held.accept()
 
-        assert "1 dead letter\n" in command(klamm, "klamm queues describe") and 'bad">1</td></tr>' in pages[0]
+        assert "1 dead letter\n" in command(klamm, "klamm queues describe") and 'bad">1</span></td></tr>' in pages[0]
         dead_letters, counted, sent = commands(klamm, sample("queues-send-back"))
         assert json.loads(command(klamm, "klamm queues list --json"))[0]["dead_letters"] == 0
         assert r"no \x1b[2J<b>mailbox" in dead_letters and "Nothing was changed" in counted and "1 job to mails" in sent
@@ -189,7 +189,7 @@ def test_jobs_that_are_deleted_before_they_are_done_are_counted_and_reported(kla
     queue = klamm.queue("mails")
     klamm.topic("mails", settings={"klamm.keeps.jobs": False})
     with Admin() as admin, Producer() as producer:
-        for age_days in (8, 8, 8, 8, 6):
+        for age_days in (4, 4, 4, 4, 3):  # the kit's retention is a week
             producer.send("mails", b"job", timestamp_ms=int((time.time() - age_days * 86_400) * 1000)).get()
         admin.delete_records({("mails", 0): 2})  # no worker has ever run
         lost = 'klamm_share_group_deleted_jobs_total{group="mails",topic="mails",partition="0"} 2'
@@ -292,7 +292,8 @@ def test_scheduled_jobs_are_shown_apart_from_the_lag_and_deleted_with_their_topi
     assert (listed["lag"], listed["scheduled"]) == (0, 2) and "2 scheduled" in command(klamm, "klamm queues describe")
     assert sum(int(line.split()[-1]) for line in metric(klamm, "klamm_scheduled_records")) == 2
     listing, page, topics = asyncio.run(console_pages(klamm, "/queues", "/queues/mailers", "/topics"))
-    assert '>2</td><td class="number">0</td></tr>' in listing and "2 scheduled" in page and "mails.ladder" not in topics
+    assert re.search(r'>2</td>\s*<td class="number">0</td></tr>', listing) and "mails.ladder" not in topics
+    assert "<dt>Scheduled</dt><dd>2</dd>" in page
     deleted = command(klamm, "klamm queues delete mailers")
     assert "still arrive" in deleted
     assert "klamm queues setup" in deleted
