@@ -87,7 +87,7 @@ class Progress:
             self.discarded.add(offset)
 
     def forget_before(self, first: int) -> None:
-        """Drops the offsets that the log no longer has, so that they do not take up the room for others."""
+        """Drops the offsets that the log no longer has, because the metadata has a size limit."""
         for offsets in (self.skipped, self.ahead, self.discarded):
             offsets.difference_update([offset for offset in offsets if offset < first])
 

@@ -26,7 +26,7 @@ UNREPLICATED: Final = ReplicaLimits(is_leader=True, removable_below=NO_LIMIT)
 
 LimitsOf = Callable[[TopicIdPartition], ReplicaLimits]
 PassedBelow = Callable[[TopicIdPartition, int], Awaitable[int]]
-"""Returns the lowest offset of the groups that have committed within so many milliseconds; 0 if that is not known."""
+"""Returns the lowest offset of the groups that have committed in the given last milliseconds, or 0 if unknown."""
 OnEvent = Callable[[TopicIdPartition, LogEvent], None]
 
 
