@@ -12,8 +12,6 @@ import pytest
 from klamm.console.local_nodes import _replicas_at
 from klamm.testing.container import _missing
 
-pytestmark = pytest.mark.job("slow")  # `make test` has neither the console nor testcontainers
-
 LAYOUT = SimpleNamespace(metrics_headers={"Authorization": "Bearer token"})
 
 
