@@ -13,6 +13,7 @@ from itertools import permutations
 from pathlib import Path
 from typing import Final
 
+from ..cluster.config_key import parse_bool, parse_int
 from ..cluster.process.monitoring.config import HTTP_LISTENER, MonitoringConfig
 from ..cluster.remote_log import SYSTEM_ENABLE
 from ..cluster.security.authorization import Authorization, authorization_remarks
@@ -28,8 +29,6 @@ from ..cluster.settings.node_config import (
     ConfigValues,
     NodeConfigKey,
     parse_addresses,
-    parse_bool,
-    parse_int,
     parse_listeners,
     parse_text,
     without_process_roles,

@@ -6,8 +6,8 @@ import socket
 from collections.abc import Mapping
 from typing import Final
 
+from ..cluster.config_key import parse_int
 from ..cluster.security.acls import normal_host
-from ..cluster.settings.node_config import parse_int
 from ..proto.errors import KafkaConfigurationError
 
 OVERRIDES: Final = "max.connections.per.ip.overrides"

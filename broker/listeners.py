@@ -15,11 +15,12 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import KW_ONLY, dataclass, field, replace
 from typing import Final
 
+from ..cluster.config_key import parse_int
 from ..cluster.security.principal_rules import DEFAULT_RULES, PrincipalRule
 from ..cluster.settings.config_errors import ConfigErrors
 from ..cluster.settings.kafka_names import KAFKA_BROKER_SETTINGS, PROTOCOL_MAP
 from ..cluster.settings.nearest_name import nearest_name, with_nearest_names
-from ..cluster.settings.node_config import Address, ConfigDefinition, ConfigValues, parse_int
+from ..cluster.settings.node_config import Address, ConfigDefinition, ConfigValues
 from ..cluster.settings.node_network_keys import NodeNetworkConfig
 from ..cluster.settings.node_protection_keys import PROTOCOL, prefix_of
 from ..cluster.settings.setting import build, derived_from, key_of, keys_of, same_setting, setting, view

@@ -10,11 +10,10 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final, TypeVar
 
-from .settings.node_config import parse_bool, parse_int
-
 _INT_MAX: Final = 2**31 - 1
 LONG_MAX: Final = 2**63 - 1
 _VALUE_LENGTH_MAX: Final = 1_000
+_INTEGER: Final = re.compile(r"[+-]?[0-9]{1,20}", re.ASCII)
 _DECIMAL: Final = re.compile(r"[0-9]{0,20}(\.[0-9]{0,20})?([eE][+-]?[0-9]{1,3})?", re.ASCII)
 _REPLICA: Final = re.compile(r"[0-9]{1,9}:[0-9]{1,9}", re.ASCII)
 
@@ -61,6 +60,30 @@ class ConfigKey:
         if self.type == "list":  # keeps its order, as in Kafka
             return ",".join(dict.fromkeys(word.strip() for word in value.split(",")))
         return text_of(understood)
+
+
+def parse_int(*, minimum: int, maximum: int = 2**63 - 1) -> Callable[[str], int]:
+    """Returns a parser for whole numbers from `minimum` to `maximum`."""
+
+    def parse(text: str) -> int:
+        if not _INTEGER.fullmatch(text.strip()):
+            raise ValueError(f"must be a whole number of at least {minimum}")
+        value = int(text)
+        if value < minimum:
+            raise ValueError(f"must be at least {minimum}")
+        if value > maximum:
+            raise ValueError(f"must be at most {maximum}")
+        return value
+
+    return parse
+
+
+def parse_bool(text: str) -> bool:
+    """Reads true or false, in upper or lower case, as Kafka does."""
+    lowered = text.strip().lower()
+    if lowered not in ("true", "false"):
+        raise ValueError("must be true or false")
+    return lowered == "true"
 
 
 def config_key[Value: ConfigValue](

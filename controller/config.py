@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from ..cluster.clock_comparison import SKEW_MAX_MS
+from ..cluster.config_key import parse_int
 from ..cluster.process.monitoring.config import MonitoringConfig
 from ..cluster.security.authorization import Authorization, authorization_remarks
 from ..cluster.settings.cluster_wide import OF_A_CONTROLLER, ControllersClusterWideConfig, given_texts
@@ -22,7 +23,6 @@ from ..cluster.settings.node_config import (
     ConfigDefinition,
     ConfigValues,
     parse_addresses,
-    parse_int,
     parse_listeners,
     parse_properties,
     parse_text,

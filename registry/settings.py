@@ -30,6 +30,7 @@ from ..client.config import admin_config
 from ..client.environment import argument_name
 from ..client.security import MECHANISMS, OAUTHBEARER, SECURITY_DEFAULTS
 from ..client.structs import SCHEMAS_TOPIC
+from ..cluster.config_key import parse_bool, parse_int
 from ..cluster.process.monitoring.config import MonitoringConfig
 from ..cluster.settings.config_errors import ConfigErrors
 from ..cluster.settings.config_file import read_properties
@@ -40,8 +41,6 @@ from ..cluster.settings.node_config import (
     ConfigValues,
     NodeConfigKey,
     parse_address,
-    parse_bool,
-    parse_int,
     parse_text,
 )
 from ..cluster.settings.setting import build, key_of, keys_of, setting

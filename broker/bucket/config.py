@@ -6,7 +6,8 @@ import re
 from dataclasses import dataclass
 from typing import Final
 
-from ...cluster.settings.node_config import parse_bool, parse_int, parse_text
+from ...cluster.config_key import parse_bool, parse_int
+from ...cluster.settings.node_config import parse_text
 from ...cluster.settings.setting import setting
 from ...proto.bucket_url import BucketUrl
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
+from ...cluster.config_key import parse_bool, parse_int
 from ...cluster.group_settings import (
     DEAD_LETTER_AUTO_CREATE,
     DEAD_LETTER_PREFIX,
@@ -17,7 +18,6 @@ from ...cluster.group_settings import (
     DESCRIBE_KAFKA_DEFAULTS,
     DROPS_FAILED_JOBS,
 )
-from ...cluster.settings.node_config import parse_bool, parse_int
 from ...cluster.settings.setting import setting
 from .group_defaults import default_of, limit_of
 

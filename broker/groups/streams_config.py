@@ -9,7 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
-from ...cluster.settings.node_config import parse_int
+from ...cluster.config_key import parse_int
 from ...cluster.settings.setting import setting
 from .group_defaults import default_of, limit_of
 

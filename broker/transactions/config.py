@@ -18,7 +18,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
-from ...cluster.settings.node_config import ConfigValues, parse_int
+from ...cluster.config_key import parse_int
+from ...cluster.settings.node_config import ConfigValues
 from ...cluster.settings.setting import build, setting, view
 from ...proto.errors import KafkaConfigurationError
 

@@ -9,7 +9,8 @@ from itertools import filterfalse
 from typing import Final
 
 from ...proto.errors import KafkaConfigurationError
-from ..settings.node_config import ConfigValues, parse_bool
+from ..config_key import parse_bool
+from ..settings.node_config import ConfigValues
 from ..settings.setting import build, key_of, setting
 from .access_rules import AccessRules
 from .acls import USER_PREFIX, Operation, ResourceType

@@ -14,10 +14,10 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from ..config_key import text_of
+from ..config_key import parse_bool, parse_int, text_of
 from ..remote_log import SYSTEM_ENABLE
 from ..topic_config import CLUSTER_CONFIG_KEYS, PARTITIONS_PER_TOPIC_MAX
-from .node_config import ConfigDefinition, ConfigValues, parse_bool, parse_int
+from .node_config import ConfigDefinition, ConfigValues
 from .setting import key_of, keys_of, setting
 
 DELETE_TOPIC_ENABLE: Final = "delete.topic.enable"

@@ -12,11 +12,10 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
-from ..config_key import LONG_MAX, text_of
+from ..config_key import LONG_MAX, parse_int, text_of
 from ..features import METADATA_VERSION, RECORDED_DECISIONS_VERSION
 from ..frozen_settings import DELETING_KEYS
 from ..topic_config import CLUSTER_CONFIG_KEYS
-from .node_config import parse_int
 
 OFFSETS_RETENTION: Final = "offsets.retention.minutes"
 TRANSACTIONAL_ID_EXPIRATION: Final = "transactional.id.expiration.ms"

@@ -30,7 +30,6 @@ _PROGRAMS: Final = {
     frozenset({"broker", "controller"}): "klamm.deploy.node",
 }
 _LOOPBACK: Final = re.compile(r"localhost|127\.[0-9.]+|::1", re.IGNORECASE | re.ASCII)
-_INTEGER: Final = re.compile(r"[+-]?[0-9]{1,20}", re.ASCII)
 _ESCAPE: Final = re.compile(r"\\(.)", re.DOTALL)
 _MEANT_ESCAPES: Final = frozenset("\\tnrfu:=#! \"'\r\n")
 
@@ -211,32 +210,6 @@ def program_of(process_roles: str) -> str:
         what = f"process.roles={process_roles}:" if process_roles else "process.roles is missing; it"
         raise KafkaConfigurationError(f"{what} must be broker, controller, or both, separated by a comma")
     return program
-
-
-# `parse_int` and `parse_bool` also read the settings of topics and groups, so they decide the commands of old
-# journals. A change, even of a message, must ask for the level (features.py).
-def parse_int(*, minimum: int, maximum: int = 2**63 - 1) -> Callable[[str], int]:
-    """Returns a parser for whole numbers from `minimum` to `maximum`."""
-
-    def parse(text: str) -> int:
-        if not _INTEGER.fullmatch(text.strip()):
-            raise ValueError(f"must be a whole number of at least {minimum}")
-        value = int(text)
-        if value < minimum:
-            raise ValueError(f"must be at least {minimum}")
-        if value > maximum:
-            raise ValueError(f"must be at most {maximum}")
-        return value
-
-    return parse
-
-
-def parse_bool(text: str) -> bool:
-    """Reads true or false, in upper or lower case, as Kafka does."""
-    lowered = text.strip().lower()
-    if lowered not in ("true", "false"):
-        raise ValueError("must be true or false")
-    return lowered == "true"
 
 
 def parse_text(text: str) -> str:

@@ -12,8 +12,9 @@ from ...proto.identifiers import NODES_LISTENER
 from ...transport.node_identity import NodeRole, own_name
 from ...transport.node_network import SETUP_TIMEOUT_MS, NodeNetwork
 from ...transport.tls.certificates import Certificates, TlsFiles, TlsStores
+from ..config_key import parse_int
 from ..security.authorization import UNAUTHENTICATED_NODES, Authorization
-from .node_config import Address, ConfigValues, parse_int, parse_text
+from .node_config import Address, ConfigValues, parse_text
 from .node_protection_keys import NODE_LISTENER_PREFIX, node_protections
 from .setting import build, key_of, setting, view
 

@@ -11,9 +11,10 @@ from typing import Final
 from ...proto.errors import KafkaConfigurationError
 from ...transport.tls.certificates import Certificates, Source, TlsFiles, TlsStores
 from ...transport.tls.names import CertificateNames
+from ..config_key import parse_bool
 from ..security.principal_rules import PrincipalRule, parse_principal_rules
 from .cipher_suites import CipherSuites
-from .node_config import ConfigValues, parse_bool, parse_text
+from .node_config import ConfigValues, parse_text
 from .setting import build, derived_from, key_of, setting, view
 
 _CLIENT_AUTH: Final = {"none": ssl.CERT_NONE, "requested": ssl.CERT_OPTIONAL, "required": ssl.CERT_REQUIRED}

@@ -15,10 +15,11 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final
 
+from ..config_key import parse_bool
 from .config_errors import ConfigErrors
 from .kafka_names import KAFKA_BROKER_SETTINGS
 from .nearest_name import nearest_name, with_nearest_names
-from .node_config import ConfigDefinition, parse_bool
+from .node_config import ConfigDefinition
 from .node_listeners import MECHANISM_KEYS
 from .setting import key_of, setting
 from .unsupported import UNSUPPORTED, Ignored, Refused, unsupported

@@ -12,7 +12,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
-from ....cluster.settings.node_config import parse_bool, parse_int, parse_text
+from ....cluster.config_key import parse_bool, parse_int
+from ....cluster.settings.node_config import parse_text
 from ....cluster.settings.setting import key_of, setting
 from .exchange import LoginError
 

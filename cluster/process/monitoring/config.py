@@ -6,8 +6,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from ...config_key import parse_bool
 from ...security.authorization import Authorization
-from ...settings.node_config import Address, ConfigValues, parse_address, parse_bool, parse_text
+from ...settings.node_config import Address, ConfigValues, parse_address, parse_text
 from ...settings.setting import build, key_of, setting, view
 from .dialect import DIALECTS, PROMETHEUS
 from .metrics_access import MetricsAccess

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
-from .....cluster.settings.node_config import parse_bool, parse_int
+from .....cluster.config_key import parse_bool, parse_int
 from .....cluster.settings.setting import setting
 from .offset_map import BYTES_PER_KEY
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from klamm.cluster.config_key import parse_bool, parse_int
 from klamm.cluster.settings.config_errors import ConfigErrors
 from klamm.cluster.settings.node_config import (
     REQUIRED,
@@ -13,8 +14,6 @@ from klamm.cluster.settings.node_config import (
     NodeConfigKey,
     parse_address,
     parse_addresses,
-    parse_bool,
-    parse_int,
     parse_listeners,
     parse_properties,
     parse_text,

@@ -5,8 +5,9 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 import pytest
+from klamm.cluster.config_key import parse_int
 from klamm.cluster.settings.config_errors import AlreadyReportedError, ConfigErrors
-from klamm.cluster.settings.node_config import REQUIRED, ConfigDefinition, ConfigValues, parse_int, parse_text
+from klamm.cluster.settings.node_config import REQUIRED, ConfigDefinition, ConfigValues, parse_text
 from klamm.cluster.settings.setting import build, derived_from, key_of, keys_of, same_setting, section, setting, view
 
 
