@@ -312,7 +312,7 @@ def _read_plan(file: Path) -> tuple[Assignment, DiskPlan]:
 
     :raises KafkaConfigurationError: it has another form
     """
-    text = read_text(file)
+    text = read_text(file, KafkaConfigurationError)
     try:
         document = json.loads(text)
         if document.get("version", FILE_VERSION) != FILE_VERSION:

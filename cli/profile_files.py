@@ -15,6 +15,7 @@ from typing import Final, NamedTuple
 from ..client.environment import value_in
 from ..deploy.machine.errors import DeployError
 from ..deploy.machine.security_files import write_private
+from ..proto.errors import KafkaConfigurationError
 from ..proto.spelling import did_you_mean
 from ..proto.suggested_command import klamm_command
 from ..proto.text_files import read_text
@@ -109,7 +110,7 @@ def _stored_profile() -> str | None:
     if not os.path.isfile(path):
         return None
     try:
-        return read_text(path).strip() or None
+        return read_text(path, KafkaConfigurationError).strip() or None
     except ValueError as error:
         raise DeployError(str(error)) from None
 

@@ -10,6 +10,7 @@ from typing import Annotated, Any, Final
 import typer
 
 from ..client.operations.wording import count_of
+from ..proto.errors import KafkaConfigurationError
 from ..proto.escaping import listed, printable
 from ..proto.text_files import decode_text, read_text
 from ..schemas import subjects
@@ -287,4 +288,8 @@ def import_(
 
 
 def _export_text(file: Path) -> str:
-    return decode_text(sys.stdin.buffer.read(), "standard input") if str(file) == "-" else read_text(file)
+    return (
+        decode_text(sys.stdin.buffer.read(), "standard input", KafkaConfigurationError)
+        if str(file) == "-"
+        else read_text(file, KafkaConfigurationError)
+    )

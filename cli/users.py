@@ -11,6 +11,7 @@ import typer
 
 from ..client.operations.user_acls import OPENS_WITHOUT_ACLS, STORED_ACLS_STAY, allows_leaving_with, remove_allows
 from ..client.security import FILE_VARIABLE, settings_in_file
+from ..proto.errors import KafkaConfigurationError
 from ..proto.escaping import printable
 from ..proto.spelling import did_you_mean
 from ..proto.text_files import read_password, read_password_from
@@ -153,8 +154,8 @@ def given_password(name: str, file: Path | None) -> str:
     On a terminal, asks for it twice and does not show it.
     """
     if file is not None:
-        return read_password(file)
+        return read_password(file, KafkaConfigurationError)
     if not sys.stdin.isatty():
-        return read_password_from(sys.stdin.buffer, "standard input")
+        return read_password_from(sys.stdin.buffer, "standard input", KafkaConfigurationError)
     prompted: str = typer.prompt(f"Password for {printable(name)}", hide_input=True, confirmation_prompt=True, err=True)
     return prompted

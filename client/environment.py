@@ -77,7 +77,7 @@ def lines_by_argument(path: Path) -> dict[str, Setting]:
         get the password of another.
     """
     lines: dict[str, Setting] = {}
-    for line in parse_settings(read_text(path)):
+    for line in parse_settings(read_text(path, KafkaConfigurationError)):
         name = argument_name(line.key)
         first = lines.setdefault("sasl_plain_password" if name == PASSWORD_FILE_KEY else name, line)
         if first is not line:

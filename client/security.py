@@ -166,7 +166,7 @@ def _read(path: Path) -> dict[str, str]:
 
 def _password_in(path: Path) -> str:
     try:
-        return read_password(path)
+        return read_password(path, KafkaConfigurationError)
     except (OSError, KafkaConfigurationError) as error:
         raise KafkaConfigurationError(f"sasl.password.file: {error}") from None
 

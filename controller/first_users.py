@@ -101,10 +101,10 @@ def _pair(text: str) -> tuple[str, str]:
 
 def _password(name: str, file: str) -> str:
     if file:
-        return read_password(file)
+        return read_password(file, KafkaConfigurationError)
     if sys.stdin is not None and sys.stdin.isatty():
         return getpass.getpass(f"Password for {name}: ")
-    return read_password_from(sys.stdin.buffer, "standard input")
+    return read_password_from(sys.stdin.buffer, "standard input", KafkaConfigurationError)
 
 
 def encode_users(users: Iterable[ScramCredential]) -> bytes:

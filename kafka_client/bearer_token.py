@@ -32,7 +32,7 @@ def bearer_token(properties: Mapping[str, str], options: Mapping[str, str], ca_p
     """
     url = properties.get(_URL, "")
     if url.startswith("file:"):
-        return read_text(url2pathname(urlsplit(url).path)).strip()
+        return read_text(url2pathname(urlsplit(url).path), KafkaConfigurationError).strip()
     client = properties.get(f"{_CREDENTIALS}.id") or options.get("clientId")
     secret = properties.get(f"{_CREDENTIALS}.secret") or options.get("clientSecret")
     if not (url.startswith("http") and is_private(url) and client and secret):

@@ -38,7 +38,7 @@ def read_properties(path: Path | str | None) -> dict[str, str]:
 
     :raises KafkaConfigurationError, OSError: it cannot be read
     """
-    return parse_properties(read_text(path)) if path else {}
+    return parse_properties(read_text(path, KafkaConfigurationError)) if path else {}
 
 
 @dataclass(frozen=True, slots=True)
@@ -156,7 +156,11 @@ class ClientSettings:
         As in Java, the property comes before the file that the variable KAFKA_OPTS names.
         """
         file = _JAAS_FILE.search(os.environ.get("KAFKA_OPTS", ""))
-        text = None if "sasl.jaas.config" in self.properties or file is None else read_text(file[1])
+        text = (
+            None
+            if "sasl.jaas.config" in self.properties or file is None
+            else read_text(file[1], KafkaConfigurationError)
+        )
         try:
             if text is None:
                 return parse_modules(self.properties.get("sasl.jaas.config", ""))

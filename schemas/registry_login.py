@@ -11,6 +11,7 @@ from typing import Any, Final
 from urllib.parse import unquote, urlsplit
 
 from ..client.security import settings_in_file
+from ..proto.errors import KafkaConfigurationError
 from ..proto.text_files import read_text
 from .registry_client import RegistrySettings, is_private, parse_urls, without_login
 
@@ -59,7 +60,7 @@ def with_login(
 
 def _with_secrets(settings: RegistrySettings, login: Mapping[str, Any]) -> RegistrySettings:
     if provider := login.get("sasl_oauth_token_provider"):
-        token = provider.token() if hasattr(provider, "token") else read_text(provider)
+        token = provider.token() if hasattr(provider, "token") else read_text(provider, KafkaConfigurationError)
         return replace(settings, token=token.strip(), login_advice="")
     if user := login.get("sasl_plain_username"):
         return replace(settings, user=user, password=login.get("sasl_plain_password", ""), login_advice="")

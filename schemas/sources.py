@@ -12,6 +12,7 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path, PurePosixPath
 from typing import Final, NamedTuple
 
+from ..proto.errors import KafkaConfigurationError
 from ..proto.text_files import read_text
 from .mistaken_json import refuse_mistaken_json
 from .model_schema import BUILT_IN_FOLDERS, schema_of_model
@@ -52,7 +53,7 @@ def read_source(source: str, options: SourceOptions) -> Schema:
     path = Path(source)
     if _MODEL.fullmatch(source) and not path.exists():
         return _model_schema(source, is_open=options.is_open())
-    text = read_text(path)
+    text = read_text(path, KafkaConfigurationError)
     schema_type = options.type or _TYPES.get(path.suffix.lower())
     if schema_type is None:
         raise InvalidSchemaError(f"the name {source} must end with .avsc, .proto or .json, which tells the format")
@@ -92,7 +93,7 @@ def _read_imports(text: str, folders: Sequence[Path], provided: Sequence[str]) -
             if name in chain:
                 raise InvalidSchemaError(f"the imports form a cycle: {' -> '.join((*chain, name))}")
             if name not in texts and name not in provided:
-                imported = read_text(_find(name, folders))
+                imported = read_text(_find(name, folders), KafkaConfigurationError)
                 add(imported, (*chain, name))
                 texts[name] = imported
 
@@ -132,7 +133,7 @@ def schema_of(source: object, schema_type: str | None = None) -> Schema:
     :raises ValueError: there is no such `schema_type`, or the source is JSON but no schema
     """
     if isinstance(source, os.PathLike):
-        source = read_text(source)
+        source = read_text(source, KafkaConfigurationError)
     if not isinstance(source, str | Mapping | list):
         raise TypeError(f'a schema is a dict, a list, a text, the Path of a file, or "{LATEST}", not {source!r}')
     if isinstance(source, Mapping):

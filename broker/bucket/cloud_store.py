@@ -18,6 +18,7 @@ from obstore.exceptions import BaseError
 from obstore.store import AzureStore, GCSStore, S3Store
 
 from ...proto.bucket_url import BucketUrl
+from ...proto.errors import KafkaConfigurationError
 from ...proto.records.batch import Buffer
 from ...proto.text_files import parse_settings, read_text
 from .config import ALLOW_HTTP, BucketConfig
@@ -143,7 +144,7 @@ class CloudStore:
         if config.credentials is not None:
             options.update(_read_keys(config.credentials))
         if config.truststore is not None:
-            client["root_certificate"] = read_text(config.truststore).encode()
+            client["root_certificate"] = read_text(config.truststore, KafkaConfigurationError).encode()
         endpoint = config.endpoint or _endpoint_in_environment(scheme)
         is_exposed = endpoint.startswith("http:") and urlsplit(endpoint).hostname not in _LOOPBACK
         if is_exposed and not config.allows_http:
@@ -200,7 +201,7 @@ class CloudStore:
 def _read_keys(path: str) -> dict[str, str]:
     """Reads a file of credentials, and returns them as options of obstore."""
     pairs = []
-    for _, key, value in parse_settings(read_text(path)):
+    for _, key, value in parse_settings(read_text(path, KafkaConfigurationError)):
         if value and (name := _KEY_NAME.fullmatch(key)):
             quoted = _QUOTED.fullmatch(value)
             pairs.append((name[1].lower(), quoted[2] if quoted else value))

@@ -16,7 +16,7 @@ import grpc
 import grpc.aio
 
 from ...proto.broker_pb2 import LoginRequest, LoginResponse
-from ...proto.errors import ErrorCode, RequestTimedOutError, SaslAuthenticationFailedError
+from ...proto.errors import ErrorCode, KafkaConfigurationError, RequestTimedOutError, SaslAuthenticationFailedError
 from ...proto.text_files import read_text
 from ...transport.channels import error_number
 from ...transport.login_metadata import LoginMessage
@@ -113,7 +113,7 @@ def _oauth_token(provider: Any) -> str:
     :raises SaslAuthenticationFailedError: there is none
     """
     try:
-        token = provider.token() if hasattr(provider, "token") else read_text(provider).strip()
+        token = provider.token() if hasattr(provider, "token") else read_text(provider, KafkaConfigurationError).strip()
     except Exception as error:
         raise SaslAuthenticationFailedError(f"sasl_oauth_token_provider has no token: {error}") from error
     if not isinstance(token, str) or not _TOKEN.fullmatch(token):

@@ -24,7 +24,7 @@ def read_config(path: Path) -> str:
     :raises KafkaConfigurationError: the file cannot be read, or is not text in UTF-8
     """
     try:
-        text = read_text(path)
+        text = read_text(path, KafkaConfigurationError)
     except (OSError, ValueError) as error:
         raise KafkaConfigurationError(f"cannot read the file: {error}") from error
     if "\0" in text:

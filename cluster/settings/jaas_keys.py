@@ -46,7 +46,7 @@ def read_jaas_file(settings: dict[str, str], listeners: Iterable[str], remarks: 
     if not path or not names:
         return
     try:
-        sections = parse_sections(read_text(path))
+        sections = parse_sections(read_text(path, KafkaConfigurationError))
         for name in names:
             if modules := sections.get(f"{name}.{_SECTION}") or sections.get(_SECTION):
                 settings[f"listener.name.{name}.{JAAS_CONFIG}"] = _setting(modules)

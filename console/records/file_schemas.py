@@ -10,6 +10,7 @@ from typing import Final, NamedTuple
 from google.protobuf.descriptor_pb2 import DescriptorProto, FileDescriptorProto, FileDescriptorSet
 from google.protobuf.message import DecodeError
 
+from ...proto.errors import KafkaConfigurationError
 from ...proto.text_files import read_text
 from ...schemas.protobuf.wire import write_indexes
 from ...schemas.schema import Import, Schema, SchemaType
@@ -36,7 +37,7 @@ def load_schema(path: Path, message: str) -> FileSchema:
     if schema_type is None:
         raise ValueError(f"{path.name}: must be an Avro schema (.avsc), or Protobuf descriptors of protoc (.desc)")
     if schema_type is SchemaType.AVRO:
-        return FileSchema(path.name, Schema(schema_type, read_text(path)))
+        return FileSchema(path.name, Schema(schema_type, read_text(path, KafkaConfigurationError)))
     if not message:
         raise ValueError(f'{path.name}: name the message as well, such as value_message = "shop.Order"')
     try:

@@ -24,6 +24,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
+from ...proto.errors import KafkaConfigurationError
 from ...proto.text_files import read_password, read_text
 from ...schemas.registry_client import RegistrySettings, parse_urls
 from .file_schemas import FileSchema, load_schema
@@ -68,7 +69,7 @@ class ConsoleSettings:
         :raises ConsoleSettingsError: it cannot be read, or something in it is not valid
         """
         try:
-            content = tomllib.loads(read_text(path))
+            content = tomllib.loads(read_text(path, KafkaConfigurationError))
             tables = _Table("", content, {"registry", "schemas", "masks"})
             return cls(
                 _registry(tables.table("registry"), path.parent) if "registry" in content else None,
@@ -123,7 +124,7 @@ def _registry(content: Any, folder: Path) -> RegistrySettings:
     password = table.text("password", "")
     parse_urls(url)
     if file := table.text("password_file", ""):
-        password = read_password(folder / file)
+        password = read_password(folder / file, KafkaConfigurationError)
     ca_file = str(folder / file) if (file := table.text("ca_file", "")) else None
     user = table.text("user", "")
     is_trusted = content.get("cluster_users", False)

@@ -16,6 +16,7 @@ from http.client import HTTPException, HTTPSConnection
 from pathlib import Path
 from typing import Any, Final, Literal
 
+from ...proto.errors import KafkaConfigurationError
 from ...proto.text_files import read_text
 from ...transport.tls.trust import trusting_context
 
@@ -31,7 +32,7 @@ class KubernetesObject:
 
     def __init__(self, kind: Literal["Secret", "ConfigMap"], name: str) -> None:
         self.name: Final = name
-        self.namespace: Final = read_text(_ACCOUNT / "namespace").strip()
+        self.namespace: Final = read_text(_ACCOUNT / "namespace", KafkaConfigurationError).strip()
         self._kind = kind
         self._path = f"/api/v1/namespaces/{self.namespace}/{kind.lower()}s/{name}"
 
@@ -54,7 +55,7 @@ def _request(method: str, path: str, body: str | None, *, expected_error: HTTPSt
     host = os.environ.get("KUBERNETES_SERVICE_HOST", "kubernetes.default.svc")
     port = int(os.environ.get("KUBERNETES_SERVICE_PORT", "443"))
     context = trusting_context(ca_file=_ACCOUNT / "ca.crt")
-    token = read_text(_ACCOUNT / "token").strip()
+    token = read_text(_ACCOUNT / "token", KafkaConfigurationError).strip()
     headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/apply-patch+yaml"}
     with closing(HTTPSConnection(host, port, timeout=_TIMEOUT_S, context=context)) as connection:
         try:

@@ -40,7 +40,7 @@ def read(name: str) -> str:
     if not (FOLDER / name).exists():
         return ""
     make_private(FOLDER)  # ignore a file that another user has put there
-    return read_text(FOLDER / name)
+    return read_text(FOLDER / name, KafkaConfigurationError)
 
 
 def note_user(name: str, mechanism: str, password: str) -> None:

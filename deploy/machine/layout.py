@@ -27,6 +27,7 @@ from pathlib import Path
 from typing import Final, Literal, Self
 
 from ...proto.bucket_url import BucketUrl
+from ...proto.errors import KafkaConfigurationError
 from ...proto.text_files import read_text
 from ...transport.node_network import PATH_BYTES_MAX, TCP, NodeNetwork
 from . import security_files
@@ -254,7 +255,7 @@ class ClusterLayout:
     def metrics_headers(self) -> dict[str, str]:
         """The headers for a request to one of `metrics_urls`, once the cluster has started."""
         path = self.metrics_token_path
-        return {} if path is None else {"Authorization": f"Bearer {read_text(path).strip()}"}
+        return {} if path is None else {"Authorization": f"Bearer {read_text(path, KafkaConfigurationError).strip()}"}
 
     @property
     def controller_addresses(self) -> tuple[str, ...]:

@@ -14,6 +14,7 @@ import os
 from pathlib import Path
 from typing import Final
 
+from ...proto.errors import KafkaConfigurationError
 from ...proto.operating_system import sync_fully
 from ...proto.text_files import read_text
 from .paths import path_exists
@@ -29,7 +30,7 @@ def load_or_draw_quorum_id(folder: Path) -> str:
     if not path_exists(path):
         folder.mkdir(parents=True, exist_ok=True)
         write_atomically(path, os.urandom(16).hex())
-    return read_text(path).strip()
+    return read_text(path, KafkaConfigurationError).strip()
 
 
 def is_formed(folder: Path) -> bool:

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from ...proto.bucket_url import REPLACED
+from ...proto.errors import KafkaConfigurationError
 from ...proto.text_files import read_text
 from . import control_process
 from .errors import ClusterStateError
@@ -151,7 +152,7 @@ def _is_node_folder(path: Path) -> bool:
 def _recorded_pids(folder: Path) -> Iterator[int]:
     """Returns the running processes in the state file."""
     with contextlib.suppress(ValueError, KeyError, TypeError, AttributeError):
-        state = json.loads(read_text(state_path(folder)))
+        state = json.loads(read_text(state_path(folder), KafkaConfigurationError))
         for process in recorded_processes(state, folder).values():
             if process.state() is not ProcessState.DOWN:
                 yield process.pid

@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Final
 
 from ...proto import text_files
+from ...proto.errors import KafkaConfigurationError
 from ...transport.real_time import wall_time
 from .errors import ClusterStateError
 from .git_ignore import ignore_in_git, remove_git_ignore
@@ -83,7 +84,7 @@ def user_folder(folder: Path, user: str) -> Path:
 
 def read_password(folder: Path, user: str) -> str:
     """Returns the password of one of the two first users."""
-    return text_files.read_password(user_folder(folder, user) / _PASSWORD)
+    return text_files.read_password(user_folder(folder, user) / _PASSWORD, KafkaConfigurationError)
 
 
 def metrics_token_path(folder: Path) -> Path:

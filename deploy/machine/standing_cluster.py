@@ -24,6 +24,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Self
 
+from ...proto.errors import KafkaConfigurationError
 from ...proto.operating_system import can_run_servers, lock_file
 from ...proto.text_files import read_text
 from ...transport.log_rotation import ROTATED_LOG_VARIABLE
@@ -183,7 +184,7 @@ class StandingCluster:
         check_owner(folder)
         path = state_path(folder)
         try:
-            state = json.loads(read_text(path))
+            state = json.loads(read_text(path, KafkaConfigurationError))
             if state["version"] != STATE_VERSION:
                 raise ClusterStateError(
                     f"{path} has version {state['version']}, but this version of klamm supports {STATE_VERSION}; use "

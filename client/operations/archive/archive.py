@@ -148,7 +148,7 @@ class Archive:
                     int(entry["iterations"]),
                     *(base64.b64decode(entry[key], validate=True) for key in _KEYS),
                 )
-                for entry in json.loads(read_text(path))
+                for entry in json.loads(read_text(path, KafkaConfigurationError))
             ]
         except FileNotFoundError:
             return []

@@ -174,7 +174,7 @@ def read_manifest(path: Path) -> tuple[Manifest | None, bool]:
     :raises KafkaConfigurationError: it cannot be read
     """
     try:
-        content = json.loads(read_text(path))
+        content = json.loads(read_text(path, KafkaConfigurationError))
         check_shape(content, dict[str, Any], "the file")
         checksum = content.pop("checksum", None)
         is_intact = checksum == _checksum(content)

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from ....proto.errors import KafkaConfigurationError
 from ....proto.text_files import read_text
 
 NEEDED_METRICS: Final = ("klamm_needed_replicas", "klamm_controller_needed")
@@ -49,7 +50,7 @@ class MetricsAccess:
             return f"metrics.token.file: {error}"
 
     def _read_token(self) -> bytes:
-        return b"" if self.token_file is None else read_text(self.token_file).strip().encode()
+        return b"" if self.token_file is None else read_text(self.token_file, KafkaConfigurationError).strip().encode()
 
 
 OPEN_METRICS: Final = MetricsAccess()

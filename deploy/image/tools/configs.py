@@ -19,6 +19,7 @@ from kio.static.primitive import i8
 
 from ....cluster.settings.node_config import parse_properties
 from ....kafka_client.connection import Connection, check, connect
+from ....proto.errors import KafkaConfigurationError
 from ....proto.text_files import read_text
 from .options import add_connection_options, pairs, settings_from
 
@@ -111,7 +112,9 @@ def _changes(given: argparse.Namespace) -> dict[str, str | None]:
     """Returns the new value of each key; None removes it."""
     added = pairs(part for text in given.add_config for part in _OUTSIDE_OF_BRACKETS.findall(text))
     return {
-        **(parse_properties(read_text(given.add_config_file)) if given.add_config_file else {}),
+        **(
+            parse_properties(read_text(given.add_config_file, KafkaConfigurationError)) if given.add_config_file else {}
+        ),
         **{key: value.strip().removeprefix("[").removesuffix("]") for key, value in added.items()},
         **{key.strip(): None for text in given.delete_config for key in text.split(",")},
     }
