@@ -126,8 +126,8 @@ check-layers: dev
 	$(BIN)/python -m pytest --quiet --job lint
 
 check-platforms: dev
-	scripts/check-platform $(VENV) darwin compiled proto transport cluster faults controller broker client schemas kafka_client registry tables tasks deploy migration console testing cli
-	scripts/check-platform $(VENV) win32 proto transport client
+	scripts/check-platform $(VENV) darwin compiled base proto transport cluster node faults controller broker client operations schemas kafka_client registry tables tasks deploy migration console testing cli
+	scripts/check-platform $(VENV) win32 base proto transport client operations
 
 check-proto: dev
 	@rm -rf $(GENERATOR)/klamm && $(MAKE) --no-print-directory proto PROTO_OUT=$(GENERATOR)

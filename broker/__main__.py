@@ -1,4 +1,4 @@
-"""`python -m klamm.broker --config F`: one broker (cluster/process/node_main.py describes the process)."""
+"""`python -m klamm.broker --config F`: one broker (node/process/node_main.py describes the process)."""
 
 from __future__ import annotations
 
@@ -8,20 +8,20 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from pathlib import Path
 
-from ..proto.operating_system import USE_WSL
+from ..base.operating_system import USE_WSL
 
 if sys.platform == "win32":  # before the other imports, which fail there
     sys.exit(USE_WSL)
 
-from ..cluster.memory_scale import MEMORY_SCALE
-from ..cluster.process.allocator import keep_freed_memory
-from ..cluster.process.log_format import report_logs_loaded, report_to_starter, report_waiting
-from ..cluster.process.memory_limit import fit_into_memory_limit
-from ..cluster.process.node_main import FAILED, NEEDS_A_HUMAN, Config, argument_parser, run_process, serve
+from ..node.process.allocator import keep_freed_memory
+from ..node.process.log_format import report_logs_loaded, report_to_starter, report_waiting
+from ..node.process.memory_limit import fit_into_memory_limit
+from ..node.process.memory_scale import MEMORY_SCALE
+from ..node.process.node_main import FAILED, NEEDS_A_HUMAN, Config, argument_parser, run_process, serve
 from ..proto.errors import InconsistentClusterIdError, KafkaConfigurationError, KafkaError
 from ..proto.identifiers import BrokerId
-from .config import BrokerConfig
 from .log.errors import LogDirectoryError
+from .settings.config import BrokerConfig
 from .workers.errors import WorkerError
 
 LOG_DIR_LOST_HELP = "start with an empty log directory, even if the lost one held the last copy of some records"

@@ -10,24 +10,24 @@ from typing import Final
 
 import grpc.aio
 
-from ..cluster.memory_scale import MEMORY_SCALE
-from ..cluster.process.held_port import hold_port, release_port
-from ..cluster.process.open_files import grpc_connections_max, node_connections_max
-from ..cluster.process.standard_services import add_standard_services
-from ..cluster.settings.node_config import Address
+from ..base.operating_system import can_share_held_port
+from ..node.process.held_port import hold_port, release_port
+from ..node.process.memory_scale import MEMORY_SCALE
+from ..node.process.open_files import grpc_connections_max, node_connections_max
+from ..node.process.standard_services import add_standard_services
+from ..node.settings.node_config import Address
 from ..proto import broker_pb2_grpc, forwarding_pb2_grpc, links_pb2_grpc, records_pb2_grpc
 from ..proto.errors import KafkaError
 from ..proto.identifiers import GRPC_LISTENER
-from ..proto.operating_system import can_share_held_port
 from ..transport.channels import broker_server, node_server, open_node_port, open_port, window_for
 from ..transport.node_network import SocketDirectoryError
 from ..transport.tls.certificates import Certificates
 from .components import BrokerComponents, GrpcServices
-from .config import BrokerConfig
 from .listeners import ListenerConfig
 from .replication.streams.service import ReplicationServicer
 from .rpc.cut_off_guard import CutOffGuard
 from .rpc.memory_guard import MemoryGuard
+from .settings.config import BrokerConfig
 
 CLIENT_SERVICES: Final = ("klamm.v1.Broker", "klamm.records.v1.Records")
 NODE_SERVICES: Final = ("klamm.v1.Forwarding", "klamm.v1.Links", "klamm.v1.Replication")

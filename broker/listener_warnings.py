@@ -5,8 +5,8 @@ from __future__ import annotations
 import ssl
 from collections.abc import Iterator, Mapping, Sequence
 
-from ..cluster.settings.kafka_names import PROTOCOL_MAP
-from ..cluster.settings.tls_keys import CLIENT_AUTH
+from ..node.settings.kafka_names import PROTOCOL_MAP
+from ..node.settings.tls_keys import CLIENT_AUTH
 from .listeners import DEFAULT_LISTENERS, LISTENER_PREFIX, ListenerConfig, ListenerSecurity
 
 

@@ -16,15 +16,15 @@ from dataclasses import KW_ONLY, dataclass, field, replace
 from typing import Final
 
 from ..cluster.config_key import parse_int
-from ..cluster.security.principal_rules import DEFAULT_RULES, PrincipalRule
-from ..cluster.settings.config_errors import ConfigErrors
-from ..cluster.settings.kafka_names import KAFKA_BROKER_SETTINGS, PROTOCOL_MAP
-from ..cluster.settings.nearest_name import nearest_name, with_nearest_names
-from ..cluster.settings.node_config import Address, ConfigDefinition, ConfigValues
-from ..cluster.settings.node_network_keys import NodeNetworkConfig
-from ..cluster.settings.node_protection_keys import PROTOCOL, prefix_of
-from ..cluster.settings.setting import build, derived_from, key_of, keys_of, same_setting, setting, view
-from ..cluster.settings.tls_keys import (
+from ..node.security.principal_rules import DEFAULT_RULES, PrincipalRule
+from ..node.settings.config_errors import ConfigErrors
+from ..node.settings.kafka_names import KAFKA_BROKER_SETTINGS, PROTOCOL_MAP
+from ..node.settings.nearest_name import nearest_name, with_nearest_names
+from ..node.settings.node_config import Address, ConfigDefinition, ConfigValues
+from ..node.settings.node_network_keys import NodeNetworkConfig
+from ..node.settings.node_protection_keys import PROTOCOL, prefix_of
+from ..node.settings.setting import build, derived_from, key_of, keys_of, same_setting, setting, view
+from ..node.settings.tls_keys import (
     CLIENT_AUTH,
     KEYSTORE_KEY,
     KEYSTORE_LOCATION,
@@ -33,7 +33,7 @@ from ..cluster.settings.tls_keys import (
     UnusableTlsError,
     tls_config,
 )
-from ..cluster.settings.unknown_keys import is_of_security, warn
+from ..node.settings.unknown_keys import is_of_security, warn
 from ..proto.errors import KafkaConfigurationError
 from ..proto.identifiers import GRPC_LISTENER, GRPC_LISTENERS, KAFKA_LISTENER, NODES_LISTENER
 from ..transport.node_identity import NodeRole

@@ -9,11 +9,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from ..cluster.clock import Clock
+from ..base.clock import Clock
 from ..cluster.image import MetadataImage
 from .components import BrokerComponents
-from .config import BrokerConfig
 from .membership.lifecycle import BrokerState
+from .settings.config import BrokerConfig
 from .workers.no_workers import NoWorkers
 from .workers.readiness import why_workers_are_missing
 

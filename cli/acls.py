@@ -8,7 +8,7 @@ from typing import Annotated
 
 import typer
 
-from ..client.operations.acl_options import (
+from ..operations.acl_options import (
     AclOptionError,
     Grant,
     check_new,

@@ -19,9 +19,9 @@ from typing import Annotated, Any, Final
 
 import typer
 
+from ..base.build_info import VERSION_LINE
+from ..base.escaping import Lines
 from ..deploy.machine.errors import DeployError
-from ..proto.build_info import VERSION_LINE
-from ..proto.escaping import Lines
 from .commands import CommandLineError, Commands, LazyCommand
 from .terminal.output import describe_os_error, say
 from .terminal.streams import escaped_output

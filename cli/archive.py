@@ -8,12 +8,12 @@ from typing import Annotated, Any
 
 import typer
 
-from ..client.operations.restored_ends import ends_and_steps
-from ..client.operations.units import parse_duration_ms
-from ..client.operations.wording import count_of
+from ..base.escaping import Lines, listed
+from ..base.units import parse_duration_ms
+from ..base.wording import count_of
 from ..deploy.machine.errors import check_operating_system
 from ..deploy.machine.standing_cluster import option_for
-from ..proto.escaping import Lines, listed
+from ..operations.restored_ends import ends_and_steps
 from ..proto.identifiers import WORKERS_MAX
 from .arguments import parse_time, reading_option
 from .completion import complete_topic
@@ -59,8 +59,8 @@ def backup(
     """
     import asyncio
 
-    from ..client.operations.archive.archive import CREDENTIALS
-    from ..client.operations.archive.backup import back_up
+    from ..operations.archive.archive import CREDENTIALS
+    from ..operations.archive.backup import back_up
 
     with client_errors():
         settings = _settings(bootstrap_servers) | {"with_schemas": not without_schemas}
@@ -293,7 +293,7 @@ def _restore_backup(
         raise typer.BadParameter(f"{directory} is a file; give the directory of the backup")
     import asyncio
 
-    from ..client.operations.archive.restore import restore as bring_back
+    from ..operations.archive.restore import restore as bring_back
 
     with client_errors():
         restored = asyncio.run(bring_back(directory, topics or (), print, **options, **_settings(bootstrap_servers)))

@@ -10,9 +10,9 @@ from typing import Annotated, Final
 
 import typer
 
-from ..client.operations.partitions import Scope
-from ..client.operations.times import parse_time_ms
-from ..client.operations.units import plain_value
+from ..base.times import parse_time_ms
+from ..base.units import plain_value
+from ..operations.partitions import Scope
 from .completion import complete_topic
 
 Topic = Annotated[str, typer.Argument(help="The name of the topic.", autocompletion=complete_topic)]

@@ -7,14 +7,14 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from ..client.operations.brokers import find_broker, unregister_with_workers
-from ..client.operations.maintenance import partitions_led_by, reasons_not_to_stop
-from ..client.operations.move_plan import plan_replacement
-from ..client.operations.wording import count_of
+from ..base.escaping import listed
+from ..base.wording import count_of
 from ..client.structs import BrokerAddress, LogDirInfo
 from ..deploy.machine.layout import BROKER, NodeSpec
 from ..deploy.machine.standing_cluster import StandingCluster
-from ..proto.escaping import listed
+from ..operations.brokers import find_broker, unregister_with_workers
+from ..operations.maintenance import partitions_led_by, reasons_not_to_stop
+from ..operations.move_plan import plan_replacement
 from ..proto.identifiers import GRPC_LISTENERS
 from .arguments import parse_node
 from .folder import FOLDER, Folder

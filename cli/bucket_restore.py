@@ -9,6 +9,7 @@ from pathlib import Path
 
 import typer
 
+from ..base.bucket_url import BucketUrl
 from ..deploy.machine.errors import DeployError
 from ..deploy.machine.layout import BUCKET_FOLDER, ClusterLayout, check_new_folder
 from ..deploy.machine.ports import PortReservation
@@ -18,7 +19,6 @@ from ..deploy.machine.security_files import ADMIN, APP, authority_path, first_us
 from ..deploy.machine.settings import REHEARSAL_DIR
 from ..deploy.machine.standing_cluster import ClusterPlan, StandingCluster, exists, lock
 from ..deploy.node.restore import LoginsNeededError, RestoreOptions, run_restore
-from ..proto.bucket_url import BucketUrl
 from .terminal.output import fail, say
 from .terminal.tables import shown_path
 from .up import UpOptions, check_ports, existing_cluster, read_bucket, read_settings

@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from ..base.escaping import Lines
 from ..deploy.control.rule_check import check_broker, check_rule
 from ..faults.fault_rule import FaultRule
-from ..proto.escaping import Lines
 from ..testing.explorer.options import OUTAGE_SECONDS_DEFAULT, SEEDS_DEFAULT, Options, read_options
 from ..testing.explorer.report import findings_lines, headline, run_line, summary_lines
 from ..testing.explorer.search import Exploration, Runner, explore

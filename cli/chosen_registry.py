@@ -16,11 +16,11 @@ from typing import Annotated, Final
 
 import typer
 
+from ..base.escaping import Lines
 from ..client.environment import REGISTRY_VARIABLE, registry_in_variable, registry_url_in
 from ..client.security import FILE_VARIABLE
 from ..deploy.machine.errors import DeployError
 from ..proto.errors import KafkaConfigurationError
-from ..proto.escaping import Lines
 from ..schemas.registry_client import (
     RegistryClient,
     RegistryError,

@@ -6,8 +6,8 @@ from typing import Annotated
 
 import typer
 
-from ..client.operations.clients import ConnectedClient, connected_clients
-from ..client.operations.wording import count_of, id_list, time_span
+from ..base.wording import count_of, id_list, time_span
+from ..operations.clients import ConnectedClient, connected_clients
 from .terminal.output import BootstrapServers, Json, client_errors, connected_admin, fail, print_json, print_table, say
 
 _COLUMNS = ("client id", "library", "user", "host", "listener", "brokers", "connections", "age", "idle")

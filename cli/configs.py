@@ -7,9 +7,9 @@ from typing import Annotated, Final, NamedTuple
 
 import typer
 
-from ..client.operations.retention import held_back
-from ..client.operations.units import shown_value
+from ..base.units import shown_value
 from ..client.structs import ConfigEntry, ConfigResource, ConfigResourceType
+from ..operations.retention import held_back
 from .arguments import plain_settings
 from .commands import command_group
 from .retention import confirm_retention

@@ -14,10 +14,10 @@ from typing import Annotated, Any, Final
 
 import typer
 
+from ..base.install_advice import install_advice
 from ..client.security import FILE_VARIABLE
 from ..deploy.machine.errors import DeployError
 from ..proto.errors import KafkaError
-from ..proto.install_advice import install_advice
 from ..schemas.registry_client import RegistrySettings
 from ..transport.keepalive import enable_keepalive
 from .chosen_cluster import has_running_broker, own_cluster_at

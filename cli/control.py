@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
+from ..base.escaping import Lines
 from ..deploy.control.remote import RemoteControl
 from ..deploy.machine.standing_cluster import load_test_cluster, option_for
 from ..faults.seen_request import SeenRequest
-from ..proto.escaping import Lines
 from .terminal.output import client_errors, fail
 
 if TYPE_CHECKING:

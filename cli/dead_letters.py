@@ -9,7 +9,10 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
-from ..client.operations.dead_letters import (
+from ..base.escaping import listed
+from ..base.units import timestamp_text
+from ..base.wording import count_of
+from ..operations.dead_letters import (
     DeadLetter,
     DeadLetters,
     LostJobError,
@@ -19,10 +22,7 @@ from ..client.operations.dead_letters import (
     other_readers_text,
     targets_text,
 )
-from ..client.operations.record_json import json_line
-from ..client.operations.units import timestamp_text
-from ..client.operations.wording import count_of
-from ..proto.escaping import listed
+from ..operations.record_json import json_line
 from .completion import complete_queue
 from .terminal.output import (
     BootstrapServers,

@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from ..client.operations.wording import count_of, time_ago
+from ..base.escaping import Lines
+from ..base.wording import count_of, time_ago
 from ..proto.client_warnings.catalog import kinds_named
-from ..proto.escaping import Lines
 from .terminal.output import BootstrapServers, Json, client_errors, connected_admin, fail, print_json, say
 
 if TYPE_CHECKING:

@@ -108,8 +108,8 @@ def _print_batch(header: RecordBatchHeader, position: int, problem: str | None, 
 
 
 def _print_records(data: bytes, header: RecordBatchHeader, as_json: bool) -> str | None:
-    from ..client.operations.record_json import json_line
     from ..client.structs import ConsumerRecord
+    from ..operations.record_json import json_line
     from ..proto.records.codec import decode_errors, read_batch
 
     try:

@@ -10,16 +10,16 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
-from ..client.operations import offset_reset
-from ..client.operations.lag import PartitionLag, group_lags, total_lag
-from ..client.operations.offset_reset import DEAD, SHARE, OffsetChange, OffsetReset
-from ..client.operations.partitions import is_in_scope
-from ..client.operations.units import parse_duration_ms, parse_iso_duration_ms
-from ..client.operations.wording import count_of
+from ..base.suggested_command import klamm_command
+from ..base.units import parse_duration_ms, parse_iso_duration_ms
+from ..base.wording import count_of
 from ..client.sent_back import owner_of, progress_group_text
 from ..client.structs import EARLIEST, LATEST, GroupDescription, MemberDescription
+from ..operations import offset_reset
+from ..operations.lag import PartitionLag, group_lags, total_lag
+from ..operations.offset_reset import DEAD, SHARE, OffsetChange, OffsetReset
+from ..operations.partitions import is_in_scope
 from ..proto.errors import GroupIdNotFoundError, KafkaError
-from ..proto.suggested_command import klamm_command
 from .arguments import parse_scope, parse_state, parse_time
 from .commands import command_group
 from .completion import complete_group

@@ -15,11 +15,11 @@ from typing import Annotated, BinaryIO, Final
 
 import typer
 
+from ..base.log_rotation import OLDER_LOG_SUFFIX
 from ..deploy.machine import control_process
 from ..deploy.machine.errors import DeployError
 from ..deploy.machine.layout import BROKER, ClusterLayout
 from ..deploy.machine.standing_cluster import StandingCluster
-from ..transport.log_rotation import OLDER_LOG_SUFFIX
 from .chosen_cluster import chosen_cluster, own_cluster_at
 from .folder import NamedFolder
 from .terminal.output import PROFILE, client_errors

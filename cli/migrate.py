@@ -11,11 +11,11 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from ..client.operations.restored_ends import ends_and_steps
-from ..client.operations.units import parse_size_bytes, shown_value, size_text
-from ..client.operations.wording import count_of, time_ago
+from ..base.escaping import listed
+from ..base.units import parse_size_bytes, shown_value, size_text
+from ..base.wording import count_of, time_ago
+from ..operations.restored_ends import ends_and_steps
 from ..proto.copy_notes import LAG_MS_MAX
-from ..proto.escaping import listed
 from .chosen_registry import RegistryUrl, registry_errors, required_registry, source_registry
 from .commands import command_group
 from .terminal.output import (

@@ -7,7 +7,7 @@ from typing import Annotated
 
 import typer
 
-from ..client.operations.units import parse_duration_ms
+from ..base.units import parse_duration_ms
 from .commands import command_group
 from .control import kit_of
 from .folder import FOLDER, Folder

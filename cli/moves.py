@@ -9,15 +9,15 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from ..client.operations.move_plan import MovePlan
-from ..client.operations.moves import MoveProgress, move_partitions
-from ..client.operations.reassignment import target_of
-from ..client.operations.throttle import throttled
-from ..client.operations.units import parse_size_bytes, size_text
-from ..client.operations.wording import count_of, id_list
+from ..base.suggested_command import klamm_command
+from ..base.units import parse_size_bytes, size_text
+from ..base.wording import count_of, id_list
+from ..operations.move_plan import MovePlan
+from ..operations.moves import MoveProgress, move_partitions
+from ..operations.reassignment import target_of
+from ..operations.throttle import throttled
 from ..proto.errors import KafkaError
 from ..proto.identifiers import TopicPartition
-from ..proto.suggested_command import klamm_command
 from .terminal.output import print_json, print_table, say
 
 if TYPE_CHECKING:

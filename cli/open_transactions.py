@@ -7,7 +7,7 @@ import time
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
-from ..client.operations.reading import Offsets, held_back_from, held_back_text, transaction_starts
+from ..client.reading import Offsets, held_back_from, held_back_text, transaction_starts
 from ..proto.errors import KafkaError
 from ..proto.identifiers import TopicPartition
 from .terminal.output import say

@@ -9,16 +9,16 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
-from ..client.operations.disk_moves import DiskPlan, begin_disk_moves, wait_for_disk_moves
-from ..client.operations.move_plan import MovePlan, plan_assignment, plan_balance, plan_replicas
-from ..client.operations.moves import cancel_moves
-from ..client.operations.partitions import Scope, all_partitions, name_of, select_partitions
-from ..client.operations.reassignment import Assignment
-from ..client.operations.wording import count_of, id_list
+from ..base.text_files import read_text
+from ..base.wording import count_of, id_list
 from ..deploy.machine.layout import BROKER
+from ..operations.disk_moves import DiskPlan, begin_disk_moves, wait_for_disk_moves
+from ..operations.move_plan import MovePlan, plan_assignment, plan_balance, plan_replicas
+from ..operations.moves import cancel_moves
+from ..operations.partitions import Scope, all_partitions, name_of, select_partitions
+from ..operations.reassignment import Assignment
 from ..proto.errors import ErrorCode, KafkaConfigurationError, KafkaError
 from ..proto.identifiers import TopicPartition
-from ..proto.text_files import read_text
 from .arguments import parse_brokers, parse_node, parse_scope
 from .commands import command_group
 from .completion import complete_topic

@@ -12,13 +12,13 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from ..base.spelling import did_you_mean
+from ..base.suggested_command import klamm_command
+from ..base.text_files import read_text
 from ..client.environment import value_in
 from ..deploy.machine.errors import DeployError
 from ..deploy.machine.security_files import write_private
 from ..proto.errors import KafkaConfigurationError
-from ..proto.spelling import did_you_mean
-from ..proto.suggested_command import klamm_command
-from ..proto.text_files import read_text
 
 FOLDER_VARIABLE: Final = "KLAMM_PROFILE_FOLDER"
 PROFILE_VARIABLE: Final = "KLAMM_PROFILE"

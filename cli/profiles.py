@@ -9,10 +9,10 @@ from typing import Annotated, Any
 
 import typer
 
+from ..base.suggested_command import klamm_command
 from ..client.environment import REGISTRY_KEY
 from ..client.security import FILE_VARIABLE, SECURITY_DEFAULTS, check_security
 from ..deploy.machine.errors import DeployError
-from ..proto.suggested_command import klamm_command
 from ..schemas.registry_client import is_private, parse_urls
 from .arguments import reading_option
 from .commands import command_group

@@ -9,17 +9,17 @@ from typing import TYPE_CHECKING, Annotated, Any, Final, NamedTuple
 
 import typer
 
-from ..client.operations import offset_reset, queues
-from ..client.operations.queues import attempts_text, backlog_of
-from ..client.operations.units import parse_duration_ms, shown_value
-from ..client.operations.wording import count_of
+from ..base.suggested_command import klamm_command
+from ..base.units import parse_duration_ms, shown_value
+from ..base.wording import count_of
 from ..client.queue_settings import START
 from ..client.structs import GroupDescription
+from ..operations import offset_reset, queues
+from ..operations.queues import attempts_text, backlog_of
 from ..proto.delays import INBOX_SUFFIX, LADDER_SUFFIX
 from ..proto.errors import TopicAuthorizationFailedError
 from ..proto.identifiers import TopicPartition
 from ..proto.problems import retention_warnings
-from ..proto.suggested_command import klamm_command
 from . import dead_letters
 from .commands import command_group
 from .completion import complete_queue, complete_topic

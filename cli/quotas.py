@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from ..client.operations.quotas import Entity, entity_text, matching_quotas, parse_limit, quota_rows
-from ..proto.spelling import did_you_mean
+from ..base.spelling import did_you_mean
+from ..operations.quotas import Entity, entity_text, matching_quotas, parse_limit, quota_rows
 from .commands import command_group
 from .terminal.output import (
     BootstrapServers,

@@ -6,7 +6,7 @@ from typing import Annotated
 
 import typer
 
-from ..client.operations.move_plan import plan_balance, plan_drain, plan_fill
+from ..operations.move_plan import plan_balance, plan_drain, plan_fill
 from .arguments import parse_node
 from .moves import Throttle, carry_out, parse_rate, print_plan
 from .terminal.output import BootstrapServers, Json, client_errors, connected_admin, say

@@ -8,8 +8,8 @@ from collections.abc import Sequence
 from operator import attrgetter
 from typing import Final
 
-from ..client.operations.record_files import Meaning, decoded_json_line
 from ..client.structs import ConsumerRecord
+from ..operations.record_files import Meaning, decoded_json_line
 from ..schemas.record_decoder import Content, decode_all
 from ..schemas.registry_client import RegistryClient
 from ..schemas.resolver import Resolver

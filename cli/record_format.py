@@ -9,7 +9,7 @@ from typing import Final
 
 import typer
 
-from ..client.operations.units import timestamp_text
+from ..base.units import timestamp_text
 from ..client.structs import ConsumerRecord
 from .record_decoding import Decoding
 

@@ -7,9 +7,9 @@ from contextlib import suppress
 from itertools import islice
 from typing import TYPE_CHECKING, BinaryIO, Final
 
-from ..client.operations.reading import Offsets, polls_until, read_polls
-from ..client.operations.record_search import LatestRecords
+from ..client.reading import Offsets, polls_until, read_polls
 from ..client.structs import ConsumerRecord
+from ..operations.record_search import LatestRecords
 from ..proto.identifiers import TopicPartition
 from .open_transactions import TransactionWatch
 from .record_selection import Selection

@@ -8,10 +8,10 @@ from collections.abc import Sequence
 from itertools import compress
 from typing import Final
 
-from ..client.operations.comparison import Undecided
-from ..client.operations.field_filter import Condition
-from ..client.operations.record_search import NOT_JSON, FilterReport, LatestRecords, fit_conditions, is_key
 from ..client.structs import ConsumerRecord
+from ..operations.comparison import Undecided
+from ..operations.field_filter import Condition
+from ..operations.record_search import NOT_JSON, FilterReport, LatestRecords, fit_conditions, is_key
 from ..schemas.record_decoder import Content
 from ..schemas.wire_format import Part, unframe
 from .record_decoding import Decoding

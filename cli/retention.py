@@ -5,8 +5,8 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING
 
-from ..client.operations.retention import action_of, retention_losses
 from ..client.structs import ConfigResource
+from ..operations.retention import action_of, retention_losses
 from .terminal import output
 
 if TYPE_CHECKING:

@@ -17,13 +17,13 @@ from typing import IO, Annotated, Final
 
 import typer
 
+from ..base.escaping import Lines
 from ..deploy.machine import reaper
 from ..deploy.machine.errors import check_operating_system
 from ..deploy.machine.node_process import dismiss_reaper, start_reaper
 from ..deploy.machine.ports import PortReservation
 from ..deploy.machine.registry_extra import check_registry_extra
 from ..deploy.machine.standing_cluster import FOLDER_VARIABLE, ClusterPlan, StandingCluster, exists
-from ..proto.escaping import Lines
 from ..testing.environment import USUAL_VARIABLES, Addresses, login_variables, variables_for
 from ..testing.options import parse_variables
 from ..testing.relay import Relay

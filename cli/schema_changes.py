@@ -11,7 +11,7 @@ from typing import Annotated, Final
 
 import typer
 
-from ..proto.escaping import printable
+from ..base.escaping import printable
 from ..schemas import subjects
 from ..schemas.model_schema import has_open_objects
 from ..schemas.registry_client import RegistryClient, expected_shape, path_of

@@ -9,10 +9,10 @@ from typing import Annotated, Any, Final
 
 import typer
 
-from ..client.operations.wording import count_of
+from ..base.escaping import listed, printable
+from ..base.text_files import decode_text, read_text
+from ..base.wording import count_of
 from ..proto.errors import KafkaConfigurationError
-from ..proto.escaping import listed, printable
-from ..proto.text_files import decode_text, read_text
 from ..schemas import subjects
 from ..schemas.export import export_registry, parse_export
 from ..schemas.importing import import_registry

@@ -8,12 +8,12 @@ from typing import Annotated, Final
 
 import typer
 
-from ..client.operations.record_json import json_line
-from ..client.operations.set_aside import ExportCounts, copy_to_topic, find_set_aside, name_of, set_aside_records
-from ..client.operations.units import size_text
-from ..client.operations.wording import count_of
+from ..base.suggested_command import klamm_command
+from ..base.units import size_text
+from ..base.wording import count_of
 from ..client.structs import SetAsideInfo
-from ..proto.suggested_command import klamm_command
+from ..operations.record_json import json_line
+from ..operations.set_aside import ExportCounts, copy_to_topic, find_set_aside, name_of, set_aside_records
 from .commands import command_group
 from .completion import complete_topic
 from .terminal.output import (

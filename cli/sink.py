@@ -11,11 +11,11 @@ from typing import Annotated, Any
 
 import typer
 
-from ..client.operations.units import parse_duration_ms
-from ..client.operations.wording import count_of
+from ..base.install_advice import install_advice
+from ..base.units import parse_duration_ms
+from ..base.wording import count_of
 from ..deploy.machine.errors import DeployError
 from ..kafka_client.client_settings import read_properties
-from ..proto.install_advice import install_advice
 from .arguments import reading_option
 from .chosen_registry import RegistryUrl, known_registry, registry_errors
 from .completion import complete_topic

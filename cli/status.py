@@ -11,12 +11,12 @@ from typing import Annotated
 
 import typer
 
-from ..client.operations.status.cluster_status import ClusterStatus, wait_until_healthy
-from ..client.operations.status.problems import Finding
+from ..base.escaping import listed, printable
 from ..deploy.machine.errors import DeployError
 from ..deploy.machine.local_status import REGISTRY_TIMEOUT_S
 from ..deploy.machine.standing_cluster import StandingCluster, option_for
-from ..proto.escaping import listed, printable
+from ..operations.status.cluster_status import ClusterStatus, wait_until_healthy
+from ..operations.status.problems import Finding
 from ..proto.severity import Severity
 from ..schemas.registry_client import RegistryClient
 from .chosen_cluster import chosen_cluster
@@ -73,7 +73,7 @@ def _with_registry(ask: Callable[[], ClusterStatus], registry: RegistryClient | 
 
 
 def _remote(bootstrap_servers: str) -> Callable[[], ClusterStatus]:
-    from ..client.operations.status.remote import remote_status  # imported here, because it imports grpc
+    from ..operations.status.remote import remote_status  # imported here, because it imports grpc
 
     servers: list[str | None] = []
 

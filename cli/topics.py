@@ -8,16 +8,8 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
-from ..client.operations.key_placement import reason_not_to_add_partitions
-from ..client.operations.offsets import OffsetsByTime, log_ranges, offsets_by_time
-from ..client.operations.partitions import name_of
-from ..client.operations.restored_ends import ends_text
-from ..client.operations.status.health import is_under_replicated
-from ..client.operations.status.problems import line_of, of_topic
-from ..client.operations.status.topic_state import may_be_tiered, topic_state, write_refusals
-from ..client.operations.topic_sizes import topic_sizes
-from ..client.operations.units import shown_value, size_text, timestamp_text
-from ..client.operations.wording import count_of, id_list
+from ..base.units import shown_value, size_text, timestamp_text
+from ..base.wording import count_of, id_list
 from ..client.structs import (
     EARLIEST,
     LATEST,
@@ -33,6 +25,14 @@ from ..client.structs import (
     ProblemList,
     TopicInfo,
 )
+from ..operations.key_placement import reason_not_to_add_partitions
+from ..operations.offsets import OffsetsByTime, log_ranges, offsets_by_time
+from ..operations.partitions import name_of
+from ..operations.restored_ends import ends_text
+from ..operations.status.health import is_under_replicated
+from ..operations.status.problems import line_of, of_topic
+from ..operations.status.topic_state import may_be_tiered, topic_state, write_refusals
+from ..operations.topic_sizes import topic_sizes
 from ..proto.errors import KafkaError, TopicAlreadyExistsError
 from ..proto.identifiers import TopicPartition
 from ..proto.restores import RESTORES

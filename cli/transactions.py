@@ -10,12 +10,12 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
-from ..client.operations.transactions import hanging_transaction, is_ending, records_waiting, state_of
+from ..base.spelling import did_you_mean
+from ..base.suggested_command import klamm_command
 from ..client.structs import OpenTransaction, TransactionDescription
+from ..operations.transactions import hanging_transaction, is_ending, records_waiting, state_of
 from ..proto.errors import TransactionalIdNotFoundError
 from ..proto.identifiers import TopicPartition
-from ..proto.spelling import did_you_mean
-from ..proto.suggested_command import klamm_command
 from .arguments import parse_state
 from .commands import command_group
 from .completion import complete_topic, complete_transactional_id

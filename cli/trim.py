@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from ..client.operations.record_range import END, Position
-from ..client.operations.trim import Trim, check_trimmable, groups_stopped_by, plan_trim, trim
-from ..client.operations.wording import count_of
+from ..base.wording import count_of
+from ..client.record_range import END, Position
+from ..operations.trim import Trim, check_trimmable, groups_stopped_by, plan_trim, trim
 from ..proto.errors import KafkaError
 from .arguments import Topic, now_ms, parse_time
 from .terminal.output import (

@@ -12,7 +12,8 @@ from typing import Annotated, Final
 
 import typer
 
-from ..client.operations.status.health import is_majority
+from ..base.bucket_url import BucketUrl
+from ..base.escaping import Lines
 from ..client.security import FILE_VARIABLE
 from ..deploy.machine import control_process
 from ..deploy.machine.client_settings import clients_with_files, settings_path
@@ -25,9 +26,8 @@ from ..deploy.machine.removal import check_no_nodes, other_users_of_bucket, remo
 from ..deploy.machine.security_files import ADMIN, APP
 from ..deploy.machine.settings import SortedSettings, sort_settings, with_bucket
 from ..deploy.machine.standing_cluster import REGISTRY_PORT, ClusterPlan, StandingCluster, exists, lock, option_for
-from ..proto.bucket_url import BucketUrl
+from ..operations.status.health import is_majority
 from ..proto.errors import KafkaError
-from ..proto.escaping import Lines
 from .folder import FOLDER, Folder
 from .terminal.output import client_errors, fail, say
 from .terminal.tables import print_nodes, shown_path

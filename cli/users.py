@@ -9,12 +9,12 @@ from typing import Annotated
 
 import typer
 
-from ..client.operations.user_acls import OPENS_WITHOUT_ACLS, STORED_ACLS_STAY, allows_leaving_with, remove_allows
+from ..base.escaping import printable
+from ..base.spelling import did_you_mean
+from ..base.text_files import read_password, read_password_from
 from ..client.security import FILE_VARIABLE, settings_in_file
+from ..operations.user_acls import OPENS_WITHOUT_ACLS, STORED_ACLS_STAY, allows_leaving_with, remove_allows
 from ..proto.errors import KafkaConfigurationError
-from ..proto.escaping import printable
-from ..proto.spelling import did_you_mean
-from ..proto.text_files import read_password, read_password_from
 from .commands import command_group
 from .terminal.output import (
     BootstrapServers,

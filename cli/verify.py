@@ -21,7 +21,7 @@ from .terminal.output import (
 )
 
 if TYPE_CHECKING:
-    from ..client.operations.verify.cluster import Progress
+    from ..operations.verify.cluster import Progress
 
 
 def verify(
@@ -38,7 +38,7 @@ def verify(
     """
     import asyncio
 
-    from ..client.operations.verify.cluster import verify as compare
+    from ..operations.verify.cluster import verify as compare
 
     with client_errors():
         servers = reachable_servers(bootstrap_servers)

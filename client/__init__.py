@@ -1,4 +1,4 @@
-"""The client: produces and consumes records and administers the cluster, over gRPC."""
+"""The SDK, with which programs produce and consume records and administer a cluster over gRPC."""
 
 from __future__ import annotations
 

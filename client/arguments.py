@@ -13,9 +13,9 @@ from typing import Annotated, Any, Final, Generic, Literal, Protocol, TypeAlias,
 
 from typing_extensions import TypeForm
 
+from ..base.spelling import did_you_mean
 from ..proto.errors import KafkaConfigurationError
 from ..proto.identifiers import GRPC_MESSAGE_BYTES_MAX, RECORD_BATCH_BYTES_MAX
-from ..proto.spelling import did_you_mean
 from .consumer_record import K, V
 from .security import SECURITY_DEFAULTS, SecurityArguments
 from .serialization.registry import SchemaRegistry, SchemaSource

@@ -11,9 +11,9 @@ from functools import partial
 from types import TracebackType
 from typing import Any, Generic, Self, TypeVar, Unpack
 
+from ..base.real_time import monotonic_s
 from ..proto.errors import ConsumerStoppedError, IllegalStateError
 from ..proto.identifiers import TopicPartition
-from ..transport.real_time import monotonic_s
 from .arguments import ConsumerArguments, IsolationLevel
 from .consume.async_membership import AsyncMembership, drive
 from .consume.callers import Caller

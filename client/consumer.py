@@ -22,10 +22,10 @@ from functools import partial
 from types import TracebackType
 from typing import Any, Generic, Self, TypeVar, Unpack
 
+from ..base.real_time import monotonic_s
+from ..base.shielding import shielded
 from ..proto.errors import ConsumerStoppedError, KafkaConfigurationError, KafkaError
 from ..proto.identifiers import TopicPartition
-from ..transport.real_time import monotonic_s
-from ..transport.shielding import shielded
 from .arguments import ConsumerArguments, IsolationLevel
 from .consume.config import consumer_config
 from .consume.consumer_base import JOIN_WAIT_MS, ConsumerBase, abandon, abandoned, checked_times, known, make_core

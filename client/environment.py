@@ -7,8 +7,8 @@ import re
 from pathlib import Path
 from typing import Final
 
+from ..base.text_files import Setting, parse_settings, read_text
 from ..proto.errors import KafkaConfigurationError
-from ..proto.text_files import Setting, parse_settings, read_text
 
 BOOTSTRAP_SERVERS_VARIABLE: Final = "KLAMM_BOOTSTRAP_SERVERS"
 REGISTRY_VARIABLE: Final = "KLAMM_REGISTRY_URL"

@@ -8,8 +8,8 @@ from collections.abc import AsyncGenerator, Collection, Generator, Iterator
 from datetime import date, datetime
 from typing import Any, Final, Unpack
 
+from ..base.real_time import monotonic_s
 from ..proto.errors import KafkaConfigurationError, KafkaTimeoutError, OffsetOutOfRangeError
-from ..transport.real_time import monotonic_s
 from .arguments import ConsumerArguments
 from .batch_consumer import BatchConsumer
 from .consume.config import split_arguments
@@ -17,9 +17,9 @@ from .consume.consumer_base import is_receiving
 from .consume.fetched_records import Polled
 from .consumer_record import ConsumerRecord, K, V
 from .network.closing import outside_cancel_scopes
-from .operations.reading import Offsets, held_back_from, held_back_text, offsets_of_range, partitions_of, polls_until
-from .operations.record_range import END, RecordRange, parse_offset_range, range_between
 from .range_records import AsyncRangeRecords, RangeRecords
+from .reading import Offsets, held_back_from, held_back_text, offsets_of_range, partitions_of, polls_until
+from .record_range import END, RecordRange, parse_offset_range, range_between
 from .serialization.conversion import refuse_async
 from .threads import in_thread
 

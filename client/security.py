@@ -7,8 +7,8 @@ from dataclasses import dataclass, field, fields
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Literal, Protocol, TypedDict, get_args
 
+from ..base.text_files import read_password
 from ..proto.errors import KafkaConfigurationError
-from ..proto.text_files import read_password
 from .environment import PASSWORD_FILE_KEY, argument_name, lines_by_argument
 
 if TYPE_CHECKING:
@@ -85,7 +85,7 @@ class Security:
         """
         if not self.has_tls:
             return None
-        from ..transport.real_time import wall_time
+        from ..base.real_time import wall_time
         from ..transport.tls.certificates import Certificates, TlsFiles
 
         own = (self.ssl_keyfile, self.ssl_certfile) if self.ssl_keyfile else (self.ssl_certfile,)

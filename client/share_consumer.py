@@ -22,8 +22,8 @@ from contextlib import AbstractContextManager, contextmanager, suppress
 from types import TracebackType
 from typing import Any, Generic, Self, Unpack
 
+from ..base.shielding import shielded
 from ..proto.errors import BadRecordError, IllegalArgumentError, IllegalStateError, KafkaError
-from ..transport.shielding import shielded
 from .arguments import ShareConsumerArguments
 from .consume.subscription import topic_names
 from .consumer_record import K, V

@@ -1,1 +1,1 @@
-"""What every node agrees on: metadata records, the immutable image they build, and its rules."""
+"""What the controllers agree on: the metadata records, the immutable image that they build, and its rules."""

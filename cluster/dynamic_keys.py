@@ -1,8 +1,8 @@
 """The keys of a broker's file that can also be set while it runs (KIP-226), apart from the defaults for topics. Pure.
 
 The lists are those of Apache Kafka 4.4, so they also have keys that Klamm ignores or refuses. The controllers check the
-name and the scope of a key. Its value is for the brokers to check (broker/dynamic_config.py): that can take their file,
-their listeners, or a key store on their disk.
+name and the scope of a key. Its value is for the brokers to check (broker/settings/dynamic_config.py): that
+can take their file, their listeners, or a key store on their disk.
 
 Old journals are decided by these lists too. Removing a key or changing its scope must ask for the level (features.py).
 """

@@ -11,6 +11,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Final
 
+from ..base.invariant import InvariantError, invariant
 from ..proto.bucket_pb2 import RemoteLogRecord
 from ..proto.identifiers import (
     NONE_ID,
@@ -36,7 +37,7 @@ from ..proto.metadata_pb2 import (
 from ..proto.restores import RESTORES, Restore, restores_of
 from ..proto.security_pb2 import ClientQuota
 from .broker import BrokerRegistration, Endpoint
-from .invariant import InvariantError, invariant
+from .deleting_settings import DELETING_SETTINGS, safest
 from .partition import FIRST_LEADER_EPOCH, LeaderRecoveryState, PartitionImage
 from .records import (
     BUCKET_MARKER,
@@ -60,7 +61,6 @@ from .security.access_rules import AccessRules
 from .security.acls import AccessControlEntry
 from .security.quotas import QuotaEntity, Quotas, entity_of
 from .security.scram_credential import ScramCredential, ScramMechanism
-from .settings.deleting import DELETING_SETTINGS, safest
 from .topic_config import TopicConfig
 
 __all__ = [

@@ -12,9 +12,9 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import Final, NamedTuple, cast
 
+from ..base.invariant import InvariantError
 from ..proto import metadata_pb2
 from ..proto.identifiers import NONE_ID, BrokerId, LeaderEpoch, PartitionEpoch, TopicId, TopicIdPartition, topic_id_of
-from .invariant import InvariantError
 
 
 class LeaderRecoveryState(IntEnum):

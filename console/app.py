@@ -20,9 +20,9 @@ from starlette.routing import Mount, Route
 from starlette.staticfiles import StaticFiles
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
+from ..base.budget import Budget
 from ..proto.errors import KafkaError, NodeNotReadyError, UnknownTopicOrPartitionError
 from ..schemas.registry_client import RegistryError
-from ..transport.budget import Budget
 from ..transport.http_limits import CLIENT
 from .pages import (
     access,

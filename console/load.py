@@ -10,6 +10,7 @@ from functools import partial
 from typing import Any, Final
 from uuid import UUID
 
+from ..base.background import keep_running
 from ..client import (
     AsyncAdmin,
     AsyncConsumer,
@@ -27,7 +28,6 @@ from ..proto.errors import (
     UnknownMemberIdError,
     UnknownTopicOrPartitionError,
 )
-from ..transport.background import keep_running
 from ..transport.cancellation import end_tasks
 
 PER_SECOND: Final = 20

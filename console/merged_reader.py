@@ -9,7 +9,7 @@ from heapq import heapify, heappop, heapreplace
 from typing import Final
 
 from ..client import AsyncConsumer, ConsumerRecord
-from ..client.operations.reading import POLL_TO_END_MS
+from ..client.reading import POLL_TO_END_MS
 from ..proto.identifiers import TopicPartition
 
 _HELD_BYTES_MAX: Final = 32 * 1024 * 1024

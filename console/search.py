@@ -13,10 +13,10 @@ from typing import Any, Final
 
 from ..client import AsyncConsumer
 from ..client.arguments import WITH_RETRIES
-from ..client.operations.field_filter import Condition
-from ..client.operations.reading import check_start
-from ..client.operations.record_search import FilterReport, fit_conditions, is_key
-from ..client.operations.searched_text import folded
+from ..client.reading import check_start
+from ..operations.field_filter import Condition
+from ..operations.record_search import FilterReport, fit_conditions, is_key
+from ..operations.searched_text import folded
 from ..proto.errors import KafkaTimeoutError
 from ..proto.identifiers import TopicPartition
 from .merged_reader import MergedReader, size_bytes

@@ -9,7 +9,7 @@ from starlette.datastructures import FormData
 from starlette.requests import Request
 
 from ..client import Admin, ConfigResource
-from ..client.operations.retention import action_of, retention_losses
+from ..operations.retention import action_of, retention_losses
 from .site import UnconfirmedError, visit_of
 
 

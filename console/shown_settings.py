@@ -6,9 +6,9 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
-from ..client.operations.status.topic_state import may_be_tiered
-from ..client.operations.units import is_duration, plain_value, readable_value, size_text
+from ..base.units import is_duration, plain_value, readable_value, size_text
 from ..client.structs import ConfigEntry
+from ..operations.status.topic_state import may_be_tiered
 from ..proto.restores import RESTORES
 
 _LONG_MAX: Final = 2**63 - 1

@@ -18,11 +18,11 @@ from starlette.exceptions import HTTPException
 from starlette.requests import Request
 from starlette.responses import HTMLResponse, JSONResponse, RedirectResponse, Response
 
-from ..client.operations.retention import held_back
-from ..client.operations.times import parse_time_ms
-from ..client.operations.units import duration_text, size_text, timestamp_text
-from ..client.operations.wording import count_of, partition_list, time_span
+from ..base.times import parse_time_ms
+from ..base.units import duration_text, size_text, timestamp_text
+from ..base.wording import count_of, partition_list, time_span
 from ..deploy.machine.errors import DeployError
+from ..operations.retention import held_back
 from ..proto.errors import (
     ClusterAuthorizationFailedError,
     EligibleLeadersNotAvailableError,

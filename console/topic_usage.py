@@ -14,11 +14,11 @@ from typing import Final
 from weakref import WeakKeyDictionary
 
 from ..client import AsyncAdmin
-from ..client.operations.lag import GroupProgress
-from ..client.operations.offsets import OffsetsByTime, offsets_by_time_within
-from ..client.operations.partitions import name_of
-from ..client.operations.topic_sizes import topic_sizes
 from ..client.structs import EARLIEST, LATEST, PartitionTiers, TopicInfo
+from ..operations.lag import GroupProgress
+from ..operations.offsets import OffsetsByTime, offsets_by_time_within
+from ..operations.partitions import name_of
+from ..operations.topic_sizes import topic_sizes
 from ..proto.errors import KafkaError
 from ..proto.identifiers import TopicPartition
 from .site import OFFSETS_MS_MAX

@@ -6,10 +6,10 @@ import asyncio
 from collections.abc import Mapping
 from typing import Any, Final
 
-from ..client.operations.verify.cluster import Progress, verify
-from ..client.operations.verify.findings import Verification
+from ..base.background import start_task
+from ..operations.verify.cluster import Progress, verify
+from ..operations.verify.findings import Verification
 from ..proto.errors import KafkaError
-from ..transport.background import start_task
 from ..transport.cancellation import end_tasks
 
 

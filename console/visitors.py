@@ -24,13 +24,13 @@ from collections.abc import AsyncIterator, Mapping
 from functools import cached_property, partial
 from typing import Any, Final, NamedTuple
 
+from ..base.background import keep_running, start_task
+from ..base.login_rate_limit import Attempt, LoginRateLimit
 from ..client import AsyncAdmin
 from ..client.config import admin_config
 from ..client.security import settings_in_file
 from ..proto.errors import KafkaError
-from ..transport.background import keep_running, start_task
 from ..transport.cancellation import end_tasks
-from ..transport.login_rate_limit import Attempt, LoginRateLimit
 from .load import Load
 from .records.contents import Contents
 from .verification import Verifier

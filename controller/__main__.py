@@ -1,4 +1,4 @@
-"""`python -m klamm.controller --config F`: one controller (cluster/process/node_main.py describes the process)."""
+"""`python -m klamm.controller --config F`: one controller (node/process/node_main.py describes the process)."""
 
 from __future__ import annotations
 
@@ -8,23 +8,23 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from ..cluster.problems import Problems
-from ..proto.operating_system import USE_WSL
+from ..base.operating_system import USE_WSL
+from ..node.problems import Problems
 
 if sys.platform == "win32":  # before the other imports, which fail there
     sys.exit(USE_WSL)
 
-from ..cluster.process.memory_limit import fit_into_memory_limit
-from ..cluster.process.node_main import FAILED, NEEDS_A_HUMAN, argument_parser, run_process, serve
-from ..cluster.process.system_clock import SystemClock
+from ..node.process.memory_limit import fit_into_memory_limit
+from ..node.process.node_main import FAILED, NEEDS_A_HUMAN, argument_parser, run_process, serve
+from ..node.process.system_clock import SystemClock
 from ..proto.errors import KafkaConfigurationError
 from .config import ControllerConfig
 from .first_users import add_option, parse_users
 from .raft.contract import DataFolderError
 
 if TYPE_CHECKING:
-    from ..cluster.process.monitoring.metrics import Family
     from ..cluster.security.scram_credential import ScramCredential
+    from ..node.monitoring.metrics import Family
     from .server import ControllerServer
 
 

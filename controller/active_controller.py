@@ -20,16 +20,17 @@ from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from time import perf_counter
 from typing import Final, Protocol
 
-from ..cluster.clock import Clock
+from ..base.background import start_task
+from ..base.clock import Clock
 from ..cluster.features import METADATA_VERSION
 from ..cluster.image import MetadataImage
-from ..cluster.problems import Problems
 from ..cluster.records import CONTROLLER_FILE_NAME
-from ..cluster.security.audit_trail import AuditTrail, log_change
-from ..cluster.security.authorization import Authorization
-from ..cluster.security.command_permissions import missing_permission
 from ..cluster.security.scram_credential import ScramCredential
-from ..cluster.security.settings_access import name_replaced_settings
+from ..node.problems import Problems
+from ..node.security.audit_trail import AuditTrail, log_change
+from ..node.security.authorization import Authorization
+from ..node.security.command_permissions import missing_permission
+from ..node.security.settings_access import name_replaced_settings
 from ..proto.command_pb2 import (
     ELECTION_UNCLEAN,
     BecomeControllerCommand,
@@ -42,7 +43,6 @@ from ..proto.command_pb2 import (
 from ..proto.errors import ErrorCode
 from ..proto.identifiers import NONE_ID, BrokerId, ControllerEpoch, NodeId
 from ..proto.metadata_pb2 import MetadataRecord
-from ..transport.background import start_task
 from .change_audit import log_changes
 from .decisions.activation import first_producer_id
 from .decisions.features import update_problem

@@ -14,9 +14,9 @@ from functools import cache
 from typing import Any, Final, NamedTuple
 
 from ..cluster.image import MetadataImage
-from ..cluster.secret_settings import is_secret
 from ..cluster.security.acls import Operation, PatternType, Permission, ResourceType
-from ..cluster.security.audit_trail import log_change
+from ..node.security.audit_trail import log_change
+from ..node.settings.secret_settings import is_secret
 from ..proto.command_pb2 import Command
 from ..proto.identifiers import TopicId
 from ..proto.metadata_pb2 import MetadataRecord

@@ -10,11 +10,11 @@ import asyncio
 from collections.abc import Iterable, Iterator
 from typing import Final
 
-from ..cluster.link_watch import LinkWatch
-from ..cluster.problems import Finding, Problems
-from ..cluster.process.checks import Check, start_checks
 from ..cluster.recovery import DENY_EVERYTHING, Recovery
-from ..cluster.settings.compared import authorization_entries
+from ..node.links.link_watch import LinkWatch
+from ..node.problems import Finding, Problems
+from ..node.process.checks import Check, start_checks
+from ..node.settings.compared import authorization_entries
 from ..proto.problems_pb2 import ProblemKind
 from .active_controller import ActiveController
 from .config import ControllerConfig

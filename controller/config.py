@@ -8,16 +8,16 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from ..cluster.clock_comparison import SKEW_MAX_MS
 from ..cluster.config_key import parse_int
-from ..cluster.process.monitoring.config import MonitoringConfig
-from ..cluster.security.authorization import Authorization, authorization_remarks
-from ..cluster.settings.cluster_wide import OF_A_CONTROLLER, ControllersClusterWideConfig, given_texts
-from ..cluster.settings.compared import DATA
-from ..cluster.settings.config_errors import ConfigErrors
-from ..cluster.settings.config_file import read_properties
-from ..cluster.settings.kafka_properties import CONTROLLER_LISTENER, from_kafka
-from ..cluster.settings.node_config import (
+from ..node.clocks.clock_comparison import SKEW_MAX_MS
+from ..node.monitoring.config import MonitoringConfig
+from ..node.security.authorization import Authorization, authorization_remarks
+from ..node.settings.cluster_wide import OF_A_CONTROLLER, ControllersClusterWideConfig, given_texts
+from ..node.settings.compared import DATA
+from ..node.settings.config_errors import ConfigErrors
+from ..node.settings.config_file import read_properties
+from ..node.settings.kafka_properties import CONTROLLER_LISTENER, from_kafka
+from ..node.settings.node_config import (
     REQUIRED,
     Address,
     ConfigDefinition,
@@ -29,9 +29,9 @@ from ..cluster.settings.node_config import (
     parse_voters,
     without_process_roles,
 )
-from ..cluster.settings.node_network_keys import NodeNetworkConfig, check_protection, node_network, open_network_remarks
-from ..cluster.settings.node_protection_keys import NODE_LISTENER_PREFIX
-from ..cluster.settings.setting import (
+from ..node.settings.node_network_keys import NodeNetworkConfig, check_protection, node_network, open_network_remarks
+from ..node.settings.node_protection_keys import NODE_LISTENER_PREFIX
+from ..node.settings.setting import (
     build,
     derived_from,
     key_of,
@@ -42,7 +42,7 @@ from ..cluster.settings.setting import (
     values_of,
     view,
 )
-from ..cluster.settings.unknown_keys import FileConfig, declared_only
+from ..node.settings.unknown_keys import FileConfig, declared_only
 from ..proto.errors import KafkaConfigurationError
 from ..proto.identifiers import NodeId
 from ..transport.node_identity import NodeRole

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable
 from typing import Final, NamedTuple
 
-from ..cluster.clock import Clock
+from ..base.clock import Clock
 from ..cluster.image import MetadataImage
 from ..proto.controller_pb2 import ControllerContacts
 from ..proto.identifiers import BrokerId, NodeId

@@ -10,11 +10,12 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
+from ..cluster.deleting_settings import DELETING_SETTINGS, safest_of_files
 from ..cluster.image import MetadataImage
-from ..cluster.problems import Finding
 from ..cluster.records import CONTROLLER_FILE_NAME, PROTECTIONS_NAME
-from ..cluster.settings.cluster_wide import DELETE_TOPIC_ENABLE, MIN_INSYNC_REPLICAS, UNCLEAN_ELECTION_ENABLE
-from ..cluster.settings.compared import (
+from ..node.problems import Finding
+from ..node.settings.cluster_wide import DELETE_TOPIC_ENABLE, MIN_INSYNC_REPLICAS, UNCLEAN_ELECTION_ENABLE
+from ..node.settings.compared import (
     ACCESS,
     CHECKS_ACLS,
     DATA,
@@ -24,7 +25,6 @@ from ..cluster.settings.compared import (
     REQUIRES_LOGINS,
     REQUIRES_TLS,
 )
-from ..cluster.settings.deleting import DELETING_SETTINGS, safest_of_files
 from ..proto.identifiers import NONE_ID, BrokerId
 from ..proto.problems_pb2 import ProblemKind
 

@@ -27,7 +27,7 @@ from typing import Any
 
 import grpc.aio
 
-from ..cluster.settings.node_config import Address
+from ..node.settings.node_config import Address
 from ..proto.controller_pb2 import DESCRIPTOR, DescribeQuorumRequest, DescribeQuorumResponse
 from ..proto.controller_pb2_grpc import ControllerStub
 from ..proto.identifiers import NONE_ID, NodeId

@@ -15,11 +15,11 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Final
 
+from ..base.text_files import read_password, read_password_from
 from ..cluster.security.scram_credential import ITERATIONS_MIN, ScramCredential, ScramMechanism
 from ..proto.command_pb2 import AlterScramCredentialsCommand
 from ..proto.errors import KafkaConfigurationError
 from ..proto.scram_salt import new_salt
-from ..proto.text_files import read_password, read_password_from
 from .decisions.result import ItemError
 from .decisions.security import decide_credential
 from .raft.checked_properties import decode_properties, encode_properties

@@ -25,18 +25,18 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from ..proto.operating_system import USE_WSL
+from ..base.operating_system import USE_WSL
 
 if sys.platform == "win32":  # before the other imports, which fail there
     sys.exit(USE_WSL)
 
-from ..cluster.settings.config_errors import ConfigErrors
-from ..cluster.settings.config_file import read_properties
-from ..cluster.settings.kafka_properties import from_kafka
-from ..cluster.settings.node_config import ConfigDefinition, ConfigValues, NodeConfigKey
-from ..cluster.settings.node_network_keys import NodeNetworkConfig, node_network
-from ..cluster.settings.providers import with_provided_values
-from ..cluster.settings.setting import keys_of, view
+from ..node.settings.config_errors import ConfigErrors
+from ..node.settings.config_file import read_properties
+from ..node.settings.kafka_properties import from_kafka
+from ..node.settings.node_config import ConfigDefinition, ConfigValues, NodeConfigKey
+from ..node.settings.node_network_keys import NodeNetworkConfig, node_network
+from ..node.settings.providers import with_provided_values
+from ..node.settings.setting import keys_of, view
 from ..proto.errors import KafkaConfigurationError
 from ..transport.node_identity import NodeRole
 from .config import BOOTSTRAP, METADATA_LOG_DIR, NODE_ID, QUORUM_ID, VOTERS, ControllerConfig

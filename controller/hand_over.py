@@ -13,9 +13,9 @@ import asyncio
 import logging
 from typing import Final
 
+from ..base.backoff import Backoff
 from ..cluster.image import MetadataImage
 from ..proto.identifiers import BrokerId, NodeId
-from ..transport.backoff import Backoff
 from .contacts import Contacts
 from .raft.contract import RaftRole
 from .raft.node import RaftNode

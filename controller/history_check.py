@@ -15,10 +15,10 @@ import logging
 from collections.abc import Awaitable, Callable
 from typing import Final
 
-from ..cluster.problems import Problems
+from ..base.background import start_task
+from ..node.problems import Problems
 from ..proto.metadata_pb2 import MetadataPosition
 from ..proto.problems_pb2 import ProblemKind
-from ..transport.background import start_task
 from .decisions.state import ControllerState
 
 logger = logging.getLogger(__name__)

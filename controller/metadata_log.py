@@ -12,8 +12,8 @@ import asyncio
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from ..base.invariant import invariant
 from ..cluster.image import MetadataImage
-from ..cluster.invariant import invariant
 from ..proto.metadata_pb2 import MetadataBatch, MetadataRecord
 
 TAIL_RECORDS_MAX: Final = 20_000

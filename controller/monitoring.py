@@ -9,8 +9,8 @@ import time
 from collections.abc import Iterator
 from typing import Final
 
-from ..cluster.process.monitoring.metrics import Family, Kind, Sample, counter, gauge, label
-from ..cluster.process.monitoring.problem_metrics import problem_families
+from ..node.monitoring.metrics import Family, Kind, Sample, counter, gauge, label
+from ..node.monitoring.problem_metrics import problem_families
 from ..proto.identifiers import GRPC_LISTENER, KAFKA_LISTENER, NONE_ID
 from ..proto.problems_pb2 import ProblemKind
 from .active_controller import ActiveController

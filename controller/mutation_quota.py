@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 
 from ..cluster.image import MetadataImage
 from ..cluster.security.quotas import CONTROLLER_MUTATION_RATE, QuotaEntity, quota_of_client
-from ..cluster.security.rates import TokenBucket
+from ..node.security.rates import TokenBucket
 from ..proto.command_pb2 import Command, CommandResponse
 from ..proto.errors import ErrorCode
 from ..proto.identifiers import TopicId

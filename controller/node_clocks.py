@@ -12,10 +12,10 @@ import logging
 from collections.abc import Callable, Collection
 from typing import Final, Literal, NamedTuple
 
-from ..cluster.clock import Clock
-from ..cluster.clock_comparison import ClockExchange, Majority, describe_offset, find_majority
+from ..base.clock import Clock
 from ..cluster.image import MetadataImage
-from ..cluster.problems import Finding
+from ..node.clocks.clock_comparison import ClockExchange, Majority, describe_offset, find_majority
+from ..node.problems import Finding
 from ..proto.clock_pb2 import ClockStamp, ClockVerdict
 from ..proto.identifiers import NONE_ID
 from ..proto.problems_pb2 import ProblemKind
@@ -45,7 +45,7 @@ class _Peer:
 
     def __init__(self, clock: Clock) -> None:
         self.exchange = ClockExchange(clock)
-        self.base_ms: int | None = None  # see cluster/clock_comparison.py
+        self.base_ms: int | None = None  # see node/clocks/clock_comparison.py
         self.heard_ms = self.measured_ms = clock.monotonic_ms()
 
 

@@ -7,7 +7,7 @@ from typing import Final
 
 from ..cluster.features import METADATA_VERSION
 from ..cluster.image import MetadataImage
-from ..cluster.problems import Finding, Problems, bounded_report, latest_events
+from ..node.problems import Finding, Problems, bounded_report, latest_events
 from ..proto.identifiers import BrokerId
 from ..proto.problems_pb2 import Problem, ProblemKind, ProblemReport
 

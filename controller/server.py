@@ -8,19 +8,20 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
-from ..cluster.clock import Clock
-from ..cluster.crash_probe import refuses_connections
+from ..base.background import keep_running, start_task
+from ..base.clock import Clock
 from ..cluster.features import METADATA_VERSION
 from ..cluster.image import MetadataImage
-from ..cluster.link import Target
-from ..cluster.link_watch import LinkWatch, new_link_table
-from ..cluster.problems import Problems
-from ..cluster.process.monitoring.metrics import Family
-from ..cluster.process.open_files import node_connections_max, raise_open_files_limit
-from ..cluster.process.standard_services import add_standard_services
 from ..cluster.security.scram_credential import ScramCredential
-from ..cluster.settings.node_config import Address
-from ..cluster.settings.node_network_keys import open_to_nodes
+from ..node.links.crash_probe import refuses_connections
+from ..node.links.link import Target
+from ..node.links.link_watch import LinkWatch, new_link_table
+from ..node.monitoring.metrics import Family
+from ..node.problems import Problems
+from ..node.process.open_files import node_connections_max, raise_open_files_limit
+from ..node.process.standard_services import add_standard_services
+from ..node.settings.node_config import Address
+from ..node.settings.node_network_keys import open_to_nodes
 from ..proto import controller_pb2, links_pb2, raft_pb2
 from ..proto.controller_pb2 import QuorumNode
 from ..proto.controller_pb2_grpc import add_ControllerServicer_to_server
@@ -30,7 +31,6 @@ from ..proto.links import Node
 from ..proto.links_pb2_grpc import add_LinksServicer_to_server
 from ..proto.problems_pb2 import ProblemKind
 from ..proto.raft_pb2_grpc import add_RaftServicer_to_server
-from ..transport.background import keep_running, start_task
 from ..transport.channels import address_of, controller_server, open_node_port
 from ..transport.node_identity import NodeRole
 from ..transport.node_network import NodeNetwork, SocketDirectoryError

@@ -11,6 +11,7 @@ import grpc
 import grpc.aio
 from google.protobuf.message import DecodeError
 
+from ..base.background import start_task
 from ..proto.command_pb2 import Command, CommandResponse
 from ..proto.controller_pb2 import (
     BrokerHeartbeat,
@@ -27,7 +28,6 @@ from ..proto.errors import ERROR_CODE_KEY, ErrorCode
 from ..proto.identifiers import NONE_ID, BrokerEpoch, BrokerId, NodeId
 from ..proto.links_pb2 import LinkReport
 from ..proto.metadata_pb2 import MetadataBatch
-from ..transport.background import start_task
 from .active_controller import PROPOSE_TIMEOUT_MS, ActiveController
 from .contacts import Contacts
 from .metadata_log import snapshot_batches

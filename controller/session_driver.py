@@ -18,15 +18,15 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Container, Seque
 from functools import partial
 from typing import Final
 
+from ..base.background import start_task
+from ..base.clock import Clock
 from ..cluster.broker import Endpoint
-from ..cluster.clock import Clock
-from ..cluster.link_table import LinkTable
+from ..node.links.link_table import LinkTable
 from ..proto.command_pb2 import Command
 from ..proto.controller_pb2 import BrokerDisk, BrokerHeartbeat, BrokerHeartbeatResponse, QuorumNode
 from ..proto.errors import ErrorCode
 from ..proto.identifiers import NONE_ID, BrokerEpoch, BrokerId, MetadataOffset
 from ..proto.problems_pb2 import ProblemReport
-from ..transport.background import start_task
 from ..transport.cancellation import end_tasks
 from .active_controller import ActiveController
 from .contacts import Contacts
@@ -109,7 +109,7 @@ class SessionDriver:
     ) -> None:
         """Creates the driver.
 
-        :param is_port_closed: probes a broker's port, as `refuses_connections` in cluster/crash_probe.py does
+        :param is_port_closed: probes a broker's port, as `refuses_connections` in node/links/crash_probe.py does
         :param controllers: returns the controllers to announce to brokers, whose configured list may be out of date
         :param links: gets the reports that come with heartbeats, which show other brokers that their sender is running
         :param allowance_ms: returns the time that a large cluster adds to `session_timeout_ms`

@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from ..cluster.clock import Clock
+from ..base.clock import Clock
 
 SMALL_CLUSTER_PARTITIONS: Final = 1_000
 """A cluster with up to this many partitions gets no allowance. Each further partition adds one millisecond."""

@@ -10,10 +10,10 @@ import logging
 from collections.abc import Callable, Sequence
 from typing import Final
 
+from ..base.invariant import invariant
 from ..cluster.image import MetadataImage
-from ..cluster.invariant import invariant
-from ..cluster.settings.unsupported import unsupported_for_groups
 from ..cluster.topic_tuning import WITHOUT_EFFECT
+from ..node.settings.unsupported import unsupported_for_groups
 from ..proto.command_pb2 import Command
 from ..proto.identifiers import TopicId
 from ..proto.metadata_pb2 import CONFIG_RESOURCE_GROUP, RECOVERING, ConfigRecord, MetadataRecord

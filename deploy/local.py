@@ -38,7 +38,7 @@ from .spare_cluster import SPARE, can_be_spare
 if TYPE_CHECKING:  # the first cluster of a program waits for whatever is imported here
     from datetime import datetime
 
-    from ..client.operations.status.cluster_status import ClusterStatus, NodeStatus
+    from ..operations.status.cluster_status import ClusterStatus, NodeStatus
     from ..proto.broker_pb2 import PartitionDescription
     from .control.server import ControlServer
     from .machine.cluster_observer import ClusterObserver

@@ -15,8 +15,8 @@ from pathlib import Path
 from typing import Final
 
 from kio.schema.index import schema_name_map
-from klamm.broker.config import BROKER_DEFINITION
 from klamm.broker.kafka.table import APIS
+from klamm.broker.settings.config import BROKER_DEFINITION
 from klamm.cluster.topic_config import CLUSTER_CONFIG_KEYS
 from klamm.controller.config import CONTROLLER_DEFINITION
 

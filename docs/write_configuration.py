@@ -10,9 +10,9 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any, Final
 
-from klamm.broker.config import BROKER_DEFINITION, STATIC_TOPIC_DEFAULTS
 from klamm.broker.groups.group_config import GroupConfig
 from klamm.broker.log.upkeep.compaction.cleaner_config import LogCleanerConfig
+from klamm.broker.settings.config import BROKER_DEFINITION, STATIC_TOPIC_DEFAULTS
 from klamm.cluster.dynamic_keys import STORE_KEYS, is_dynamic, scope_error
 from klamm.cluster.group_settings import (
     GROUP_CONFIG_KEYS,
@@ -21,14 +21,14 @@ from klamm.cluster.group_settings import (
     LARGE_GROUP_ASSIGNMENT_INTERVAL_MS,
     LIMITS,
 )
-from klamm.cluster.settings.kafka_names import KAFKA_BROKER_SETTINGS, KAFKA_GROUP_SETTINGS, KAFKA_TOPIC_SETTINGS
-from klamm.cluster.settings.kafka_properties import TRANSLATED
-from klamm.cluster.settings.node_config import REQUIRED, Address, NodeConfigKey
-from klamm.cluster.settings.setting import keys_of
-from klamm.cluster.settings.unsupported import Ignored, Refused, unsupported, unsupported_for_groups
 from klamm.cluster.topic_config import CLUSTER_CONFIG_KEYS, CLUSTER_ONLY_KEYS, THROTTLE_KEYS, TOPIC_CONFIG_KEYS
 from klamm.cluster.topic_tuning import WITHOUT_EFFECT
 from klamm.controller.config import CONTROLLER_DEFINITION
+from klamm.node.settings.kafka_names import KAFKA_BROKER_SETTINGS, KAFKA_GROUP_SETTINGS, KAFKA_TOPIC_SETTINGS
+from klamm.node.settings.kafka_properties import TRANSLATED
+from klamm.node.settings.node_config import REQUIRED, Address, NodeConfigKey
+from klamm.node.settings.setting import keys_of
+from klamm.node.settings.unsupported import Ignored, Refused, unsupported, unsupported_for_groups
 
 Fate = Ignored | Refused | None  # None: honoured
 
@@ -215,7 +215,7 @@ def dynamic() -> str:
 
 
 def _known(fate: Fate) -> Fate:
-    assert fate is not None, "a setting of Kafka is neither declared nor in cluster/settings/unsupported.py"
+    assert fate is not None, "a setting of Kafka is neither declared nor in node/settings/unsupported.py"
     return fate
 
 

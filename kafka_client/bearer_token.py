@@ -10,8 +10,8 @@ from urllib.error import HTTPError
 from urllib.parse import urlencode, urlsplit
 from urllib.request import Request, url2pathname, urlopen
 
+from ..base.text_files import read_text
 from ..proto.errors import KafkaConfigurationError
-from ..proto.text_files import read_text
 from ..schemas.registry_client import is_private
 from ..transport.tls.trust import trusting_context
 

@@ -10,13 +10,13 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from ..base.text_files import read_text
 from ..client.config import parse_bootstrap_servers
 from ..client.security import OAUTHBEARER, PROTOCOLS
 from ..client.structs import BrokerAddress
-from ..cluster.security.jaas import LoginModule, parse_modules, parse_sections
-from ..cluster.settings.node_config import parse_properties
+from ..node.security.jaas import LoginModule, parse_modules, parse_sections
+from ..node.settings.node_config import parse_properties
 from ..proto.errors import KafkaConfigurationError
-from ..proto.text_files import read_text
 
 if TYPE_CHECKING:
     from ..transport.tls.certificates import TlsFiles

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
-from ..client.operations.units import size_text
+from ..base.units import size_text
 from ..client.structs import LATEST, NewTopic
 from ..cluster.topic_config import TopicConfig
 from ..proto.copies import COPY_OF, TOPIC_IDS

@@ -7,13 +7,13 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from functools import cache
 
-from ..client.operations.wording import time_span
+from ..base.escaping import listed
+from ..base.wording import time_span
 from ..client.structs import EARLIEST, LATEST, ConfigResource, ConfigResourceType
 from ..proto.copies import COPY_OF
 from ..proto.copy_notes import LAG_MS_MAX, Note, lag_ms
 from ..proto.delays import BINDING, INBOX_SUFFIX, REQUIRED_SETTINGS
 from ..proto.errors import IllegalStateError
-from ..proto.escaping import listed
 from ..proto.identifiers import NONE_ID
 from ..proto.restores import RESTORES, Restore, with_restore
 from .copier import Copier

@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
 from typing import Final, NamedTuple
 
+from ..base.suggested_command import klamm_command
 from ..client.structs import LATEST, SCHEMAS_TOPIC, ClusterInfo
 from ..cluster.topic_config import THROTTLE_KEYS, TIERING_KEYS, TOPIC_CONFIG_KEYS, TOPIC_MARKS, TopicConfig, validate
 from ..cluster.topic_names import collision_key
@@ -17,7 +18,6 @@ from ..proto.delays import BINDING, PAUSED, SUFFIXES
 from ..proto.errors import KafkaConfigurationError
 from ..proto.identifiers import TopicPartition
 from ..proto.restores import RESTORES, common_end, restores_of
-from ..proto.suggested_command import klamm_command
 from ..schemas.registry_client import RegistryClient
 from .dead_letters import Queues, queues_of_source, queues_of_target
 from .source import Source, SourceTopic

@@ -1,1 +1,1 @@
-"""The gRPC contracts, their generated code, and the types that all parts of Klamm share."""
+"""What crosses a wire or is stored: the gRPC contracts, Kafka's formats, the identifiers and the errors."""

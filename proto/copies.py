@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
-from .suggested_command import klamm_command
+from ..base.suggested_command import klamm_command
 
 COPY_OF: Final = "klamm.copy.of"
 """The setting that makes a topic a copy. Its value names the source, and removing it promotes the topic.

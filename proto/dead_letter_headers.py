@@ -6,7 +6,7 @@ This module also names the group that records which dead letters were sent back.
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from .url_logins import hide_logins
+from ..base.url_logins import hide_logins
 
 PREFIX: Final = "__dlq.errors."
 TOPIC: Final = f"{PREFIX}topic"

@@ -9,9 +9,9 @@ from __future__ import annotations
 from datetime import timedelta
 from typing import Final
 
+from ..base.suggested_command import klamm_command
 from .errors import KafkaError
 from .records.scan import read_varint
-from .suggested_command import klamm_command
 
 INBOX_SUFFIX: Final = ".delayed"
 LADDER_SUFFIX: Final = ".ladder"

@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
+from ..base.turns import in_turns
 from .problems_pb2 import Problem, ProblemKind, ProblemTraits
 from .severity import Severity as Severity
-from .turns import in_turns
 
 CRITICAL: Final = Severity.CRITICAL
 WARNING: Final = Severity.WARNING

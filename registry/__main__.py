@@ -1,6 +1,6 @@
 """`python -m klamm.registry [FILE]`: the program behind `klamm registry`.
 
-It starts, logs and ends as a node does (cluster/process/node_main.py). When it takes writes, it prints
+It starts, logs and ends as a node does (node/process/node_main.py). When it takes writes, it prints
 `READY node=registry-1 pid=... url=http://host:port ...`. `settings.py` describes the file.
 """
 
@@ -11,11 +11,11 @@ import sys
 from functools import partial
 from pathlib import Path
 
-from ..cluster.process.log_format import print_error
-from ..cluster.process.node_main import FAILED, NEEDS_A_HUMAN, run_process, serve
-from ..cluster.process.open_files import raise_open_files_limit
+from ..base.install_advice import install_advice
+from ..node.process.log_format import print_error
+from ..node.process.node_main import FAILED, NEEDS_A_HUMAN, run_process, serve
+from ..node.process.open_files import raise_open_files_limit
 from ..proto.errors import KafkaConfigurationError, KafkaError
-from ..proto.install_advice import install_advice
 from .settings import RegistrySettings
 
 

@@ -15,9 +15,9 @@ from starlette.requests import ClientDisconnect
 from starlette.responses import Response
 from starlette.types import ASGIApp, Receive, Scope, Send
 
-from ..cluster.process.bounded_log import BoundedLog
-from ..cluster.process.time_slice import next_turn
-from ..cluster.security import audit_trail
+from ..node.process.bounded_log import BoundedLog
+from ..node.process.time_slice import next_turn
+from ..node.security import audit_trail
 from ..transport.http_limits import EXCHANGE
 from . import schema_routes as schemas
 from . import setting_routes as settings

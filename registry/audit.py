@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from ..cluster.security.audit_trail import log_change
+from ..node.security.audit_trail import log_change
 from ..proto.access_control import ANONYMOUS
 from .records import Change, KeyType
 

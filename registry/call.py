@@ -9,7 +9,7 @@ from urllib.parse import parse_qsl
 from starlette.requests import Request
 from starlette.types import Receive, Scope
 
-from ..cluster.process.bounded_log import BoundedLog
+from ..node.process.bounded_log import BoundedLog
 from ..proto.access_control import ANONYMOUS
 from ..transport.http_limits import CLIENT
 from . import bodies

@@ -8,6 +8,9 @@ from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from typing import Any, Final
 
+from ..base.background import keep_running
+from ..base.suggested_command import klamm_command
+from ..base.timeouts import GrowingTimeouts
 from ..client import (
     AsyncAdmin,
     AsyncConsumer,
@@ -25,10 +28,7 @@ from ..client import (
 from ..client.structs import SCHEMAS_TOPIC
 from ..proto.copies import earlier_topic_ids, read_only_message
 from ..proto.restores import Restore, id_floor
-from ..proto.suggested_command import klamm_command
-from ..transport.background import keep_running
 from ..transport.cancellation import end_tasks
-from ..transport.timeouts import GrowingTimeouts
 from .log import LogError, LogInfo, LogRecord, LogRestoredError, UnusableTopicError
 from .records import CLEANUP_HEADERS
 

@@ -18,12 +18,12 @@ from urllib.parse import parse_qs, unquote
 
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
+from ..base.background import start_awaited
 from ..faults.agent.agent import ActiveFault, Agent
 from ..faults.fault_rule import FaultRule
 from ..faults.registry_apis import REGISTRY_ID, registry_api_of, status_of, topic_of
 from ..faults.seen_request import SeenPartition, SeenRequest
 from ..proto.kafka_types import ConnectionCutError
-from ..transport.background import start_awaited
 
 _BODY_BYTES_MAX: Final = 64 << 20
 """Larger than the registry's own limit, so that it refuses a body that was truncated here."""

@@ -15,10 +15,10 @@ from typing import Any, Final
 import uvicorn
 from starlette.types import ASGIApp, Receive, Scope, Send
 
-from ..cluster.process.bounded_log import BoundedLog, BoundedRecords
-from ..cluster.process.held_port import hold_port, release_port
-from ..cluster.settings.node_config import Address
-from ..transport.background import keep_running, start_task
+from ..base.background import keep_running, start_task
+from ..node.process.bounded_log import BoundedLog, BoundedRecords
+from ..node.process.held_port import hold_port, release_port
+from ..node.settings.node_config import Address
 from ..transport.cancellation import end_tasks
 from ..transport.http_limits import HttpConnection, HttpLimits
 from ..transport.node_identity import node_names

@@ -18,12 +18,12 @@ from typing import Final
 
 from cachetools import TLRUCache
 
-from ..cluster.process.bounded_log import BoundedLog
+from ..base.background import start_awaited
+from ..base.login_rate_limit import WINDOW_S, Attempt, LoginRateLimit
+from ..base.shielding import shielded
+from ..node.process.bounded_log import BoundedLog
 from ..proto.access_control import ANONYMOUS
 from ..proto.errors import KafkaError
-from ..transport.background import start_awaited
-from ..transport.login_rate_limit import WINDOW_S, Attempt, LoginRateLimit
-from ..transport.shielding import shielded
 from .brokers import Brokers, Caller, Credentials, LoginRefusedError
 from .errors import Code, RegistryError
 from .password_file import PasswordFile

@@ -8,7 +8,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator
 from typing import Final
 
-from ..cluster.process.monitoring.metrics import Family, Histogram, Kind, Sample, counter, gauge, label
+from ..node.monitoring.metrics import Family, Histogram, Kind, Sample, counter, gauge, label
 from .store import Store
 
 _METHODS: Final = ("GET", "POST", "PUT", "DELETE")

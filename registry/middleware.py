@@ -18,7 +18,7 @@ from starlette.middleware.cors import CORSMiddleware
 from starlette.responses import JSONResponse
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
-from ..cluster.process.monitoring.http_listener import is_foreign_host
+from ..node.monitoring.http_listener import is_foreign_host
 from ..schemas.registry_client import READY_PATH
 from ..transport.http_limits import CLIENT
 from .access import CALLER

@@ -15,9 +15,9 @@ from collections.abc import Callable, Collection
 from pathlib import Path
 from typing import Final
 
-from ..cluster.security.jaas import parse_sections
-from ..cluster.settings.config_file import read_config, read_properties
-from ..cluster.settings.jaas_keys import JAAS_FILE
+from ..node.security.jaas import parse_sections
+from ..node.settings.config_file import read_config, read_properties
+from ..node.settings.jaas_keys import JAAS_FILE
 from ..proto.errors import KafkaConfigurationError
 
 _OBFUSCATED_BYTE: Final = re.compile(r"(U?)(.{1,4})")

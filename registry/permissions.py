@@ -17,7 +17,7 @@ from typing import Any, Final
 
 from cachetools import TLRUCache
 
-from ..cluster.process.bounded_log import BoundedLog
+from ..node.process.bounded_log import BoundedLog
 from ..proto.access_control import CLUSTER_NAME, Operation, ResourceType
 from ..proto.errors import KafkaError
 from ..proto.identifiers import MAX_TOPIC_NAME_LENGTH

@@ -13,9 +13,10 @@ from typing import TYPE_CHECKING, Final
 
 from starlette.types import ASGIApp
 
-from ..cluster.process.log_format import report_waiting
-from ..cluster.process.monitoring.budget_metrics import budget_families
-from ..cluster.process.monitoring.metrics import Family, counter, gauge
+from ..base.background import keep_running, start_awaited
+from ..node.monitoring.budget_metrics import budget_families
+from ..node.monitoring.metrics import Family, counter, gauge
+from ..node.process.log_format import report_waiting
 from ..proto.client_warnings.libraries import KIT_CLIENT_PREFIX
 from ..proto.errors import (
     ClusterAuthorizationFailedError,
@@ -25,7 +26,6 @@ from ..proto.errors import (
 )
 from ..schemas.registry_client import NEARLY_FULL, REQUESTS_FAIL
 from ..schemas.sandbox import Sandbox
-from ..transport.background import keep_running, start_awaited
 from ..transport.cancellation import end_tasks
 from .app import create_app
 from .brokers import Brokers
@@ -55,7 +55,7 @@ _NO_DESCRIBE: Final = "the registry's user needs Describe on the cluster, to ask
 
 
 class RegistryServer:
-    """A `Node` of cluster/process/node_main.py. Create it on its event loop."""
+    """A `Node` of node/process/node_main.py. Create it on its event loop."""
 
     failure: Final = None  # after the start, it waits out whatever goes wrong, and is not ready
     left_logs_open: Final = False

@@ -31,11 +31,11 @@ from ..client.environment import argument_name
 from ..client.security import MECHANISMS, OAUTHBEARER, SECURITY_DEFAULTS
 from ..client.structs import SCHEMAS_TOPIC
 from ..cluster.config_key import parse_bool, parse_int
-from ..cluster.process.monitoring.config import MonitoringConfig
-from ..cluster.settings.config_errors import ConfigErrors
-from ..cluster.settings.config_file import read_properties
-from ..cluster.settings.jaas_keys import JAAS_FILE
-from ..cluster.settings.node_config import (
+from ..node.monitoring.config import MonitoringConfig
+from ..node.settings.config_errors import ConfigErrors
+from ..node.settings.config_file import read_properties
+from ..node.settings.jaas_keys import JAAS_FILE
+from ..node.settings.node_config import (
     Address,
     ConfigDefinition,
     ConfigValues,
@@ -43,8 +43,8 @@ from ..cluster.settings.node_config import (
     parse_address,
     parse_text,
 )
-from ..cluster.settings.setting import build, key_of, keys_of, setting
-from ..cluster.settings.tls_keys import TlsConfig, tls_config
+from ..node.settings.setting import build, key_of, keys_of, setting
+from ..node.settings.tls_keys import TlsConfig, tls_config
 from ..proto.errors import KafkaConfigurationError
 from ..schemas.schema import LEVELS
 from ..transport.node_network import NodeNetwork

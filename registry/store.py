@@ -15,7 +15,7 @@ from contextlib import asynccontextmanager, suppress
 from random import Random, SystemRandom
 from typing import Any, Final
 
-from ..transport.background import keep_running
+from ..base.background import keep_running
 from ..transport.cancellation import end_tasks
 from .audit import Author, log_registry_change
 from .decision import Decision

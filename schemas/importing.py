@@ -13,7 +13,7 @@ from graphlib import CycleError, TopologicalSorter
 from itertools import pairwise
 from typing import Any, Final
 
-from ..proto.escaping import listed
+from ..base.escaping import listed
 from .export import Export, export_registry, place_of, referenced_by
 from .registry_client import RegistryClient, RegistryError, expected_shape, path_of
 from .resolver import context_of

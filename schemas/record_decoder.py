@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
-from ..client.operations import reading
-from ..client.operations.record_range import END, START, RecordRange
+from ..base.escaping import printable
+from ..client import reading
+from ..client.record_range import END, START, RecordRange
 from ..client.structs import ConsumerRecord
-from ..proto.escaping import printable
 from .registry_client import RegistryClient, RegistryError, path_of
 from .resolver import Resolver, StraySchemaError
 from .sandbox import BlockingSandbox, Job

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
-from ..proto.exact_json import dump_json, parse_json
+from ..base.exact_json import dump_json, parse_json
 from .registry_client import RegistryClient, RegistryError
 from .resolver import get_version
 from .rules import check_writable

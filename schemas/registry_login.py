@@ -10,9 +10,9 @@ from dataclasses import replace
 from typing import Any, Final
 from urllib.parse import unquote, urlsplit
 
+from ..base.text_files import read_text
 from ..client.security import settings_in_file
 from ..proto.errors import KafkaConfigurationError
-from ..proto.text_files import read_text
 from .registry_client import RegistrySettings, is_private, parse_urls, without_login
 
 TIMEOUT_S: Final = 30.0

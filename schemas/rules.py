@@ -12,7 +12,7 @@ import logging
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
-from ..proto.escaping import printable
+from ..base.escaping import printable
 from .schema import InvalidSchemaError, Rule
 
 logger = logging.getLogger(__name__)

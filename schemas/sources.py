@@ -12,8 +12,8 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path, PurePosixPath
 from typing import Final, NamedTuple
 
+from ..base.text_files import read_text
 from ..proto.errors import KafkaConfigurationError
-from ..proto.text_files import read_text
 from .mistaken_json import refuse_mistaken_json
 from .model_schema import BUILT_IN_FOLDERS, schema_of_model
 from .schema import Import, InvalidSchemaError, Schema, SchemaType

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, replace
 from difflib import get_close_matches
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from ..proto.suggested_command import klamm_command
+from ..base.suggested_command import klamm_command
 from .model_schema import has_open_objects, schema_of_model
 from .registry_client import RegistryClient, RegistryError, expected_shape, path_of
 from .resolver import context_of, get_imports, get_schema, get_version, is_in_context_of

@@ -5,7 +5,7 @@ from __future__ import annotations
 from difflib import SequenceMatcher
 from typing import Any, Final, Literal, NamedTuple
 
-from ..proto.exact_json import dump_json, parse_json
+from ..base.exact_json import dump_json, parse_json
 from .schema import SchemaType
 
 _WIDTH: Final = 100

@@ -19,8 +19,8 @@ from dataclasses import astuple
 from functools import lru_cache, partial
 from typing import IO, Any, Final
 
-from ..proto.exact_json import dump_json, parse_json
-from ..proto.install_advice import install_advice
+from ..base.exact_json import dump_json, parse_json
+from ..base.install_advice import install_advice
 from .formats import Codec, format_of
 from .schema import BranchName, Direction, Import, InvalidRecordError, InvalidSchemaError, Schema, SchemaType
 from .worker_limits import confine, folder_for_request

@@ -3,7 +3,7 @@
 from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any
 
-from ..proto.install_advice import install_advice
+from ..base.install_advice import install_advice
 
 if find_spec("pyarrow") is None:
     raise ModuleNotFoundError(

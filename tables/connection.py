@@ -9,12 +9,12 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import Any, Unpack
 
+from ..base.install_advice import install_advice
 from ..client.arguments import CommonArguments
 from ..client.config import FoundServers, parse_bootstrap_servers
 from ..client.environment import registry_in_variable, registry_url_in
 from ..client.security import FILE_VARIABLE, SECURITY_DEFAULTS, settings_in_file
 from ..proto.errors import KafkaConfigurationError
-from ..proto.install_advice import install_advice
 from ..schemas.registry_client import RegistryClient, RegistrySettings
 from ..schemas.registry_login import addresses, with_login
 from .interfaces import RecordSource

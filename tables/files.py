@@ -12,7 +12,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet
 
-from ..client.operations.record_files import CsvNumber, complete_file, csv_line, escaped_bytes, needs_apostrophe
+from ..operations.record_files import CsvNumber, complete_file, csv_line, escaped_bytes, needs_apostrophe
 
 
 class Saved(NamedTuple):

@@ -13,7 +13,7 @@ from typing import Protocol
 import pyarrow as pa
 
 from ..client import ConsumerRebalanceListener, KafkaError, TopicPartition
-from ..client.operations.reading import RangeConsumer
+from ..client.reading import RangeConsumer
 from ..client.structs import Headers
 from ..proto.restores import Restore
 

@@ -17,7 +17,7 @@ import pyarrow as pa
 from confluent_kafka.admin import AdminClient, ConfigResource  # type: ignore[attr-defined]
 
 from ..client import ConsumerRebalanceListener, ConsumerRecord, OffsetAndTimestamp, TopicPartition, errors
-from ..client.operations.reading import partitions_of
+from ..client.reading import partitions_of
 from ..client.structs import EARLIEST, LATEST, Partition
 from ..proto.access_control import Operation, ResourceType
 from ..proto.errors import error_for

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
 
-from ..proto.escaping import for_styles
+from ..base.escaping import for_styles
 
 
 @contextmanager

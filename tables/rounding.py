@@ -15,7 +15,7 @@ from typing import Any, Final
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from ..proto.exact_json import JsonNumber, parse_json
+from ..base.exact_json import JsonNumber, parse_json
 from ..schemas.schema import InvalidRecordError
 from .formats.binary import content_and_offsets
 from .formats.casts import LISTS, lists_of

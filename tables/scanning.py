@@ -13,8 +13,8 @@ from typing import Any, Final, Unpack
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from ..client.operations.reading import offsets_of_range, partitions_of
-from ..client.operations.record_range import END, START, RecordRange, parse_offset_range
+from ..client.reading import offsets_of_range, partitions_of
+from ..client.record_range import END, START, RecordRange, parse_offset_range
 from ..proto.errors import OffsetOutOfRangeError
 from ..proto.restores import Restore, common_end
 from .changes.latest import Latest, Records

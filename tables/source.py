@@ -19,8 +19,8 @@ from ..client.arguments import CommonArguments
 from ..client.batch_consumer import BatchConsumer
 from ..client.consume.consumer_base import is_receiving
 from ..client.consume.fetched_records import Polled
-from ..client.operations.reading import POLL_TO_END_MS, Offsets
 from ..client.process import without_collector
+from ..client.reading import POLL_TO_END_MS, Offsets
 from ..client.strategies.assignors import AssignableMember, PartitionCounts
 from ..client.strategies.sticky_assignor import StickyPartitionAssignor
 from ..client.structs import ConsumerRecord, OffsetAndMetadata, OffsetAndTimestamp, Partition

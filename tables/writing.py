@@ -15,13 +15,13 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from ..client.arguments import FOR_ANY_RECORD
-from ..client.operations.key_placement import reason_not_to_write_keys
-from ..client.operations.topic_limits import TopicLimits
 from ..client.process import without_collector
 from ..client.producer import Producer, mark_internal
 from ..client.strategies.partitioner import DEFAULT_PARTITIONER, PartitionerName
 from ..client.strategies.placement import is_compacted
 from ..cluster.topic_names import topic_name_error
+from ..operations.key_placement import reason_not_to_write_keys
+from ..operations.topic_limits import TopicLimits
 from ..proto.errors import InvalidTopicError, KafkaError, TopicAuthorizationFailedError, UnknownTopicOrPartitionError
 from ..schemas import wire_format
 from ..schemas.protobuf.files import load

@@ -14,10 +14,10 @@ from typing import Any, Final, NamedTuple, NoReturn
 import dramatiq
 from dramatiq.common import iter_queue
 
+from ..base.url_logins import hide_logins
 from ..client import Job, KafkaError, ShareConsumer
 from ..proto.delays import SUFFIXES
 from ..proto.errors import BrokerNotAvailableError
-from ..proto.url_logins import hide_logins
 from .connection import Connection
 
 logger = logging.getLogger(__name__)

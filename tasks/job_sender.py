@@ -14,12 +14,12 @@ from collections.abc import Mapping
 from datetime import datetime
 from typing import Any, Final
 
+from ..base.background import start_task
 from ..client import AsyncAdmin, AsyncProducer
 from ..client.network.cluster_client import ClusterClient
 from ..client.network.loop_thread import loop_thread
 from ..client.producer import mark_internal
 from ..proto.errors import IllegalStateError, KafkaError, KafkaTimeoutError, NodeNotReadyError
-from ..transport.background import start_task
 from ..transport.cancellation import end_tasks
 
 logger = logging.getLogger(__name__)

@@ -6,8 +6,8 @@ from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Any, TypedDict, Unpack
 
+from ..base.spelling import did_you_mean
 from ..proto.identifiers import TopicPartition
-from ..proto.spelling import did_you_mean
 from .delivery_checks import DeliveryError, Item, Side, check_counts, check_order
 from .kit_client import KitClient
 from .kit_core import KitCore

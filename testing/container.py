@@ -18,7 +18,7 @@ from http.client import HTTPException
 from typing import Any, Final
 from urllib.error import HTTPError
 
-from ..proto.install_advice import install_advice
+from ..base.install_advice import install_advice
 from ..transport.direct_http import get_directly
 
 try:

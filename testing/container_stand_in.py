@@ -18,11 +18,11 @@ from typing import Any, Final
 
 import pytest
 
+from ..base.install_advice import install_advice
 from ..deploy.image.environment import named_settings
 from ..deploy.image.other_images import with_apaches_names
 from ..deploy.machine.errors import DeployError
 from ..deploy.machine.registry_extra import check_registry_extra
-from ..proto.install_advice import install_advice
 from .host_process import HostProcess
 from .hosted_cluster import HostedCluster
 from .lazy_cluster import LazyCluster

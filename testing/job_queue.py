@@ -7,13 +7,13 @@ from dataclasses import dataclass
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any, Final
 
-from ..client.operations import queues
-from ..client.operations.dead_letters import origin_of
-from ..client.operations.wording import count_of
+from ..base.wording import count_of
 from ..client.produce.inbox import to_inbox
 from ..client.queue_settings import BACKOFF, DEAD_LETTER_TOPIC
 from ..deploy.machine.errors import ClusterStateError
 from ..deploy.machine.settings import as_texts
+from ..operations import queues
+from ..operations.dead_letters import origin_of
 from ..proto.identifiers import TopicPartition
 from .group import Group
 from .kit_client import KitClient

@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, Unpack
 
+from ..base.real_time import wall_time
 from ..client.admin import Admin
 from ..client.config import admin_config
 from ..client.network.cluster_client import ClusterClient
@@ -28,7 +29,6 @@ from ..proto.errors import LeaderNotAvailableError, error_for
 from ..proto.identifiers import NONE_ID, TopicPartition
 from ..proto.records.aborted_batches import AbortedBatches
 from ..proto.records.batch import batches
-from ..transport.real_time import wall_time
 from .bad_record import HEADER, VALUES, BadRecord
 from .kit_registry import KitRegistry
 from .record import Decode, Record, Seed

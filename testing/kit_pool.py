@@ -11,9 +11,9 @@ import warnings
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Final
 
+from ..base.operating_system import can_run_servers
 from ..deploy.machine.errors import DeployError
 from ..deploy.machine.registry_extra import check_registry_extra, has_registry_extra
-from ..proto.operating_system import can_run_servers
 from .environment import LOGIN_VARIABLE, REGISTRY_PLACEHOLDER, Addresses, variables_for
 from .options import ClusterOptions, TopicOptions, cluster_settings
 

@@ -1,1 +1,1 @@
-"""How gRPC calls travel between clients and nodes: channels, TLS, and the identities of nodes."""
+"""How bytes travel between clients and nodes: channels, HTTP connections, TLS and the identities of nodes."""

@@ -23,7 +23,7 @@ def on_call_end(context: Context, callback: Callable[[Any], object]) -> None:
     """Calls `callback` with the context when the call has ended, like `context.add_done_callback`.
 
     gRPC keeps its list of callbacks, which refer to the context and so to that list. If this cycle was frozen during a
-    long call (cluster/process/garbage.py), it would keep the call and all that the callbacks refer to.
+    long call (node/process/garbage.py), it would keep the call and all that the callbacks refer to.
     """
     # The stubs require a class, but grpc accepts any function.
     context.add_done_callback(partial(_call_and_forget, callback))  # type: ignore[arg-type]

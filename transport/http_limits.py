@@ -11,7 +11,7 @@ from typing import Any, Final
 from starlette.requests import ClientDisconnect
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
-from .budget import Budget
+from ..base.budget import Budget
 from .uvicorn_names import H11Protocol
 
 CLIENT: Final = "klamm.client"

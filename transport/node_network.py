@@ -10,7 +10,7 @@ authority of the cluster has issued, and takes a node's id from its certificate 
 A file of Apache Kafka has stores and passwords for that instead, which name no node (`node_protection.py`).
 
 With none of these, whoever reaches the ports of the nodes can pose as one of them. A node that checks ACLs
-refuses that, unless its file accepts the risk (cluster/settings/node_network_keys.py).
+refuses that, unless its file accepts the risk (node/settings/node_network_keys.py).
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from ..proto.operating_system import USE_WSL
+from ..base.operating_system import USE_WSL
 
 if TYPE_CHECKING:
     from .node_identity import NodeRole

@@ -25,7 +25,7 @@ from typing import TYPE_CHECKING, Any, Final, Self
 import grpc
 import grpc.aio
 
-from .background import start_task
+from ..base.background import start_task
 from .tls.certificates import Certificates, TlsStores
 
 if TYPE_CHECKING:

@@ -7,8 +7,8 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from ...cluster.security.acls import CLUSTER_NAME, Operation, ResourceType
-from ...cluster.security.audit_trail import log_change
-from ...cluster.security.settings_access import AUTHORIZATION_FAILED, settings_resource
+from ...node.security.audit_trail import log_change
+from ...node.security.settings_access import AUTHORIZATION_FAILED, settings_resource
 from ...proto.errors import ErrorCode
 from ...proto.refusals import refusal_text
 from ..security.authorizer import Authorizer

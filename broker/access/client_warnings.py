@@ -12,8 +12,8 @@ from collections.abc import Callable, Hashable, Iterator
 from dataclasses import dataclass
 from typing import Any, Final
 
-from ...cluster.clock import Clock
-from ...cluster.process.bounded_log import BoundedLog
+from ...base.clock import Clock
+from ...node.process.bounded_log import BoundedLog
 from ...proto.client_warnings.catalog import IN_BROKERS, ClientWarning, WarningKind, warning_about
 from ...proto.client_warnings.libraries import without_serial_number
 

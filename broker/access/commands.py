@@ -10,11 +10,11 @@ from collections.abc import Callable, Iterable
 from typing import Any, Final, NamedTuple, TypeVar
 
 from ...cluster.image import MetadataImage
-from ...cluster.process.time_slice import TimeSlice
 from ...cluster.security.acls import Operation, ResourceType
-from ...cluster.security.command_permissions import missing_permission
 from ...cluster.security.quotas import address_mistake
-from ...cluster.security.settings_access import AUTHORIZATION_FAILED, further_permissions, settings_resource
+from ...node.process.time_slice import TimeSlice
+from ...node.security.command_permissions import missing_permission
+from ...node.security.settings_access import AUTHORIZATION_FAILED, further_permissions, settings_resource
 from ...proto import command_pb2
 from ...proto.command_pb2 import Command, CommandResponse
 from ...proto.errors import ErrorCode

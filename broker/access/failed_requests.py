@@ -10,8 +10,8 @@ from collections.abc import Awaitable, Callable
 from functools import wraps
 from typing import Any
 
+from ...base.background import note_failed_request
 from ...proto.errors import KafkaError
-from ...transport.background import note_failed_request
 
 
 def reports_failures[View: type](name: str) -> Callable[[View], View]:

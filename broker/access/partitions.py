@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
+from ...base.background import start_awaited
 from ...cluster.delay_topics import route_of, target_of
 from ...cluster.security.acls import Operation, ResourceType
 from ...cluster.topic_names import INTERNAL_TOPICS
@@ -25,7 +26,6 @@ from ...proto.identifiers import (
     TopicPartition,
 )
 from ...proto.records.batch import HEADER_SIZE, RETRY_FLAG, TRANSACTIONAL_FLAG, Buffer, parse_header
-from ...transport.background import start_awaited
 from ..bucket.downloading import Requester
 from ..replication.batches.prepared_batch import IN_LINE_RECORDS_MAX
 from ..replication.partition_request import (

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from ...cluster.image import MetadataImage, TopicImage
-from ...cluster.problems import GROUP_ID_LENGTH_MAX, LARGEST_TOPICS
+from ...node.problems import GROUP_ID_LENGTH_MAX, LARGEST_TOPICS
 from ...proto.broker_pb2 import HiddenTopics
 from ...proto.identifiers import NONE_ID
 from ...proto.problems_pb2 import Problem, ProblemReport

@@ -14,8 +14,8 @@ import asyncio
 from collections.abc import Iterable
 from typing import Final, Protocol
 
-from ...cluster.memory_scale import MEMORY_SCALE
-from ...transport.budget import Budget
+from ...base.budget import Budget
+from ...node.process.memory_scale import MEMORY_SCALE
 from ..replication.large_responses import UNREAD_MS_MAX
 
 UNSENT_BYTES_MAX: Final = 512 * 1024 * 1024

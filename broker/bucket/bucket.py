@@ -8,9 +8,9 @@ from collections.abc import AsyncIterator, Iterator
 from contextlib import contextmanager
 from typing import Final
 
-from ...cluster.invariant import invariant
-from ...cluster.process.file_system import FileSystem
-from ...proto.bucket_url import REPLACED, BucketUrl
+from ...base.bucket_url import REPLACED, BucketUrl
+from ...base.invariant import invariant
+from ...node.process.file_system import FileSystem
 from ...proto.records.batch import Buffer
 from .config import BucketConfig
 from .folder_store import FolderStore

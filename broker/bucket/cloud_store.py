@@ -17,10 +17,10 @@ from urllib.parse import urlsplit
 from obstore.exceptions import BaseError
 from obstore.store import AzureStore, GCSStore, S3Store
 
-from ...proto.bucket_url import BucketUrl
+from ...base.bucket_url import BucketUrl
+from ...base.text_files import parse_settings, read_text
 from ...proto.errors import KafkaConfigurationError
 from ...proto.records.batch import Buffer
-from ...proto.text_files import parse_settings, read_text
 from .config import ALLOW_HTTP, BucketConfig
 from .store import BucketError, Listed, MissingObjectError
 

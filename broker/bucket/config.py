@@ -6,10 +6,10 @@ import re
 from dataclasses import dataclass
 from typing import Final
 
+from ...base.bucket_url import BucketUrl
 from ...cluster.config_key import parse_bool, parse_int
-from ...cluster.settings.node_config import parse_text
-from ...cluster.settings.setting import setting
-from ...proto.bucket_url import BucketUrl
+from ...node.settings.node_config import parse_text
+from ...node.settings.setting import setting
 
 ALLOW_HTTP: Final = "remote.log.storage.allow.http"
 REHEARSAL_DIR: Final = "remote.log.storage.rehearsal.dir"

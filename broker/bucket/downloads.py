@@ -15,12 +15,12 @@ from collections.abc import Callable
 from typing import Final
 from weakref import WeakValueDictionary
 
-from ...cluster.clock import Clock
-from ...cluster.memory_scale import MEMORY_SCALE
+from ...base.background import report_failure, start_task
+from ...base.budget import Budget
+from ...base.clock import Clock
+from ...node.process.memory_scale import MEMORY_SCALE
 from ...proto.bucket_pb2 import BlockAborts
 from ...proto.records.batch import Buffer, batches
-from ...transport.background import report_failure, start_task
-from ...transport.budget import Budget
 from ...transport.cancellation import end_tasks
 from ..security.client_quotas import LOOK_MS, ClientQuotas
 from .downloading import Downloading, Requester

@@ -13,7 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from typing import Final, TypeVar
 
-from ...cluster.process.file_system import FileSystem, remove_if_present, write_all
+from ...node.process.file_system import FileSystem, remove_if_present, write_all
 from ...proto.records.batch import Buffer
 from .store import BucketError, Listed, MissingObjectError
 

@@ -14,11 +14,11 @@ from collections.abc import Callable, Iterator
 from itertools import islice, takewhile
 from typing import Final
 
-from ...cluster.clock import Clock
+from ...base.background import start_task
+from ...base.clock import Clock
 from ...proto.bucket_pb2 import RemoteLogRecord
 from ...proto.identifiers import USUAL_BATCH_BYTES_MAX, LeaderEpoch, Offset, ProducerId
 from ...proto.records.batch import Buffer, parse_header
-from ...transport.background import start_task
 from ..log.errors import LargeBatchError
 from ..log.producers.open_transactions import AbortedTransaction
 from ..log.segments.batch_time import FindFirst, TimedOffset

@@ -24,7 +24,7 @@ from crc32c import crc32c
 from ...cluster.features import FIRST_METADATA_VERSION, METADATA_VERSION
 from ...cluster.image import MetadataImage
 from ...cluster.records import CONFIG_RESOURCE_BROKER, metadata_version_in
-from ...cluster.secret_settings import is_secret
+from ...node.settings.secret_settings import is_secret
 from ...proto.metadata_pb2 import MetadataRecord
 from ...proto.records.batch import Buffer
 from ...proto.rounds_pb2 import RestorePlan, Round, RoundTail, Tail

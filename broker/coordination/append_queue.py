@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
-from ...cluster.process.scheduler import running_scheduler
+from ...node.process.scheduler import running_scheduler
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import Offset, ProducerId
 from .batches import Producer, batch_size_bytes

@@ -17,11 +17,11 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any
 
-from ...cluster.clock import Clock
+from ...base.background import keep_running
+from ...base.clock import Clock
 from ...cluster.image import MetadataImage, TopicImage
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import BrokerId, TopicId, TopicPartition
-from ...transport.background import keep_running
 from ..replication.deadline_timer import DeadlineTimer
 from .keys import fits
 from .loader import load

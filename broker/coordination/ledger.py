@@ -15,9 +15,9 @@ from hashlib import blake2b
 from itertools import chain
 from typing import Final
 
+from ...base.budget import Budget
 from ...proto.identifiers import ProducerId
 from ...proto.records.transaction_marker import TransactionMarker
-from ...transport.budget import Budget
 from .effects import StateRecord
 from .keys import id_in_key
 from .replay import LogRecord

@@ -7,9 +7,9 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
+from ...base.timeouts import GrowingTimeouts
 from ...cluster.image import MetadataImage
 from ...proto.command_pb2 import Command, CreateTopicsCommand
-from ...transport.timeouts import GrowingTimeouts
 from .state_topic import Submit
 
 _ASK_TIMEOUT_MS: Final = 5_000

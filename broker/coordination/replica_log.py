@@ -10,13 +10,13 @@ import asyncio
 import logging
 from collections.abc import AsyncGenerator, Sequence
 
-from ...cluster.clock import Clock
-from ...cluster.process.time_slice import TimeSlice
+from ...base.background import start_awaited
+from ...base.clock import Clock
+from ...node.process.time_slice import TimeSlice
 from ...proto.errors import ErrorCode, KafkaStorageError
 from ...proto.identifiers import LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicId, TopicPartition
 from ...proto.records.batch import parse_header
 from ...proto.records.transaction_marker import TransactionMarker
-from ...transport.background import start_awaited
 from ..replication.deadline_timer import DeadlineTimer
 from ..replication.leader_replica import LeaderReplica
 from ..replication.partition import Partition

@@ -20,10 +20,10 @@ from dataclasses import dataclass, field
 from enum import Enum
 from typing import Any, Final, TypeVar, cast
 
-from ...cluster.clock import Clock
+from ...base.background import start_awaited
+from ...base.clock import Clock
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import Offset, TopicId
-from ...transport.background import start_awaited
 from ..replication.deadline_timer import DeadlineTimer
 from ..replication.purgatory import Waiting
 from .append_queue import AppendQueue, Write

@@ -10,14 +10,14 @@ from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from ...cluster.clock import Clock
+from ...base.background import start_awaited
+from ...base.clock import Clock
+from ...base.shielding import shielded
 from ...cluster.image import MetadataImage, TopicImage
 from ...cluster.topic_config import default_replication_factor
 from ...proto.command_pb2 import Command, CommandResponse, CreatableTopic, CreateTopicsCommand
 from ...proto.errors import ErrorCode
-from ...transport.background import start_awaited
 from ...transport.cancellation import end_tasks
-from ...transport.shielding import shielded
 from .keys import partition_of
 
 logger = logging.getLogger(__name__)

@@ -6,15 +6,15 @@ import asyncio
 import logging
 from typing import Final
 
+from ...base.backoff import Backoff
 from ...cluster.image import MetadataImage
-from ...cluster.process.time_slice import TimeSlice
 from ...cluster.topic_names import OFFSETS_TOPIC, is_internal_topic
+from ...node.process.time_slice import TimeSlice
 from ...proto.cuts_pb2 import TakeCutResponse
 from ...proto.errors import KafkaError
 from ...proto.forwarding_pb2 import ForwardedRequest, ForwardedResponse
 from ...proto.identifiers import NONE_ID
 from ...proto.rounds_pb2 import RoundRequest, RoundResponse
-from ...transport.backoff import Backoff
 from ..coordination.metadata_refresh import MetadataRefresh
 from ..coordination.state_topic import Submit
 from ..groups.committed_offsets import OffsetsOfGroup

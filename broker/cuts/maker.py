@@ -7,15 +7,15 @@ import os
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Final
 
-from ...cluster.clock import Clock
+from ...base.background import start_awaited
+from ...base.clock import Clock
+from ...base.shielding import mark_as_seen
 from ...cluster.image import MetadataImage
 from ...proto.errors import KafkaError
 from ...proto.forwarding_pb2 import ForwardedRequest
 from ...proto.identifiers import BrokerId
 from ...proto.rounds_pb2 import RoundRequest, RoundResponse, TiedPartitions
-from ...transport.background import start_awaited
 from ...transport.cancellation import end_tasks
-from ...transport.shielding import mark_as_seen
 from ..membership.metadata_follower import MetadataFollower
 from ..peers.links import Links, ask
 from .leader import WAIT_MS, RestorePointError, obstacle

@@ -10,11 +10,11 @@ import asyncio
 from contextlib import suppress
 from typing import Final
 
+from ...base.background import keep_running
 from ...cluster.delay_topics import target_of
 from ...proto.delays import SUFFIXES, WAITING_BYTES_LIMIT
 from ...proto.errors import KafkaError
 from ...proto.forwarding_pb2 import ForwardedPartition, ForwardedRequest
-from ...transport.background import keep_running
 from ...transport.cancellation import end_tasks
 from ..log.partition_log import PartitionLog
 from ..log.views.copy_source import bytes_from

@@ -16,12 +16,13 @@ from collections.abc import Callable, Sequence
 from contextlib import nullcontext, suppress
 from typing import Final
 
-from ...cluster.clock import Clock
-from ...cluster.confirmed_clock import earliest_wall_ms
+from ...base.budget import Budget
+from ...base.clock import Clock
 from ...cluster.delay_topics import Route, route_of, target_name
 from ...cluster.image import MetadataImage, TopicImage
-from ...cluster.memory_scale import MEMORY_SCALE
-from ...cluster.process.time_slice import TimeSlice
+from ...node.clocks.confirmed_clock import earliest_wall_ms
+from ...node.process.memory_scale import MEMORY_SCALE
+from ...node.process.time_slice import TimeSlice
 from ...proto.delays import LADDER_SUFFIX, resume_command
 from ...proto.errors import ErrorCode, KafkaError, MessageSizeTooLargeError, error_for
 from ...proto.forwarding_pb2 import ForwardedMove, ForwardedPartition, ForwardedRequest
@@ -31,7 +32,6 @@ from ...proto.records.aborted_batches import AbortedBatches
 from ...proto.records.batch import COMPRESSION_MASK, COMPRESSION_NAMES, RETRY_FLAG, Buffer, RecordBatchHeader, batches
 from ...proto.records.compression import DECOMPRESSED_BYTES_MAX
 from ...proto.records.scan import scan_records
-from ...transport.budget import Budget
 from ..log.reading.deferred_reads import DeferredReads
 from ..peers.appends import compressed_to_fit
 from ..peers.decoding import uncompressed_records

@@ -7,14 +7,14 @@ from collections.abc import Callable, Collection
 from functools import partial
 from typing import Final
 
-from ...cluster.clock import Clock
+from ...base.background import keep_running
+from ...base.clock import Clock
 from ...cluster.delay_topics import target_name, target_of
 from ...cluster.image import MetadataImage
 from ...proto.delays import DEFAULT_WAITING_BYTES_MAX, INBOX_SUFFIX
 from ...proto.errors import ErrorCode, LeaderNotAvailableError, error_for
 from ...proto.forwarding_pb2 import ForwardedRequest, ForwardedResponse
 from ...proto.identifiers import TopicId, TopicIdPartition, TopicPartition
-from ...transport.background import keep_running
 from ...transport.cancellation import end_tasks
 from ..peers.forwarder import Forwarder
 from ..replication.record_deletion import RecordDeletion

@@ -19,8 +19,8 @@ from enum import Enum, auto
 from typing import Final
 
 from ...cluster.image import MetadataImage
-from ...cluster.link import Link
-from ...cluster.link_table import LinkTable
+from ...node.links.link import Link
+from ...node.links.link_table import LinkTable
 from ...proto.links import REPORT_AGE_MS_MAX, Node
 
 ASKED_MAX: Final = 9

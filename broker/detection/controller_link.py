@@ -18,12 +18,12 @@ from typing import TYPE_CHECKING, Final
 import grpc
 import grpc.aio
 
+from ...base.background import start_awaited
+from ...base.timeouts import TIMEOUT_MS_MAX, GrowingTimeouts
 from ...proto.controller_pb2 import DescribeQuorumRequest, DescribeQuorumResponse
 from ...proto.controller_pb2_grpc import ControllerStub
-from ...transport.background import start_awaited
 from ...transport.channels import address_of, controller_channel
 from ...transport.node_network import TCP, NodeNetwork
-from ...transport.timeouts import TIMEOUT_MS_MAX, GrowingTimeouts
 
 if TYPE_CHECKING:
     from ...proto.controller_pb2_grpc import ControllerAsyncStub  # exists only for type checkers

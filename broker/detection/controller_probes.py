@@ -10,8 +10,8 @@ import asyncio
 from collections.abc import Callable, Coroutine, Iterable
 from typing import Any, Final
 
+from ...base.background import start_awaited
 from ...proto.controller_pb2 import DescribeQuorumResponse
-from ...transport.background import start_awaited
 from ...transport.node_network import NodeNetwork
 from .controller_link import ControllerLink
 

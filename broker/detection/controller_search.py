@@ -17,8 +17,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
+from ...base.backoff import jittered
 from ...proto.identifiers import ControllerEpoch, NodeId
-from ...transport.backoff import jittered
 from .controller_link import ControllerLink
 from .controller_probes import ControllerProbes, SendProbe
 from .known_controllers import KnownControllers

@@ -22,9 +22,9 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, Final, TypeVar
 
+from ...base.background import keep_running, start_awaited
 from ...proto.controller_pb2 import DescribeQuorumResponse
 from ...proto.errors import ErrorCode, NodeNotReadyError, RetriableError
-from ...transport.background import keep_running, start_awaited
 from ...transport.cancellation import end_tasks
 from .controller_link import ControllerLink
 from .controller_probes import PROBE_TIMEOUT_MS

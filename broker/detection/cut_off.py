@@ -15,9 +15,9 @@ import math
 from collections.abc import Callable
 from typing import Final, Protocol
 
-from ...cluster.clock import Clock
+from ...base.clock import Clock
 from ...cluster.image import MetadataImage
-from ...cluster.link_table import LinkTable
+from ...node.links.link_table import LinkTable
 from .contact import Contact, brokers_to_ask, contact_of
 
 logger = logging.getLogger(__name__)

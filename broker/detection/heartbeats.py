@@ -20,12 +20,12 @@ from typing import Final, NamedTuple
 import grpc
 import grpc.aio
 
-from ...cluster.clock import Clock
+from ...base.background import keep_running, start_awaited, start_task
+from ...base.backoff import jittered
+from ...base.clock import Clock
 from ...proto.controller_pb2 import BrokerHeartbeat, BrokerHeartbeatResponse
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import BrokerEpoch, BrokerId
-from ...transport.background import keep_running, start_awaited, start_task
-from ...transport.backoff import jittered
 from ...transport.cancellation import end_tasks
 from .controller_search import ActiveController
 from .controller_tracker import ControllerReplacedError, ControllerTracker

@@ -1,11 +1,11 @@
-"""Decides which nodes a broker probes, and at which addresses (`cluster/link_watch.py`). Pure."""
+"""Decides which nodes a broker probes, and at which addresses (`node/links/link_watch.py`). Pure."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
 from ...cluster.image import MetadataImage
-from ...cluster.link import Target
+from ...node.links.link import Target
 from ...proto.links import Node
 
 

@@ -1,4 +1,4 @@
-"""Connects a broker's replication and heartbeats to its table of links (`cluster/link_table.py`). Pure.
+"""Connects a broker's replication and heartbeats to its table of links (`node/links/link_table.py`). Pure.
 
 Replication says which brokers it is waiting for, so that their links are probed at once, and learns which links are
 cut. Heartbeats tell the active controller whom this broker cannot reach, and whom it can. If the followers of a
@@ -11,8 +11,8 @@ from collections.abc import Callable, Collection
 from typing import NamedTuple
 
 from ...cluster.image import MetadataImage
-from ...cluster.link import Link, LinkState
-from ...cluster.link_table import LinkTable
+from ...node.links.link import Link, LinkState
+from ...node.links.link_table import LinkTable
 from ...proto.controller_pb2 import BrokerHeartbeat
 from ...proto.identifiers import BrokerId
 from ...proto.links import Node

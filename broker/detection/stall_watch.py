@@ -17,11 +17,11 @@ from contextlib import ExitStack
 from functools import partial
 from typing import Any, Final
 
-from ...cluster.clock import Clock
+from ...base.background import RESTART_PAUSE_MS_MAX, report_failure
+from ...base.clock import Clock
 from ...proto.controller_pb2 import ReportStallRequest
 from ...proto.controller_pb2_grpc import ControllerStub
 from ...proto.identifiers import BrokerId
-from ...transport.background import RESTART_PAUSE_MS_MAX, report_failure
 from ...transport.channels import blocking_controller_channel
 from ...transport.node_network import NodeNetwork
 from .heartbeats import SentHeartbeat

@@ -16,6 +16,7 @@ from typing import Any, Final, NoReturn, cast
 
 import grpc
 
+from ...base.background import start_awaited
 from ...cluster.security.acls import ANONYMOUS
 from ...faults.agent.agent import ActiveFault, Agent, Stream
 from ...faults.agent.call import Call
@@ -24,7 +25,6 @@ from ...proto import broker_pb2
 from ...proto.client_warnings.libraries import SDK_SOFTWARE
 from ...proto.errors import ErrorCode
 from ...proto.kafka_types import ConnectionCutError
-from ...transport.background import start_awaited
 from ...transport.ended_calls import end_call
 from ..access.view import ClientView
 from ..replication.partition_request import ProduceOutcome

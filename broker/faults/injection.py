@@ -6,11 +6,11 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from ...cluster.clock import Clock
+from ...base.clock import Clock
 from ...faults.agent.agent import Agent
 from ...faults.messages import FINISH_CREATIONS
 from ..components import BrokerComponents
-from ..config import BrokerConfig
+from ..settings.config import BrokerConfig
 from .client_evidence import ClientEvidence
 from .group_commands import GroupCommands
 from .grpc_service import ServiceWithFaults

@@ -13,11 +13,11 @@ from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, 
 from contextlib import aclosing
 from typing import Any, Final
 
+from ...base.background import start_awaited
+from ...base.shielding import shielded
 from ...faults.agent.agent import Agent, Stream
 from ...proto import records_pb2 as pb
-from ...transport.background import start_awaited
 from ...transport.cancellation import end_tasks
-from ...transport.shielding import shielded
 from .grpc_context import EndedCall
 from .plain_calls import AcknowledgeCall, Place, Results, WholeCall, seen_records
 

@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Iterator, Sequence
 from dataclasses import replace
 from typing import Any, Final
 
+from ...base.background import start_awaited
 from ...faults.agent.call import error_of
 from ...faults.fault_rule import FaultRule
 from ...faults.seen_request import SeenPartition, SeenRequest
@@ -15,7 +16,6 @@ from ...proto.errors import ErrorCode
 from ...proto.identifiers import Offset
 from ...proto.kafka_types import ConnectionCutError, WireReader
 from ...proto.records.batch import Buffer
-from ...transport.background import start_awaited
 from ..access.partitions import with_refused
 from ..kafka.context import RequestContext
 from ..kafka.handlers import fetch, produce

@@ -8,11 +8,11 @@ from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from typing import Any, Final
 
+from ...base.background import start_awaited
 from ...faults.agent.call import error_of
 from ...faults.fault_rule import FaultRule
 from ...faults.seen_request import SeenPartition, SeenRequest
 from ...proto.errors import ErrorCode
-from ...transport.background import start_awaited
 from ..kafka.decoder import decode
 from ..kafka.messages import response_class
 from ..kafka.route import Route, encoded_response

@@ -11,11 +11,11 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
 from typing import Any
 
+from ...base.background import start_awaited
 from ...faults.agent.call import error_of
 from ...faults.fault_rule import FaultRule
 from ...faults.seen_request import SeenPartition, SeenRequest
 from ...proto import records_pb2 as pb
-from ...transport.background import start_awaited
 from .grpc_context import EndedCall
 from .seen_parts import error_name, first_error
 

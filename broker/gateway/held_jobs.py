@@ -14,13 +14,13 @@ from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
+from ...base.suggested_command import klamm_command
 from ...proto import records_pb2
 from ...proto.dead_letter_headers import dead_letter_reason
 from ...proto.delays import DELAY_MS_MAX
 from ...proto.errors import ErrorCode, KafkaError
 from ...proto.forwarding_pb2 import ForwardedAcknowledgement, ForwardedRequest
 from ...proto.records_pb2 import Acknowledgement, AcknowledgementResult, Job
-from ...proto.suggested_command import klamm_command
 from ..peers.routing import Retries
 from .job_claim import CLAIM_BYTES
 from .job_source import JobSource

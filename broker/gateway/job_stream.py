@@ -15,9 +15,10 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, 
 from functools import partial
 from typing import Any, Final, NamedTuple
 
+from ...base.background import start_awaited
 from ...cluster.image import MetadataImage, TopicImage
-from ...cluster.memory_scale import MEMORY_SCALE
 from ...cluster.security.acls import Operation, ResourceType
+from ...node.process.memory_scale import MEMORY_SCALE
 from ...proto.errors import (
     GroupAuthorizationFailedError,
     InvalidGroupIdError,
@@ -35,7 +36,6 @@ from ...proto.records_pb2 import (
     TakeJobsRequest,
     TakeJobsResponse,
 )
-from ...transport.background import start_awaited
 from ...transport.cancellation import end_tasks
 from ..groups.coordinator import GroupCoordinator
 from ..peers.forwarder import Forwarder

@@ -8,8 +8,8 @@ from collections import defaultdict, deque
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Final
 
-from ...cluster.process.bounded_log import BoundedLog
-from ...cluster.process.time_slice import TimeSlice
+from ...node.process.bounded_log import BoundedLog
+from ...node.process.time_slice import TimeSlice
 from ...proto.errors import ErrorCode, InvalidRecordError, ShareSessionNotFoundError, error_for
 from ...proto.forwarding_pb2 import ForwardedAcknowledgement, ForwardedPartition, ForwardedRequest, ForwardedResponse
 from ...proto.identifiers import BrokerId, TopicIdPartition, topic_id_of

@@ -8,9 +8,10 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from ...base.background import start_awaited
 from ...cluster.image import TopicImage
-from ...cluster.process.time_slice import TimeSlice
 from ...cluster.security.acls import Operation, ResourceType
+from ...node.process.time_slice import TimeSlice
 from ...proto.errors import (
     ErrorCode,
     InvalidRequestError,
@@ -24,7 +25,6 @@ from ...proto.errors import (
 from ...proto.identifiers import NONE_ID, TopicIdPartition
 from ...proto.records.key_hash import partition_for_key
 from ...proto.records_pb2 import NewRecord, Published, PublishRequest, PublishResponse
-from ...transport.background import start_awaited
 from ...transport.cancellation import end_tasks
 from ..access.partitions import limit_wait
 from ..peers.decoding import HEADERS_MAX

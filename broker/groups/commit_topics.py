@@ -20,7 +20,7 @@ from itertools import groupby
 from operator import attrgetter
 from typing import Final, NamedTuple
 
-from ...cluster.clock import Clock
+from ...base.clock import Clock
 from ...cluster.image import MetadataImage, TopicImage
 from ...cluster.partition import PartitionImage
 from ...proto.errors import ErrorCode

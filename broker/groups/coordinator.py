@@ -15,10 +15,10 @@ from dataclasses import replace
 from functools import cached_property
 from typing import Final
 
-from ...cluster.clock import Clock
+from ...base.clock import Clock
+from ...cluster.deleting_settings import OFFSETS_RETENTION
 from ...cluster.image import MetadataImage
-from ...cluster.process.time_slice import next_turn
-from ...cluster.settings.deleting import OFFSETS_RETENTION
+from ...node.process.time_slice import next_turn
 from ...proto.command_pb2 import Command
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import BrokerId, LeaderEpoch, TopicId, TopicPartition

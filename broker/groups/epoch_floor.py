@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from ...cluster.clock import Clock
+from ...base.clock import Clock
 from ...cluster.image import MetadataImage
 from ...proto.restores import RESTORES, id_floor, last_restore_ms
 

@@ -20,10 +20,10 @@ from enum import StrEnum
 from typing import Final
 
 from ...cluster.config_key import parse_int
+from ...cluster.deleting_settings import UNLIMITED_MINUTES
 from ...cluster.group_settings import ASSIGNMENT_INTERVAL_DEFAULT
-from ...cluster.settings.deleting import UNLIMITED_MINUTES
-from ...cluster.settings.node_config import ConfigValues
-from ...cluster.settings.setting import build, key_of, section, setting
+from ...node.settings.node_config import ConfigValues
+from ...node.settings.setting import build, key_of, section, setting
 from ...proto.errors import KafkaConfigurationError
 from .group_defaults import default_of
 from .share_config import BOUNDED_FIELDS, ShareGroupConfig

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Any
 
 from ...cluster.group_settings import GROUP_CONFIG_KEYS, LIMITS
-from ...cluster.settings.setting import setting
+from ...node.settings.setting import setting
 
 
 def default_of(name: str, *, is_optional: bool = False) -> Any:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import uuid
 from dataclasses import dataclass, field
 
-from ...cluster.clock import Clock
+from ...base.clock import Clock
 from .classic.group import ClassicGroup
 from .consumer.group import ConsumerGroup
 from .group_config import GroupConfig

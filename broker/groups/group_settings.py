@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 
 from ...cluster.group_settings import GroupSettings
 from ...cluster.image import MetadataImage
-from ...cluster.settings.setting import values_of
+from ...node.settings.setting import values_of
 from .group_config import GroupConfig
 
 

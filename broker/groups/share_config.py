@@ -18,7 +18,7 @@ from ...cluster.group_settings import (
     DESCRIBE_KAFKA_DEFAULTS,
     DROPS_FAILED_JOBS,
 )
-from ...cluster.settings.setting import setting
+from ...node.settings.setting import setting
 from .group_defaults import default_of, limit_of
 
 SIMPLE_ASSIGNOR: Final = "simple"

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from ...cluster.config_key import parse_int
-from ...cluster.settings.setting import setting
+from ...node.settings.setting import setting
 from .group_defaults import default_of, limit_of
 
 STICKY_ASSIGNOR: Final = "sticky"

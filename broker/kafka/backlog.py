@@ -12,7 +12,7 @@ import socket
 from collections.abc import Callable, Iterator
 from typing import Final
 
-from ...transport.background import start_task
+from ...base.background import start_task
 
 TOGETHER_MAX: Final = 32
 _SHORT_TURN_SECONDS: Final = 0.002

@@ -15,11 +15,11 @@ from collections.abc import Callable
 from operator import attrgetter
 from typing import Final, Protocol
 
-from ...cluster.memory_scale import MEMORY_SCALE
-from ...cluster.process.bounded_log import BoundedLog
+from ...base.budget import Budget
 from ...cluster.security.acls import normal_host
-from ...cluster.security.rates import SampledRate
-from ...transport.budget import Budget
+from ...node.process.bounded_log import BoundedLog
+from ...node.process.memory_scale import MEMORY_SCALE
+from ...node.security.rates import SampledRate
 from ..access.long_requests import LongRequests
 from ..access.unsent_responses import UnsentResponses
 from ..detection.cut_off import CUT_OFF

@@ -10,15 +10,14 @@ from secrets import randbelow
 from typing import TYPE_CHECKING
 
 from ...cluster.image import MetadataImage
-from ...cluster.process.monitoring.metrics import Histogram
-from ...cluster.process.system_clock import SystemClock
+from ...node.monitoring.metrics import Histogram
+from ...node.process.system_clock import SystemClock
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import KAFKA_LISTENER, BrokerId
 from ..access.client_warnings import ClientWarnings
 from ..access.shares import ClientShares
 from ..access.unsent_responses import UnsentResponses
 from ..access.view import ClientView
-from ..config import BrokerConfig
 from ..coordination.client_connection import ClientConnection
 from ..membership.commands import AdminCommands
 from ..membership.producer_ids import ProducerIds
@@ -28,6 +27,7 @@ from ..security.authorizer import Authorizer
 from ..security.client_quotas import ClientQuotas
 from ..security.identity import ClientIdentity
 from ..security.login_counts import LoginCounts
+from ..settings.config import BrokerConfig
 from .client_library import ClientLibrary
 from .handlers.shared.fetch_session import FetchSessions
 from .handlers.shared.metadata_encoding import TopicDescriptions
@@ -36,7 +36,7 @@ from .lost_membership import LostMembership
 from .stalled_producers import StalledProducers
 
 if TYPE_CHECKING:
-    from ...cluster.clock import Clock
+    from ...base.clock import Clock
     from ..groups.coordinator import GroupCoordinator
     from ..log.disks.log_dirs import LogDirs
     from ..security.sasl.plain import PasswordChecker

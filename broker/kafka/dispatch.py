@@ -15,9 +15,9 @@ from functools import partial
 from time import perf_counter
 from typing import Any, Final, Never, Protocol
 
-from ...cluster.process.monitoring.metrics import Histogram
+from ...base.background import start_awaited
+from ...node.monitoring.metrics import Histogram
 from ...proto.kafka_types import ELEMENTS_FOR_ANYBODY, OutdatedVersionError, UnservedVersionError, WireError, WireReader
-from ...transport.background import start_awaited
 from ..access.client_warnings import NAME_LENGTH_MAX
 from ..access.client_watch import ClientWatch
 from ..security.identity import ClientIdentity

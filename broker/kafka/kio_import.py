@@ -12,7 +12,7 @@ import sys
 from types import ModuleType
 from typing import Final
 
-from ...cluster.process.hidden_package import hidden_package
+from ...node.process.hidden_package import hidden_package
 
 _HOOKED: Final = "kio.static.primitive"
 _HIDDEN: Final = "hypothesis"

@@ -11,8 +11,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Final, Protocol
 
 from ...cluster.image import MetadataImage
-from ...cluster.memory_scale import MEMORY_SCALE
-from ...cluster.process.held_port import hold_port, release_port
+from ...node.process.held_port import hold_port, release_port
+from ...node.process.memory_scale import MEMORY_SCALE
 from ...proto.errors import KafkaError
 from ..access.connections import OpenConnection
 from ..access.long_requests import LongRequests
@@ -27,7 +27,7 @@ from .route import Routes, plain_routes
 from .unauthenticated_limits import UnauthenticatedLimits
 
 if TYPE_CHECKING:
-    from ...cluster.settings.tls_keys import TlsConfig
+    from ...node.settings.tls_keys import TlsConfig
     from ...transport.tls.certificates import Certificates
     from ...transport.tls.ssl_contexts import ServerContexts
     from ..security.sasl.config import SaslConfig

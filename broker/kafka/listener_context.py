@@ -6,7 +6,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from ...cluster.security.principal_rules import DEFAULT_RULES, PrincipalRule
+from ...node.security.principal_rules import DEFAULT_RULES, PrincipalRule
 from ..security.sasl.config import SaslConfig
 from .connection_limits import ConnectionLimits
 from .context import BrokerContext

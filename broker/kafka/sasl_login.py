@@ -12,9 +12,9 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, Final
 
+from ...base.background import start_awaited
 from ...proto.errors import ErrorCode
 from ...proto.kafka_types import WireError
-from ...transport.background import start_awaited
 from ..security.login_state import LoginState, LoginStep
 from ..security.sasl.exchange import Exchange, Login, LoginError, LoginPostponedError, Response
 from .dispatch import HEADER, Dispatcher, Responder, read_client_id

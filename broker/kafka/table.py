@@ -24,7 +24,7 @@ class Api:
     max_version: int
     pipelined: bool = False  # may begin before earlier requests of the same API on its connection are answered
     by_hand: bool = False  # the handler decodes and encodes: `handle(frame, position, context)`, see dispatch.py
-    has_records: bool = False  # its connection never waits in a run queue, see cluster/process/scheduler.py
+    has_records: bool = False  # its connection never waits in a run queue, see node/process/scheduler.py
     bulky: bool = False  # carries user data, which may be large
     advertised_min_version: int | None = None  # what the ApiVersions response says instead of `min_version`
 

@@ -16,8 +16,8 @@ from time import perf_counter
 from types import coroutine
 from typing import Any, Final, Protocol
 
+from ...base.background import start_awaited
 from ...proto.kafka_types import Buffer
-from ...transport.background import start_awaited
 from .context import RequestContext
 from .messages import response_class
 from .route import Deferred, Parts, Route, encoded_response

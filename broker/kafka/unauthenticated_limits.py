@@ -6,7 +6,7 @@ requests of an honest login are small, so honest clients do not notice.
 An address has a limited number of places. Its further connections wait for one, in the order of their arrival: behind a
 load balancer, all clients have one address, and after a restart they all come at once.
 
-Their time on the event loop is limited by the run queue for logins (`cluster/process/scheduler.py`).
+Their time on the event loop is limited by the run queue for logins (`node/process/scheduler.py`).
 """
 
 from __future__ import annotations
@@ -18,8 +18,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final, Protocol
 
-from ...cluster.process.open_files import waiting_logins_max
-from ...transport.budget import Budget
+from ...base.budget import Budget
+from ...node.process.open_files import waiting_logins_max
 
 BYTES_MAX: Final = 32 * 1024 * 1024
 """For the requests of all unauthenticated connections of a listener together."""

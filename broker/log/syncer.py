@@ -15,9 +15,9 @@ from functools import partial
 from itertools import islice
 from typing import Final
 
+from ...base.background import report_failure
 from ...proto.errors import KafkaStorageError
 from ...proto.identifiers import Offset
-from ...transport.background import report_failure
 from .storage.disk_calls import DiskThreads, Ended, set_outcome
 from .unsynced import SyncPlan, Unsynced
 

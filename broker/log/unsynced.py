@@ -15,10 +15,10 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
-from ...cluster.process.file_system import is_out_of_space, sync_file
+from ...base.background import report_failure
+from ...node.process.file_system import is_out_of_space, sync_file
 from ...proto.errors import KafkaStorageError
 from ...proto.identifiers import Offset
-from ...transport.background import report_failure
 from .errors import DescriptorsExhaustedError, lacks_descriptors
 from .formats.text_files import LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA
 from .integrity.lost_files import LostFiles

@@ -14,15 +14,15 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
+from ...base.background import start_task
 from ...cluster.image import MetadataImage
 from ...cluster.topic_names import CLUSTER_METADATA_TOPIC, is_internal_topic, topic_name_error
 from ...proto.command_pb2 import Command, CommandResponse, CreatableTopic, CreateTopicsCommand
 from ...proto.delays import INBOX_SUFFIX
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import NONE_ID, BrokerId
-from ...transport.background import start_task
-from .config_changes import ConfigChanges, names_dead_letter_topic
-from .config_description import ConfigDescriber
+from ..settings.config_changes import ConfigChanges, names_dead_letter_topic
+from ..settings.config_description import ConfigDescriber
 from .controller_client import ControllerClient
 
 logger = logging.getLogger(__name__)

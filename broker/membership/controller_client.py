@@ -17,18 +17,18 @@ from typing import Final
 import grpc
 import grpc.aio
 
-from ...cluster.clock import Clock
+from ...base.background import start_awaited
+from ...base.backoff import Backoff, jittered
+from ...base.clock import Clock
+from ...base.timeouts import GrowingTimeouts
 from ...proto.command_pb2 import Command, CommandResponse
 from ...proto.controller_pb2 import DescribeQuorumRequest, DescribeQuorumResponse
 from ...proto.errors import ErrorCode, NodeNotReadyError
 from ...proto.identifiers import NONE_ID
 from ...proto.problems_pb2 import ProblemReport
-from ...transport.background import start_awaited
-from ...transport.backoff import Backoff, jittered
 from ...transport.cancellation import end_tasks
 from ...transport.channels import address_of
 from ...transport.node_network import TCP, NodeNetwork
-from ...transport.timeouts import GrowingTimeouts
 from ..detection.controller_link import ControllerLink
 from ..detection.controller_probes import PROBE_TIMEOUT_MS
 from ..detection.controller_search import SEARCH_PAUSE_MS, SEARCH_PAUSE_MS_MAX

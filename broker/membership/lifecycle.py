@@ -24,16 +24,16 @@ from collections.abc import Awaitable, Callable
 from enum import Enum
 from typing import Final
 
-from ...cluster.clock import Clock
-from ...cluster.confirmed_clock import ConfirmedClock
+from ...base.background import start_task
+from ...base.backoff import jittered
+from ...base.clock import Clock
 from ...cluster.image import MetadataImage
+from ...node.clocks.confirmed_clock import ConfirmedClock
 from ...proto.command_pb2 import CommandResponse
 from ...proto.controller_pb2 import BrokerDisk, BrokerHeartbeat, BrokerHeartbeatResponse
 from ...proto.errors import DuplicateBrokerRegistrationError, ErrorCode, error_for
 from ...proto.identifiers import BrokerEpoch, BrokerId
 from ...proto.problems_pb2 import ProblemReport
-from ...transport.background import start_task
-from ...transport.backoff import jittered
 from ...transport.cancellation import end_tasks
 from ..detection.heartbeats import BrokerHeartbeats
 from .controller_client import ControllerClient

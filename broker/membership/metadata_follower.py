@@ -24,14 +24,14 @@ from typing import Final
 import grpc
 import grpc.aio
 
+from ...base.background import start_task
+from ...base.backoff import Backoff, jittered
 from ...cluster.history import position_of
 from ...cluster.image import MetadataImage
 from ...proto.controller_pb2 import FollowMetadataRequest
 from ...proto.errors import ErrorCode, InconsistentClusterIdError, KafkaError
 from ...proto.identifiers import BrokerId
 from ...proto.metadata_pb2 import MetadataBatch, MetadataPosition
-from ...transport.background import start_task
-from ...transport.backoff import Backoff, jittered
 from ...transport.cancellation import end_tasks
 from ...transport.channels import error_number
 from ..detection.controller_tracker import ControllerReplacedError, ControllerTracker, MetadataSource

@@ -19,16 +19,16 @@ from typing import Final
 
 from google.protobuf.message import DecodeError
 
+from ...base.background import keep_running, start_awaited
+from ...base.shielding import shielded
 from ...cluster.delta import changed_remote_logs
 from ...cluster.image import MetadataImage
-from ...cluster.process.file_system import FileSystem, overwrite_small_file, read_file, write_file_atomically
-from ...cluster.process.time_slice import TimeSlice
+from ...node.process.file_system import FileSystem, overwrite_small_file, read_file, write_file_atomically
+from ...node.process.time_slice import TimeSlice
 from ...proto.identifiers import TopicIdPartition, topic_id_of
 from ...proto.metadata_pb2 import MetadataPosition
 from ...proto.recovery_pb2 import MetadataCopy
-from ...transport.background import keep_running, start_awaited
 from ...transport.cancellation import end_tasks
-from ...transport.shielding import shielded
 
 logger = logging.getLogger(__name__)
 

@@ -12,9 +12,9 @@ from collections import Counter
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
+from ...base.turns import in_turns
 from ...cluster.group_settings import STALL_WARNING
-from ...cluster.process.time_slice import TimeSlice
-from ...proto.turns import in_turns
+from ...node.process.time_slice import TimeSlice
 from .stalls import ABSENCE_MS_MAX, NAME_LENGTH_MAX, duration_text
 
 LAG_TOLERATED: Final = 1_000

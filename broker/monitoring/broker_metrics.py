@@ -6,13 +6,13 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Sized
 from typing import Any, Final
 
-from ...cluster.process.monitoring.budget_metrics import budget_families
-from ...cluster.process.monitoring.metrics import Family, Histogram, Kind, Sample, counter, gauge, label
-from ...cluster.process.monitoring.problem_metrics import problem_families
+from ...base.budget import Budget
+from ...node.monitoring.budget_metrics import budget_families
+from ...node.monitoring.metrics import Family, Histogram, Kind, Sample, counter, gauge, label
+from ...node.monitoring.problem_metrics import problem_families
 from ...proto.client_warnings.catalog import IN_BROKERS
 from ...proto.identifiers import Offset, TopicPartition
 from ...proto.problems_pb2 import ProblemKind
-from ...transport.budget import Budget
 from ..access.client_warnings import ClientWarnings
 from ..groups.coordinator import GroupCoordinator
 from ..log.disks.log_dirs import LogDirs

@@ -10,20 +10,20 @@ import asyncio
 from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
-from ...cluster.clock import Clock
+from ...base.background import keep_running
+from ...base.budget import Budget
+from ...base.clock import Clock
 from ...cluster.image import MetadataImage
-from ...cluster.link_watch import LinkWatch
-from ...cluster.problems import Finding, Problems
-from ...cluster.process.checks import Check, start_checks
-from ...cluster.process.memory_limit import node_memory_bytes
 from ...cluster.remote_log import needs_bucket
+from ...node.links.link_watch import LinkWatch
+from ...node.problems import Finding, Problems
+from ...node.process.checks import Check, start_checks
+from ...node.process.memory_limit import node_memory_bytes
 from ...proto.problems_pb2 import ProblemKind
-from ...transport.background import keep_running
-from ...transport.budget import Budget
-from ..config import BrokerConfig
 from ..groups.coordinator import GroupCoordinator
 from ..log.disks.log_dirs import LogDirs
 from ..replication.partitions import Partitions
+from ..settings.config import BrokerConfig
 from .compaction_watch import CompactionWatch
 from .copy_watch import CopyWatch
 from .disk_watch import check_log_dirs

@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from typing import Final, NamedTuple
 
-from ...cluster.problems import Finding
-from ...cluster.process.monitoring.metrics import Family, gauge
-from ...cluster.process.time_slice import TimeSlice
+from ...node.monitoring.metrics import Family, gauge
+from ...node.problems import Finding
+from ...node.process.time_slice import TimeSlice
 from ...proto.identifiers import TopicIdPartition
 from ...proto.problems_pb2 import ProblemKind
 from ..log.folder.manager import LogManager

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from ...cluster.clock import Clock
-from ...cluster.problems import Finding
-from ...cluster.process.monitoring.metrics import Family, Sample, gauge, label
-from ...cluster.process.time_slice import TimeSlice
+from ...base.clock import Clock
+from ...node.monitoring.metrics import Family, Sample, gauge, label
+from ...node.problems import Finding
+from ...node.process.time_slice import TimeSlice
 from ...proto.copies import COPY_OF, source_of
 from ...proto.copy_notes import LAG_MS_MAX, NOTES, Note, lag_ms, state_and_problem
 from ...proto.identifiers import TopicPartition

@@ -6,8 +6,8 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 from typing import Final
 
-from ...cluster.problems import LARGEST_TOPICS, MESSAGE_LENGTH_MAX, Finding
 from ...cluster.topic_names import is_internal_topic
+from ...node.problems import LARGEST_TOPICS, MESSAGE_LENGTH_MAX, Finding
 from ...proto.controller_pb2 import DISK_FULL, DISK_NEARLY_FULL
 from ...proto.problems_pb2 import ProblemKind
 from ..log.disks.log_dirs import LogDirs

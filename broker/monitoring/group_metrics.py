@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from typing import Final
 
-from ...cluster.process.monitoring.metrics import Family, Kind, Sample, gauge, label
+from ...node.monitoring.metrics import Family, Kind, Sample, gauge, label
 from ...proto.identifiers import Offset, TopicPartition
 from ..groups.coordinator import GroupCoordinator
 from ..groups.group_request import GroupState

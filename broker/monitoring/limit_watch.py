@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Any, Final, NamedTuple
 
-from ...cluster.problems import Finding
+from ...base.budget import Budget
+from ...node.problems import Finding
 from ...proto.problems_pb2 import ProblemKind
-from ...transport.budget import Budget
 
 _NEARLY_FULL: Final = 0.8
 _NEARLY_WHOLE_SHARE: Final = 0.9

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from ...cluster.delay_topics import target_of
-from ...cluster.process.monitoring.metrics import Family, Kind, Sample, counter, gauge, label
+from ...node.monitoring.metrics import Family, Kind, Sample, counter, gauge, label
 from ..replication.leader_replica import LeaderReplica
 from ..replication.partition import Partition
 from ..replication.partitions import Partitions

@@ -9,8 +9,8 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 
-from ...cluster.problems import Finding
-from ...cluster.process.monitoring.metrics import Family, gauge
+from ...node.monitoring.metrics import Family, gauge
+from ...node.problems import Finding
 from ...proto.problems_pb2 import ProblemKind
 from ..log.folder.manager import LogManager
 from ..log.views.producers import producer_count

@@ -12,16 +12,16 @@ from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from typing import Final
 
-from ...cluster.clock import Clock
+from ...base.clock import Clock
+from ...base.turns import in_turns
 from ...cluster.dead_letter_topic import dead_letter_problem
 from ...cluster.image import MetadataImage
-from ...cluster.problems import Finding
-from ...cluster.process.monitoring.metrics import Family, Sample, gauge, label
-from ...cluster.process.time_slice import TimeSlice
+from ...node.monitoring.metrics import Family, Sample, gauge, label
+from ...node.problems import Finding
+from ...node.process.time_slice import TimeSlice
 from ...proto.copies import COPY_OF
 from ...proto.identifiers import NONE_ID, TopicPartition
 from ...proto.problems_pb2 import ProblemKind
-from ...proto.turns import in_turns
 from ..groups.committed_offsets import OffsetsOfGroup
 from ..groups.coordinator import GroupCoordinator
 from ..groups.group import Group

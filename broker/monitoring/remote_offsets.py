@@ -8,9 +8,9 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
+from ...base.background import start_task
 from ...cluster.image import MetadataImage
 from ...proto.identifiers import Offset, TopicPartition
-from ...transport.background import start_task
 from ...transport.cancellation import end_tasks
 from ...transport.node_network import NodeNetwork
 from ..replication.streams.high_watermarks import ask_leaders

@@ -7,10 +7,10 @@ import logging
 from collections.abc import Callable, Iterator, Mapping
 from typing import TYPE_CHECKING, Final
 
-from ...cluster.clock import Clock
-from ...cluster.problems import Finding, Problems
-from ...cluster.process.monitoring.metrics import Family, Kind, Sample, counter, gauge, label
-from ...cluster.process.time_slice import TimeSlice
+from ...base.clock import Clock
+from ...node.monitoring.metrics import Family, Kind, Sample, counter, gauge, label
+from ...node.problems import Finding, Problems
+from ...node.process.time_slice import TimeSlice
 from ...proto.problems import retention_warnings
 from ...proto.problems_pb2 import ProblemKind
 from ..groups.coordinator import GroupCoordinator

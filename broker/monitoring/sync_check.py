@@ -6,11 +6,11 @@ from collections.abc import Iterator
 from typing import Final
 
 from ...cluster.image import MetadataImage
-from ...cluster.problems import Finding
 from ...cluster.records import CONFIG_RESOURCE_BROKER
 from ...cluster.topic_config import TopicConfig
+from ...node.problems import Finding
 from ...proto.problems_pb2 import ProblemKind
-from ..config import BrokerConfig
+from ..settings.config import BrokerConfig
 
 _SETTING: Final = "log.flush.interval.messages"
 

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
-from ...cluster.problems import Finding
+from ...node.problems import Finding
 from ...proto.problems_pb2 import ProblemKind
 
 if TYPE_CHECKING:

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from typing import Final
 
-from ...cluster.problems import Finding
-from ...cluster.process.time_slice import TimeSlice
+from ...base.turns import in_turns
+from ...node.problems import Finding
+from ...node.process.time_slice import TimeSlice
 from ...proto.identifiers import TopicIdPartition
 from ...proto.problems_pb2 import ProblemKind
-from ...proto.turns import in_turns
 from ..log.views.producers import first_open_offset
 from ..replication.partitions import Partitions
 from .stalls import duration_text

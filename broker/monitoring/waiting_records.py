@@ -12,7 +12,7 @@ from collections import defaultdict
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
-from ...cluster.process.time_slice import TimeSlice
+from ...node.process.time_slice import TimeSlice
 from ...proto.errors import KafkaError
 from ...proto.forwarding_pb2 import ForwardedRequest, ForwardedResponse, RecordSearch, RecordSearches
 from ...proto.identifiers import BrokerId, Offset

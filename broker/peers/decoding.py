@@ -14,8 +14,8 @@ from collections import OrderedDict
 from contextlib import nullcontext
 from typing import Final
 
-from ...cluster.memory_scale import MEMORY_SCALE
-from ...cluster.process.time_slice import TimeSlice
+from ...node.process.memory_scale import MEMORY_SCALE
+from ...node.process.time_slice import TimeSlice
 from ...proto.errors import CorruptRecordError, InvalidRecordError, KafkaError
 from ...proto.records.batch import LOG_APPEND_TIME_FLAG, Buffer, RecordBatchHeader
 from ...proto.records.compression import records_of

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from ...cluster.process.time_slice import TimeSlice
+from ...node.process.time_slice import TimeSlice
 from ...proto.errors import InvalidRecordError, OffsetOutOfRangeError, error_for
 from ...proto.forwarding_pb2 import ForwardedRead, ForwardedRequest, ForwardedResponse
 from ...proto.identifiers import USUAL_BATCH_BYTES_MAX, Offset, TopicPartition, optional_topic_id

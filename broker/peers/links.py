@@ -11,12 +11,12 @@ from typing import Any, Protocol
 import grpc
 import grpc.aio
 
+from ...base.background import start_task
 from ...cluster.image import MetadataImage
 from ...proto.errors import NetworkError, RequestTimedOutError, error_for
 from ...proto.forwarding_pb2 import ForwardedRequest, ForwardedResponse
 from ...proto.forwarding_pb2_grpc import ForwardingStub
 from ...proto.identifiers import BrokerId
-from ...transport.background import start_task
 from ...transport.cancellation import end_tasks
 from ...transport.channels import peer_channel
 from ...transport.node_network import NodeNetwork

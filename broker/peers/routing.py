@@ -6,11 +6,11 @@ import asyncio
 from collections.abc import Callable
 from typing import Final
 
+from ...base.backoff import Backoff
+from ...base.timeouts import GrowingTimeouts
 from ...cluster.image import MetadataImage, TopicImage
 from ...proto.errors import KafkaError, LeaderNotAvailableError, UnknownTopicOrPartitionError
 from ...proto.identifiers import TopicIdPartition
-from ...transport.backoff import Backoff
-from ...transport.timeouts import GrowingTimeouts
 from .links import Link, Links
 
 ATTEMPT_MS: Final = 5_000

@@ -11,10 +11,10 @@ from typing import Final, Protocol
 import grpc
 from google.protobuf.message import DecodeError
 
+from ...base.background import start_awaited, start_task
 from ...proto import forwarding_pb2_grpc
 from ...proto.errors import KafkaError, NetworkError, UnknownServerError, UnsupportedVersionError
 from ...proto.forwarding_pb2 import ForwardedRequest, ForwardedResponse
-from ...transport.background import start_awaited, start_task
 from ...transport.cancellation import end_tasks
 from ...transport.ended_calls import Context
 from .frames import FrameWriter, read_messages

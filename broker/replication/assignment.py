@@ -11,14 +11,14 @@ from collections.abc import Iterable
 from functools import partial
 from typing import Final, NamedTuple
 
+from ...base.background import start_task
 from ...cluster.config_key import LONG_MAX
 from ...cluster.delta import BrokerDelta, LocalPartition, MetadataDelta, changed_remote_logs
 from ...cluster.image import MetadataImage, PartitionImage
-from ...cluster.process.time_slice import one_by_one
 from ...cluster.topic_config import TopicConfig
+from ...node.process.time_slice import one_by_one
 from ...proto.errors import ErrorCode, KafkaStorageError
 from ...proto.identifiers import TopicId, TopicIdPartition
-from ...transport.background import start_task
 from ...transport.cancellation import end_tasks
 from ..log.disks.log_dirs import LogDirs
 from ..log.errors import DiskFullError

@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 from random import Random
 from typing import Final
 
-from ...cluster.problems import Finding
+from ...node.problems import Finding
 from ...proto.command_pb2 import Command, CommandResponse, ReplicaConflictCommand
 from ...proto.errors import KafkaStorageError
 from ...proto.identifiers import BrokerEpoch, BrokerId, TopicPartition

@@ -21,11 +21,11 @@ import logging
 from enum import Enum, auto
 from typing import Final, NamedTuple, Protocol
 
+from ...base.suggested_command import klamm_command
 from ...proto.errors import ErrorCode, KafkaStorageError
 from ...proto.identifiers import BrokerId, Offset
 from ...proto.records.batch import parse_header
 from ...proto.replication_pb2 import ReplicaPartitionData
-from ...proto.suggested_command import klamm_command
 from ..log.partition_log import PartitionLog
 from ..log.views.compaction import compaction_marks, limit_removal_marks, take_removal_marks
 from ..log.views.integrity import clear_doubt, has_stale_segments, is_damaged

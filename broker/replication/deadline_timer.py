@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Final
 
-from ...cluster.clock import Clock
+from ...base.clock import Clock
 from .purgatory import Deadlines, Waiting
 
 EXPIRED_AT_ONCE_MAX: Final = 50

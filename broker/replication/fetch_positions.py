@@ -17,7 +17,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
 
-from ...cluster.clock import Clock
+from ...base.clock import Clock
 from .partition_request import Fetch, FetchOutcome, PartitionFetch
 from .purgatory import FetchQueue, WaitingFetch
 

@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from ...cluster.clock import Clock
+from ...base.backoff import Backoff
+from ...base.clock import Clock
 from ...cluster.topic_names import INTERNAL_TOPICS
 from ...proto.errors import ErrorCode, KafkaStorageError
 from ...proto.identifiers import LeaderEpoch, Offset
 from ...proto.replication_pb2 import ReplicaPartitionData
-from ...transport.backoff import Backoff
 from ..log.errors import DiskFullError
 from ..log.storage.rolling import Rolling
 from ..log.upkeep.log_repair import LogRepair

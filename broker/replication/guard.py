@@ -22,14 +22,14 @@ import logging
 from functools import partial
 from typing import Final, Protocol
 
-from ...cluster.clock import Clock
-from ...cluster.confirmed_clock import own_wall_ms
+from ...base.clock import Clock
+from ...base.suggested_command import klamm_command
 from ...cluster.image import PartitionImage
+from ...node.clocks.confirmed_clock import own_wall_ms
 from ...proto.errors import ErrorCode, KafkaStorageError
 from ...proto.identifiers import NONE_ID, BrokerId, LeaderEpoch, Offset
 from ...proto.records.batch import parse_header
 from ...proto.replication_pb2 import ReplicaPartitionData
-from ...proto.suggested_command import klamm_command
 from ..log.partition_log import PartitionLog
 from ..log.views.checkpoints import write_checkpoints
 from ..log.views.compaction import compaction_marks

@@ -11,9 +11,9 @@ from __future__ import annotations
 from collections.abc import Callable, Hashable
 from typing import Final, NamedTuple
 
-from ...cluster.clock import Clock
+from ...base.budget import Budget
+from ...base.clock import Clock
 from ...proto.identifiers import RECORD_BATCH_BYTES_MAX
-from ...transport.budget import Budget
 from .purgatory import WaitingFetch
 
 BYTES_MAX: Final = 2 * RECORD_BATCH_BYTES_MAX

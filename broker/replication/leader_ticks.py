@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
-from ...cluster.process.time_slice import one_by_one
+from ...node.process.time_slice import one_by_one
 from ...proto.identifiers import BrokerId
 from ..detection.peer_links import PeerLinks
 from .leader_replica import LeaderReplica

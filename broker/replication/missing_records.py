@@ -14,7 +14,7 @@ import logging
 from dataclasses import dataclass
 from typing import Final
 
-from ...cluster.clock import Clock
+from ...base.clock import Clock
 from ...cluster.image import PartitionImage
 from ...proto.identifiers import NONE_ID, LeaderEpoch, Offset
 from ..log.disks.log_dirs import LogDirs

@@ -20,8 +20,8 @@ from __future__ import annotations
 import logging
 from typing import Final, Protocol
 
+from ...base.invariant import invariant
 from ...cluster.image import PartitionImage
-from ...cluster.invariant import invariant
 from ...cluster.topic_config import TopicConfig, is_throttled
 from ...proto.errors import ErrorCode, KafkaStorageError
 from ...proto.identifiers import BrokerId, LeaderEpoch, Offset, TopicIdPartition

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from ...cluster.clock import Clock
+from ...base.clock import Clock
 from ...cluster.image import MetadataImage
-from ...cluster.problems import Problems
+from ...node.problems import Problems
 from ...proto.errors import KafkaStorageError
 from ...proto.problems_pb2 import ProblemKind
 from ..log.partition_log import PartitionLog

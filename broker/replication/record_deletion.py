@@ -15,9 +15,9 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
-from ...cluster.clock import Clock
-from ...cluster.process.time_slice import TimeSlice
+from ...base.clock import Clock
 from ...cluster.topic_names import is_internal_topic
+from ...node.process.time_slice import TimeSlice
 from ...proto.errors import ErrorCode, KafkaStorageError
 from ...proto.identifiers import Offset, TopicPartition
 

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from ...cluster.image import MetadataImage, PartitionImage
-from ...cluster.problems import Finding
+from ...node.problems import Finding
 from ...proto.identifiers import BrokerId
 from ...proto.problems_pb2 import ProblemKind
 

@@ -16,11 +16,11 @@ from time import monotonic
 from typing import Any, Final
 from weakref import WeakValueDictionary
 
-from ...cluster.memory_scale import MEMORY_SCALE
-from ...cluster.process.scheduler import RunQueue
+from ...base.budget import Budget
 from ...cluster.security.acls import normal_host
+from ...node.process.memory_scale import MEMORY_SCALE
+from ...node.process.scheduler import RunQueue
 from ...proto.identifiers import GRPC_MESSAGE_BYTES_MAX, USUAL_BATCH_BYTES_MAX
-from ...transport.budget import Budget
 from ...transport.channels import CLIENT_CALLS_MAX
 from ..access.long_requests import LONG_REQUEST_SECONDS, LongRequests
 from ..access.unsent_responses import UnsentResponses

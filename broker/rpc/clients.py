@@ -9,10 +9,10 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from typing import Final
 
-from ...cluster.clock import Clock
+from ...base.clock import Clock
 from ...cluster.image import MetadataImage
-from ...cluster.process.system_clock import SystemClock
 from ...cluster.security.acls import normal_host
+from ...node.process.system_clock import SystemClock
 from ...proto.client_warnings.libraries import SDK_SOFTWARE
 from ...proto.identifiers import GRPC_LISTENER
 from ..access.client_warnings import ClientWarnings

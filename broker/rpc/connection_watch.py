@@ -29,13 +29,13 @@ from math import inf
 from pathlib import Path
 from typing import Final
 
-from ...cluster.process.allocator import RETURN_SECONDS
-from ...cluster.process.bounded_log import BoundedLog
-from ...cluster.process.open_files import grpc_connections_max
-from ...cluster.process.time_slice import TimeSlice
+from ...base.budget import Budget
 from ...cluster.security.acls import normal_host
+from ...node.process.allocator import RETURN_SECONDS
+from ...node.process.bounded_log import BoundedLog
+from ...node.process.open_files import grpc_connections_max
+from ...node.process.time_slice import TimeSlice
 from ...proto.identifiers import GRPC_MESSAGE_BYTES_MAX
-from ...transport.budget import Budget
 from ...transport.local_sockets import open_descriptors
 from ..listeners import GrpcLimits
 from .client_memory import REQUEST_BYTES_MAX, GrpcConnection, GrpcMemory

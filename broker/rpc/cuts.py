@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Final
 
-from ...cluster.process.time_slice import TimeSlice
 from ...cluster.security.acls import Operation, ResourceType
 from ...cluster.topic_names import is_internal_topic
+from ...node.process.time_slice import TimeSlice
 from ...proto.cuts_pb2 import TakeCutRequest, TakeCutResponse
 from ...proto.errors import KafkaError
 from .admin import AdminCalls

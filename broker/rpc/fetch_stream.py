@@ -10,10 +10,10 @@ import asyncio
 from collections.abc import AsyncIterator, Callable
 from typing import Final
 
+from ...base.budget import Budget
 from ...proto import broker_pb2
 from ...proto.errors import InvalidRequestError, ThrottlingQuotaExceededError
 from ...proto.identifiers import PARTITIONS_PER_REQUEST_MAX, LeaderEpoch, Offset, optional_topic_id
-from ...transport.budget import Budget
 from ...transport.ended_calls import read
 from ..replication.fetch_positions import FetchPositions
 from ..replication.partition_request import PartitionFetch

@@ -11,8 +11,8 @@ from functools import partial
 from typing import Final
 
 from ...cluster.image import MetadataImage
-from ...cluster.process.time_slice import TimeSlice
 from ...cluster.topic_names import OFFSETS_TOPIC
+from ...node.process.time_slice import TimeSlice
 from ...proto import broker_pb2, broker_pb2_grpc
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import (

@@ -17,10 +17,10 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 import grpc
 import grpc.aio
 
-from ...cluster.clock import Clock
+from ...base.clock import Clock
 from ...cluster.image import MetadataImage
-from ...cluster.process.bounded_log import BoundedLog
 from ...cluster.security.acls import normal_host
+from ...node.process.bounded_log import BoundedLog
 from ...proto import broker_pb2
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import GRPC_LISTENER

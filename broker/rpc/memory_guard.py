@@ -17,8 +17,8 @@ from typing import Any, Final, NamedTuple
 import grpc
 import grpc.aio
 
-from ...cluster.process.scheduler import RunQueue, running_scheduler
-from ...cluster.process.time_slice import TimeSlice
+from ...node.process.scheduler import RunQueue, running_scheduler
+from ...node.process.time_slice import TimeSlice
 from ...proto.broker_pb2 import ProduceRequest
 from ...proto.errors import InvalidRequestError, MessageSizeTooLargeError, ThrottlingQuotaExceededError
 from ...proto.identifiers import GRPC_MESSAGE_BYTES_MAX, USUAL_BATCH_BYTES_MAX

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
 from ...cluster.image import ConfigResourceKey, MetadataImage, TopicImage
-from ...cluster.process.time_slice import TimeSlice
+from ...node.process.time_slice import TimeSlice
 from ...proto import broker_pb2
 from ...proto.copies import COPY_OF
 from ...proto.delays import BINDING

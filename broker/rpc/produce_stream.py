@@ -12,6 +12,7 @@ import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from typing import Final
 
+from ...base.background import start_awaited
 from ...proto import broker_pb2
 from ...proto.errors import (
     ErrorCode,
@@ -20,7 +21,6 @@ from ...proto.errors import (
     RequestTimedOutError,
     ThrottlingQuotaExceededError,
 )
-from ...transport.background import start_awaited
 from ...transport.ended_calls import read
 from ..replication.partition_request import ProduceOutcome
 from ..security.sasl.exchange import LoginError

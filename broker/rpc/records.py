@@ -9,8 +9,8 @@ from functools import partial
 
 import grpc
 
-from ...cluster.clock import Clock
-from ...cluster.process.monitoring.metrics import Histogram
+from ...base.clock import Clock
+from ...node.monitoring.metrics import Histogram
 from ...proto import broker_pb2, records_pb2, records_pb2_grpc
 from ...proto.errors import KafkaError
 from ...transport.ended_calls import end_call, on_call_end, read

@@ -7,9 +7,9 @@ from itertools import product
 from typing import Final
 
 from ...cluster.security.acls import AccessControlFilter, Operation, ResourceType, normal_host
-from ...cluster.security.principal_rules import DEFAULT_RULES
 from ...cluster.security.quotas import entity_parts
 from ...cluster.security.scram_credential import ScramCredential, ScramMechanism
+from ...node.security.principal_rules import DEFAULT_RULES
 from ...proto import broker_pb2, security_pb2
 from ...proto.broker_pb2 import DescribeRightsRequest, DescribeRightsResponse
 from ...proto.command_pb2 import AlterScramCredentialsCommand, Command, ReplaceSecretCommand

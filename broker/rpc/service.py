@@ -14,8 +14,9 @@ from dataclasses import replace
 from functools import cached_property, partial
 from typing import Final
 
-from ...cluster.process.time_slice import TimeSlice
+from ...base.background import start_awaited
 from ...cluster.security.acls import Operation, ResourceType
+from ...node.process.time_slice import TimeSlice
 from ...proto import broker_pb2, broker_pb2_grpc
 from ...proto.delays import INBOX_SUFFIX
 from ...proto.errors import ErrorCode
@@ -26,7 +27,6 @@ from ...proto.identifiers import (
     TopicPartition,
     optional_topic_id,
 )
-from ...transport.background import start_awaited
 from ...transport.ended_calls import on_call_end
 from ...transport.login_metadata import STREAM_ACCEPTED
 from ..access.client_warnings import ClientWarnings

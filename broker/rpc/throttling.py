@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Final
 
-from ...transport.background import start_awaited
+from ...base.background import start_awaited
 from ..security.client_quotas import LOOK_MS
 from ..security.sasl.exchange import LoginError
 

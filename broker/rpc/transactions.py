@@ -9,14 +9,14 @@ import asyncio
 from collections.abc import AsyncIterator
 from typing import Final
 
-from ...cluster.process.time_slice import TimeSlice
+from ...base.background import start_awaited
 from ...cluster.security.acls import Operation
+from ...node.process.time_slice import TimeSlice
 from ...proto import broker_pb2, broker_pb2_grpc
 from ...proto.command_pb2 import TopicPartitionReference
 from ...proto.errors import ErrorCode, KafkaError
 from ...proto.identifiers import NONE_ID, LeaderEpoch, ProducerEpoch, ProducerId, TopicPartition
 from ...proto.records.transaction_marker import TransactionMarker
-from ...transport.background import start_awaited
 from ..access.partitions import ClientPartitions
 from ..access.transactions import ClientTransactions
 from ..groups.modern.topic_regex import InvalidTopicRegexError, TopicRegex

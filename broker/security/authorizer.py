@@ -10,14 +10,14 @@ import logging
 from collections.abc import Callable
 from typing import Final
 
-from ...cluster.clock import Clock
+from ...base.clock import Clock
 from ...cluster.image import MetadataImage
 from ...cluster.security.access_rules import AccessRules
 from ...cluster.security.acls import CLUSTER_NAME, Operation, ResourceType
-from ...cluster.security.audit_trail import AuditTrail, Question
-from ...cluster.security.authorization import Authorization
-from ...cluster.security.derived_topics import is_allowed
 from ...cluster.security.tool_state import refusal_advice
+from ...node.security.audit_trail import AuditTrail, Question
+from ...node.security.authorization import Authorization
+from ...node.security.derived_topics import is_allowed
 from .identity import ClientIdentity
 
 logger = logging.getLogger(__name__)

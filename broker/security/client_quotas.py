@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from random import Random
 from typing import Any, Final
 
-from ...cluster.clock import Clock
+from ...base.clock import Clock
 from ...cluster.image import MetadataImage
 from ...cluster.security.quotas import (
     CONNECTION_CREATION_RATE,
@@ -26,7 +26,7 @@ from ...cluster.security.quotas import (
     Quotas,
     quota_of_client,
 )
-from ...cluster.security.rates import PAUSE_MS_MAX, WINDOW_MS, WINDOWS, SampledRate
+from ...node.security.rates import PAUSE_MS_MAX, WINDOW_MS, WINDOWS, SampledRate
 
 NAME_LENGTH_MAX: Final = 249
 """Of client ids. Those that begin alike share a quota: longer ones would fill the memory."""

@@ -13,11 +13,11 @@ import secrets
 from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
+from ...base.background import start_task
 from ...cluster.image import MetadataImage
 from ...cluster.security.scram_credential import ITERATIONS_MIN, ScramCredential, ScramMechanism
 from ...proto.command_pb2 import AlterScramCredentialsCommand, Command, CommandResponse
 from ...proto.scram_salt import new_salt
-from ...transport.background import start_task
 
 logger = logging.getLogger(__name__)
 

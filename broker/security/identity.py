@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from ...cluster.security.acls import ANONYMOUS, normal_host
-from ...cluster.security.principal_rules import PrincipalRule, user_name
+from ...node.security.principal_rules import PrincipalRule, user_name
 from ...transport.tls.names import certificate_subject
 from .sasl.exchange import LoginError
 

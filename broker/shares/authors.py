@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from ...base.suggested_command import klamm_command
 from ...cluster.group_settings import queue_topics
 from ...cluster.security.acls import Operation, ResourceType
 from ...proto.records.batch import Buffer
 from ...proto.refusals import refusal_text
-from ...proto.suggested_command import klamm_command
 from ..bucket.downloading import Requester
 from ..peers.appends import compressed_to_fit
 from ..security.identity import ClientIdentity

@@ -8,10 +8,10 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import TYPE_CHECKING, Any, Final
 
-from ...cluster.process.bounded_log import BoundedLog
-from ...cluster.process.eager_start import start_eagerly
+from ...base.background import keep_running, start_task
+from ...node.process.bounded_log import BoundedLog
+from ...node.process.eager_start import start_eagerly
 from ...proto.identifiers import USUAL_BATCH_BYTES_MAX
-from ...transport.background import keep_running, start_task
 from ...transport.cancellation import end_tasks
 from ..coordination.metadata_refresh import MetadataRefresh
 from .authors import Authors
@@ -19,7 +19,7 @@ from .cut_batches import CutBatches
 from .state_writer import StateWriter
 
 if TYPE_CHECKING:
-    from ...cluster.clock import Clock
+    from ...base.clock import Clock
     from ...cluster.group_settings import GroupSettings
     from ...cluster.image import MetadataImage
     from ..coordination.state_topic import Submit

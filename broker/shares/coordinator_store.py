@@ -7,12 +7,12 @@ import logging
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
 
-from ...cluster.clock import Clock
+from ...base.backoff import Backoff
+from ...base.clock import Clock
+from ...base.timeouts import GrowingTimeouts
 from ...proto.errors import ErrorCode, NetworkError
 from ...proto.identifiers import BrokerId, LeaderEpoch, TopicIdPartition
 from ...proto.share_state_pb2 import SharePartitionResponse, ShareStateRequest
-from ...transport.backoff import Backoff
-from ...transport.timeouts import GrowingTimeouts
 from .snapshot_codec import decode_snapshot, encode_snapshot
 from .state_requests import AskBroker, answers_of, partition_request, requests_for
 from .stored_state import EncodedWrite, LoadedState, StateWrite

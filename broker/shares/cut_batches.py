@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Hashable
 from typing import TYPE_CHECKING, Final
 
-from ...cluster.memory_scale import MEMORY_SCALE
+from ...node.process.memory_scale import MEMORY_SCALE
 
 if TYPE_CHECKING:
     from .batch_excerpt import BatchExcerpts

@@ -21,6 +21,7 @@ from contextlib import aclosing
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
+from ...base.suggested_command import klamm_command
 from ...cluster.dead_letter_topic import dead_letter_problem
 from ...cluster.group_settings import DEAD_LETTER_COPY, DEAD_LETTER_TOPIC, Author
 from ...cluster.image import TopicImage
@@ -41,14 +42,13 @@ from ...proto.queues import dead_letter_topic_of, dead_letter_topic_settings
 from ...proto.records.codec import build_batch, new_builder
 from ...proto.records_pb2 import Record
 from ...proto.refusals import refusal_text
-from ...proto.suggested_command import klamm_command
 from .authors import requester_for
 from .dead_letters import DeadLetter, Origin, dead_letter
 from .share_partition import SharePartition
 from .share_reader import read_copies
 
 if TYPE_CHECKING:
-    from ...cluster.clock import Clock
+    from ...base.clock import Clock
     from ...cluster.group_settings import GroupSettings
     from ..coordination.state_topic import Submit
     from ..peers.forwarder import Forwarder

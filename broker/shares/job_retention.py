@@ -14,12 +14,12 @@ import logging
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Final
 
-from ...cluster.confirmed_clock import confirmed_wall_ms
-from ...cluster.process.time_slice import TimeSlice
+from ...base.background import keep_running
+from ...node.clocks.confirmed_clock import confirmed_wall_ms
+from ...node.process.time_slice import TimeSlice
 from ...proto.errors import KafkaStorageError
 from ...proto.identifiers import Offset
 from ...proto.share_state_pb2 import ShareStateRequest
-from ...transport.background import keep_running
 from ..log.errors import CorruptFileError
 from ..log.upkeep import log_retention
 from .snapshot_codec import decode_snapshot
@@ -33,7 +33,7 @@ from .state_requests import (
 )
 
 if TYPE_CHECKING:
-    from ...cluster.clock import Clock
+    from ...base.clock import Clock
     from ...cluster.image import MetadataImage, PartitionImage
     from ..replication.partition import Partition
     from ..replication.replica_manager import ReplicaManager

@@ -17,17 +17,17 @@ import logging
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import TYPE_CHECKING, Any, Final
 
-from ...cluster.process.bounded_log import BoundedLog
+from ...base.backoff import Backoff
+from ...base.timeouts import TIMEOUT_MS_MAX
+from ...node.process.bounded_log import BoundedLog
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import NONE_ID, LeaderEpoch
-from ...transport.backoff import Backoff
-from ...transport.timeouts import TIMEOUT_MS_MAX
 from .delivery_rules import DeliveryRules
 from .share_partition import SharePartition
 from .stored_state import LEASE_MS, LoadedState, Snapshot, StateStore, StateWrite
 
 if TYPE_CHECKING:
-    from ...cluster.clock import Clock
+    from ...base.clock import Clock
     from ..replication.leader_replica import LeaderReplica
     from ..replication.partition import Partition
 

@@ -12,8 +12,8 @@ from collections import defaultdict
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from ...cluster.confirmed_clock import majority_wall_ms
 from ...cluster.delay_topics import retry_ladder
+from ...node.clocks.confirmed_clock import majority_wall_ms
 from ...proto.errors import ErrorCode, KafkaError
 from ...proto.identifiers import TopicIdPartition
 from ...proto.records.batch import RETRY_FLAG

@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
 from ...cluster.group_settings import GroupSettings
-from ...cluster.process.time_slice import next_turn
+from ...node.process.time_slice import next_turn
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import TopicId, TopicIdPartition
 from ..bucket.downloading import BROKER

@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Final
 
-from ...cluster.clock import Clock
+from ...base.clock import Clock
 from ...cluster.image import MetadataImage
 from ...cluster.topic_names import is_internal_topic
 from ...proto.identifiers import TopicIdPartition

@@ -23,7 +23,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from typing import Final, TypeVar
 
-from ...cluster.problems import Finding
+from ...node.problems import Finding
 from ...proto.command_pb2 import Command, CreateTopicsCommand, SetBucketMarkerCommand
 from ...proto.identifiers import BrokerEpoch
 from ...proto.problems_pb2 import ProblemKind

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from ...cluster.process.time_slice import next_turn
+from ...node.process.time_slice import next_turn
 from ...proto.identifiers import Offset
 from ...proto.records.batch import batches
 from ..bucket.objects import BLOCK_BYTES, ObjectWriter

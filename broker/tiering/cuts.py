@@ -15,8 +15,8 @@ from typing import Final, NamedTuple
 
 from crc32c import crc32c
 
-from ...cluster.process.time_slice import TimeSlice
 from ...cluster.topic_names import OFFSETS_TOPIC
+from ...node.process.time_slice import TimeSlice
 from ...proto.errors import KafkaError
 from ...proto.identifiers import Offset
 from ...proto.kafka_types import WireError

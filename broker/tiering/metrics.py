@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from ...cluster.image import MetadataImage
-from ...cluster.process.monitoring.metrics import Family, Sample, counter, gauge, label
+from ...node.monitoring.metrics import Family, Sample, counter, gauge, label
 from ...proto.broker_pb2 import BucketDescription
 from ...proto.identifiers import NONE_ID
 from ..bucket.config import BucketConfig

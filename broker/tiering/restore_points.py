@@ -28,16 +28,16 @@ from random import Random
 from textwrap import shorten
 from typing import Final, NamedTuple
 
+from ...base.backoff import Backoff
 from ...cluster.image import MetadataImage
-from ...cluster.problems import Finding
-from ...cluster.process.time_slice import TimeSlice
 from ...cluster.topic_names import OFFSETS_TOPIC
+from ...node.problems import Finding
+from ...node.process.time_slice import TimeSlice
 from ...proto.command_pb2 import ClaimRoundCommand, Command
 from ...proto.errors import ErrorCode, KafkaError
 from ...proto.forwarding_pb2 import ForwardedRequest, ForwardedResponse
 from ...proto.identifiers import BrokerEpoch, BrokerId
 from ...proto.rounds_pb2 import Round, RoundPartition, RoundRequest, RoundResponse, TiedPartitions
-from ...transport.backoff import Backoff
 from ..bucket.bucket import Bucket
 from ..bucket.config import BucketConfig
 from ..bucket.round_objects import (

@@ -12,6 +12,7 @@ from contextlib import aclosing, contextmanager, suppress
 from functools import partial
 from typing import Any, Final
 
+from ...base.background import start_awaited
 from ...cluster.image import MetadataImage
 from ...cluster.topic_names import OFFSETS_TOPIC
 from ...proto.bucket_pb2 import RemoteLogRecord
@@ -19,7 +20,6 @@ from ...proto.identifiers import LeaderEpoch, Offset, ProducerEpoch, ProducerId
 from ...proto.records.batch import batches, filler
 from ...proto.records.transaction_marker import TransactionMarker, closing_marker, encode_marker
 from ...proto.rounds_pb2 import RestorePlan, RoundPartition, RoundTail, Tail
-from ...transport.background import start_awaited
 from ...transport.cancellation import end_tasks
 from ..bucket.object_list import ObjectList, read_footer
 from ..bucket.objects import Block

@@ -29,10 +29,10 @@ from contextlib import suppress
 from itertools import pairwise
 from typing import Final
 
-from ...cluster.clock import Clock
-from ...cluster.confirmed_clock import confirmed_wall_ms
+from ...base.bucket_url import REPLACED
+from ...base.clock import Clock
 from ...cluster.image import MetadataImage
-from ...proto.bucket_url import REPLACED
+from ...node.clocks.confirmed_clock import confirmed_wall_ms
 from ...proto.identifiers import TopicIdPartition
 from ...proto.rounds_pb2 import Round
 from ..bucket.bucket import Bucket

@@ -16,18 +16,18 @@ from random import Random
 from textwrap import shorten
 from typing import Any, Final
 
-from ...cluster.clock import Clock
-from ...cluster.problems import Finding
+from ...base.background import keep_running
+from ...base.clock import Clock
+from ...cluster.deleting_settings import BACKUP_RETENTION
 from ...cluster.recovery import Recovery
 from ...cluster.remote_log import starting_at
-from ...cluster.settings.deleting import BACKUP_RETENTION
+from ...node.problems import Finding
 from ...proto.bucket_pb2 import RemoteLogRecord
 from ...proto.command_pb2 import Command, CommitRemoteLogCommand
 from ...proto.errors import ErrorCode, KafkaError, KafkaStorageError
 from ...proto.forwarding_pb2 import ForwardedRequest, ForwardedResponse
 from ...proto.identifiers import BrokerEpoch, Offset
 from ...proto.rounds_pb2 import RoundRequest
-from ...transport.background import keep_running
 from ...transport.cancellation import end_tasks
 from ...transport.node_network import NodeNetwork
 from ..bucket.bucket import Bucket

@@ -23,11 +23,11 @@ import os
 from collections.abc import Sequence
 from typing import Final, NamedTuple, Protocol
 
-from ...cluster.clock import Clock
-from ...cluster.confirmed_clock import confirmed_wall_ms
+from ...base.clock import Clock
 from ...cluster.features import MERGED_OBJECTS_VERSION
 from ...cluster.recovery import Recovery
 from ...cluster.remote_log import following, starting_at
+from ...node.clocks.confirmed_clock import confirmed_wall_ms
 from ...proto.bucket_pb2 import ObjectFooter, RemoteLogRecord, RemoteObject
 from ...proto.errors import ErrorCode, KafkaError, KafkaStorageError
 from ...proto.identifiers import Offset

@@ -19,8 +19,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from ...cluster.config_key import parse_int
-from ...cluster.settings.node_config import ConfigValues
-from ...cluster.settings.setting import build, setting, view
+from ...node.settings.node_config import ConfigValues
+from ...node.settings.setting import build, setting, view
 from ...proto.errors import KafkaConfigurationError
 
 _INT_MAX: Final = 2**31 - 1

@@ -12,11 +12,11 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Final
 
-from ...cluster.clock import Clock
-from ...cluster.confirmed_clock import confirmed_wall_ms
-from ...cluster.process.time_slice import TimeSlice
-from ...cluster.settings.deleting import TRANSACTIONAL_ID_EXPIRATION
+from ...base.clock import Clock
+from ...cluster.deleting_settings import TRANSACTIONAL_ID_EXPIRATION
 from ...cluster.topic_names import OFFSETS_TOPIC
+from ...node.clocks.confirmed_clock import confirmed_wall_ms
+from ...node.process.time_slice import TimeSlice
 from ...proto.errors import ErrorCode, KafkaError
 from ...proto.identifiers import PARTITIONS_PER_REQUEST_MAX, BrokerId, LeaderEpoch, ProducerEpoch, ProducerId, TopicId
 from ..coordination.append_errors import error_of_append

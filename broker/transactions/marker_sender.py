@@ -29,13 +29,13 @@ import logging
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final, NamedTuple
 
+from ...base.background import report_failure, start_task
+from ...base.backoff import Backoff
+from ...base.timeouts import GrowingTimeouts
 from ...cluster.image import MetadataImage
 from ...proto.errors import ErrorCode, NetworkError
 from ...proto.identifiers import BrokerId, LeaderEpoch
 from ...proto.records.transaction_marker import TransactionMarker
-from ...transport.background import report_failure, start_task
-from ...transport.backoff import Backoff
-from ...transport.timeouts import GrowingTimeouts
 from ..replication.transactions.verification import AddedPartition
 from .marker_writer import EndedTransaction, MarkerWriter
 from .peers import Peers

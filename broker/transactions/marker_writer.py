@@ -16,14 +16,14 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
+from ...base.background import start_awaited
+from ...base.timeouts import GrowingTimeouts
 from ...cluster.image import MetadataImage
-from ...cluster.process.time_slice import TimeSlice
 from ...cluster.topic_names import OFFSETS_TOPIC
+from ...node.process.time_slice import TimeSlice
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import LeaderEpoch, TopicPartition
 from ...proto.records.transaction_marker import TransactionMarker
-from ...transport.background import start_awaited
-from ...transport.timeouts import GrowingTimeouts
 from ..replication.produce import Appender
 from ..replication.transactions.verification import AddedPartition
 from .requests import TransactionPartition

@@ -11,12 +11,12 @@ import asyncio
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from ...cluster.clock import Clock
+from ...base.backoff import Backoff
+from ...base.clock import Clock
+from ...base.timeouts import GrowingTimeouts
 from ...cluster.image import MetadataImage
 from ...proto.errors import ErrorCode, NetworkError
 from ...proto.identifiers import BrokerId, ProducerEpoch, ProducerId
-from ...transport.backoff import Backoff
-from ...transport.timeouts import GrowingTimeouts
 from ..coordination.keys import partition_of
 from ..replication.transactions.verification import VerificationRequest
 from .marker_writer import TRANSACTIONS_TOPIC

@@ -20,7 +20,7 @@ from collections.abc import Mapping
 from concurrent.futures import Future
 from typing import Final, NoReturn
 
-from ...cluster.process.log_levels import set_log_levels
+from ...node.process.log_levels import set_log_levels
 
 MAY_REGISTER: Final = b"\n"
 CAUGHT_UP: Final = "CAUGHT_UP"

@@ -21,8 +21,8 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
-from ...cluster.memory_scale import MEMORY_SCALE
-from ...cluster.process.node_main import NEEDS_A_HUMAN, STOPPED
+from ...node.process.memory_scale import MEMORY_SCALE
+from ...node.process.node_main import NEEDS_A_HUMAN, STOPPED
 from ...proto.identifiers import BrokerId
 from .errors import WorkerError
 from .orders import CAUGHT_UP, MAY_REGISTER, log_level_line, settings_line

@@ -13,7 +13,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
-from ...cluster.settings.node_config import PORT_MAX, Address
+from ...node.settings.node_config import PORT_MAX, Address
 from ...proto.errors import KafkaConfigurationError
 from ...proto.identifiers import WORKER_ID_STEP, worker_ids
 from ...transport.node_identity import NodeName, NodeRole, node_names

@@ -16,10 +16,10 @@ from typing import Final, TypeVar
 
 from ...client import Consumer, TopicPartition
 from ...client.network.problems import problem_list
-from ...client.operations.status.health import is_under_replicated
 from ...client.structs import Problem
 from ...deploy.local import LocalCluster
 from ...deploy.machine.errors import ClusterStateError
+from ...operations.status.health import is_under_replicated
 from ...proto.broker_pb2 import TopicDescription
 from ...proto.records.batch import HEADER_SIZE, RecordBatchHeader, batches
 from .load import AckLedger

@@ -11,9 +11,9 @@ from pathlib import Path
 from typing import Final
 
 from ...client import Consumer
-from ...client.operations.status.health import is_under_replicated
 from ...deploy.local import LocalCluster
 from ...deploy.machine.errors import WaitTimeoutError
+from ...operations.status.health import is_under_replicated
 from ...proto.identifiers import TopicPartition
 from .check import (
     Breach,

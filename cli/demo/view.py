@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from textwrap import wrap
 from typing import TYPE_CHECKING, Final, Literal, Protocol
 
-from ...proto.escaping import for_styles
+from ...base.escaping import for_styles
 
 if TYPE_CHECKING:
     from rich.console import Console, RenderableType

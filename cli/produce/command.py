@@ -13,8 +13,8 @@ from uuid import uuid4
 
 import typer
 
-from ...client.operations.times import parse_time_ms
-from ...client.operations.units import parse_duration_ms
+from ...base.times import parse_time_ms
+from ...base.units import parse_duration_ms
 from ...client.strategies.partitioner import CRC32_PARTITIONER, DEFAULT_PARTITIONER, PartitionerName
 from ...proto.errors import KafkaError
 from ...schemas.sandbox import BlockingSandbox

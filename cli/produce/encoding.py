@@ -8,9 +8,9 @@ from typing import Annotated, Any, Final, NamedTuple
 
 import typer
 
-from ...client.operations.record_json import NewRecord, ParsedLine
+from ...base.exact_json import JsonNumber, dump_json, parse_json
 from ...client.structs import ConsumerRecord
-from ...proto.exact_json import JsonNumber, dump_json, parse_json
+from ...operations.record_json import NewRecord, ParsedLine
 from ...schemas.record_decoder import Content, decode_all
 from ...schemas.record_encoder import Encoder, choose_schema, other_key_reading
 from ...schemas.registry_client import RegistryClient, RegistryError

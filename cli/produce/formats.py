@@ -11,10 +11,10 @@ from typing import Any
 
 import typer
 
-from ...client.operations.record_json import NewRecord, ParsedLine, parse_json_line, parse_object
-from ...client.operations.times import parse_time_ms
-from ...proto.exact_json import dump_json
-from ...proto.spelling import did_you_mean
+from ...base.exact_json import dump_json
+from ...base.spelling import did_you_mean
+from ...base.times import parse_time_ms
+from ...operations.record_json import NewRecord, ParsedLine, parse_json_line, parse_object
 from ...schemas.record_encoder import key_as_json
 from .encoding import Encoding
 

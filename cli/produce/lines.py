@@ -13,8 +13,8 @@ from itertools import islice
 from pathlib import Path
 from typing import Final, Literal
 
-from ...proto.escaping import for_styles
-from ...proto.exact_json import parse_json
+from ...base.escaping import for_styles
+from ...base.exact_json import parse_json
 
 _CHUNK_BYTES: Final = 64 * 1024
 _HELD_LINES_MAX: Final = 100

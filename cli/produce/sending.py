@@ -10,7 +10,7 @@ from datetime import datetime
 from operator import itemgetter
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from ...client.operations.wording import count_of
+from ...base.wording import count_of
 from ...proto.errors import KafkaError, KafkaTimeoutError, MessageSizeTooLargeError
 from ..terminal.output import say
 from .formats import Record

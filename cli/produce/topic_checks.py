@@ -10,9 +10,11 @@ from dataclasses import dataclass, field
 from functools import cache
 from typing import TYPE_CHECKING, Final
 
-from ...client.operations.archive.schema_log import is_bound_to_offset
-from ...client.operations.key_placement import compaction_of, reason_not_to_write_keys
+from ...base.spelling import did_you_mean
+from ...base.suggested_command import klamm_command
 from ...client.structs import SCHEMAS_TOPIC, ConfigResource, ConfigResourceType, NewTopic
+from ...operations.archive.schema_log import is_bound_to_offset
+from ...operations.key_placement import compaction_of, reason_not_to_write_keys
 from ...proto.client_warnings.typos import meant_topic
 from ...proto.errors import (
     KafkaError,
@@ -21,15 +23,13 @@ from ...proto.errors import (
     TopicAuthorizationFailedError,
     UnknownTopicOrPartitionError,
 )
-from ...proto.spelling import did_you_mean
-from ...proto.suggested_command import klamm_command
 from ..terminal.output import confirm, connected_admin, explained_waits, is_interactive, say
 from .formats import Record
 from .sending import Destination
 
 if TYPE_CHECKING:
-    from ...client.operations.topic_limits import TopicLimits
     from ...client.producer import Producer
+    from ...operations.topic_limits import TopicLimits
 
 _TOPIC_WAIT_MS: Final = 3000
 
@@ -104,7 +104,7 @@ class RecordCheck:
 
     def _read_limits(self) -> TopicLimits:
         """Writing needs no permission to see the topic's settings. Without them, only the brokers check records."""
-        from ...client.operations.topic_limits import TopicLimits  # its codec would slow down `klamm --help`
+        from ...operations.topic_limits import TopicLimits  # its codec would slow down `klamm --help`
 
         topic = self.destination.topic
         settings = {}

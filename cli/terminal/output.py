@@ -16,6 +16,9 @@ from typing import TYPE_CHECKING, Annotated, Any, Final, TextIO
 import typer
 
 from ... import client
+from ...base.escaping import Lines, for_styles, printable, with_own_lines
+from ...base.spelling import did_you_mean
+from ...base.suggested_command import klamm_command
 from ...client.process import without_collector
 from ...proto.errors import (
     ErrorCode,
@@ -25,9 +28,6 @@ from ...proto.errors import (
     NodeNotReadyError,
     UnknownTopicOrPartitionError,
 )
-from ...proto.escaping import Lines, for_styles, printable, with_own_lines
-from ...proto.spelling import did_you_mean
-from ...proto.suggested_command import klamm_command
 from .suggestions import with_cluster
 from .table import lay_out_table
 

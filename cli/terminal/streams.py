@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, redirect_stderr, redirect_stdout
 from typing import TextIO, cast
 
-from ...proto.escaping import EscapingStream, for_styles
+from ...base.escaping import EscapingStream, for_styles
 
 
 @contextmanager

@@ -15,7 +15,7 @@ from collections.abc import Sequence
 from textwrap import wrap
 from typing import Final, NamedTuple
 
-from ...proto.escaping import printable
+from ...base.escaping import printable
 
 _GAP: Final = "  "
 _INDENT: Final = "  "

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from ...client.operations.status.cluster_status import (
+from ...operations.status.cluster_status import (
     CONTROLLER,
     ClusterStatus,
     NodeStatus,

@@ -9,6 +9,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
+from ...base.suggested_command import klamm_command
 from ...proto.dead_letter_headers import PROGRESS_PREFIX
 from ...proto.errors import (
     GroupAuthorizationFailedError,
@@ -21,7 +22,6 @@ from ...proto.errors import (
 )
 from ...proto.identifiers import TopicPartition
 from ...proto.queues import KEEPS_JOBS, TAKES_DEAD_LETTERS, dead_letter_topic_of, dead_letter_topic_settings
-from ...proto.suggested_command import klamm_command
 from ..network.transport import is_refusal
 from ..queue_settings import (
     ATTEMPTS,

@@ -13,8 +13,8 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
+from ...base.real_time import monotonic_s
 from ...transport.cancellation import end_tasks
-from ...transport.real_time import monotonic_s
 from ..network.closing import to_completion
 from .callers import Caller
 from .consumer_core import ConsumerCore

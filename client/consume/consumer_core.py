@@ -9,6 +9,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from typing import Final
 
+from ...base.background import start_task
 from ...proto.errors import (
     ErrorCode,
     IllegalArgumentError,
@@ -19,7 +20,6 @@ from ...proto.errors import (
     error_for,
 )
 from ...proto.identifiers import TopicPartition
-from ...transport.background import start_task
 from ...transport.cancellation import end_tasks
 from ..network.backoff import client_backoff
 from ..network.cluster_client import NEVER_CONNECTED, ClusterClient

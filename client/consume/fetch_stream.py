@@ -21,6 +21,7 @@ from typing import Final, NamedTuple
 import grpc
 import grpc.aio
 
+from ...base.background import start_task
 from ...proto.broker_pb2 import (
     FetchRequest,
     FetchResponse,
@@ -30,7 +31,6 @@ from ...proto.broker_pb2 import (
 )
 from ...proto.errors import KafkaError, NetworkError, NodeNotReadyError, SaslAuthenticationFailedError
 from ...proto.identifiers import PARTITIONS_PER_REQUEST_MAX, TopicPartition
-from ...transport.background import start_task
 from ...transport.cancellation import end_tasks
 from ..network.cluster_client import ClusterClient
 from ..network.paced_call import PacedCall

@@ -16,6 +16,8 @@ from collections.abc import Callable, Collection
 from operator import attrgetter
 from typing import Final
 
+from ...base.background import start_task
+from ...base.suggested_command import klamm_command
 from ...proto.broker_pb2 import FetchRequest, FetchResponse, PartitionFetchRequest, PartitionFetchResponse
 from ...proto.errors import (
     CorruptRecordError,
@@ -26,8 +28,6 @@ from ...proto.errors import (
     error_for,
 )
 from ...proto.identifiers import NONE_ID, TopicPartition
-from ...proto.suggested_command import klamm_command
-from ...transport.background import start_task
 from ...transport.cancellation import end_tasks
 from ..network.backoff import client_backoff
 from ..network.cluster_client import ClusterClient

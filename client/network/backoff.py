@@ -9,7 +9,7 @@ from __future__ import annotations
 from random import Random
 from typing import Final
 
-from ...transport.backoff import Backoff
+from ...base.backoff import Backoff
 
 INITIAL_MS: Final = 20.0
 MAX_MS: Final = 500.0

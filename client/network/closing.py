@@ -8,8 +8,8 @@ from collections.abc import Coroutine
 from contextlib import AbstractContextManager, nullcontext
 from typing import Any, Final
 
-from ...transport.background import start_awaited
-from ...transport.shielding import shielded
+from ...base.background import start_awaited
+from ...base.shielding import shielded
 
 _running: Final[set[asyncio.Task[None]]] = set()  # an event loop does not keep its tasks alive
 

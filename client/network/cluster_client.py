@@ -16,6 +16,8 @@ from collections.abc import Callable, Collection
 from random import Random
 from typing import Any, Final, TypeVar
 
+from ...base.shielding import shielded
+from ...base.timeouts import GrowingTimeouts
 from ...proto.broker_pb2 import MetadataRequest, MetadataResponse
 from ...proto.errors import (
     IllegalSaslStateError,
@@ -28,8 +30,6 @@ from ...proto.errors import (
 from ...transport.cancellation import end_tasks
 from ...transport.channels import window_for
 from ...transport.node_network import SETUP_TIMEOUT_MS
-from ...transport.shielding import shielded
-from ...transport.timeouts import GrowingTimeouts
 from ..config import LOOPBACK_HOSTS, CommonConfig, parse_bootstrap_servers
 from ..structs import BrokerAddress
 from ..threads import in_thread

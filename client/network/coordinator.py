@@ -12,6 +12,7 @@ import logging
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final, TypeVar
 
+from ...base.shielding import shielded
 from ...proto.broker_pb2 import GROUP, TRANSACTION, FindCoordinatorRequest, FindCoordinatorResponse, MetadataRequest
 from ...proto.errors import (
     CoordinatorNotAvailableError,
@@ -25,7 +26,6 @@ from ...proto.errors import (
     error_for,
 )
 from ...transport.cancellation import end_tasks
-from ...transport.shielding import shielded
 from ..structs import BrokerAddress
 from .backoff import client_backoff
 from .cluster_client import ClusterClient

@@ -15,12 +15,12 @@ from typing import Any, Final
 import grpc
 import grpc.aio
 
+from ...base.real_time import is_wall_time_faked
+from ...base.text_files import read_text
 from ...proto.broker_pb2 import LoginRequest, LoginResponse
 from ...proto.errors import ErrorCode, KafkaConfigurationError, RequestTimedOutError, SaslAuthenticationFailedError
-from ...proto.text_files import read_text
 from ...transport.channels import error_number
 from ...transport.login_metadata import LoginMessage
-from ...transport.real_time import is_wall_time_faked
 from ..security import OAUTHBEARER, Security
 from ..threads import in_thread
 from .scram import ScramLogin

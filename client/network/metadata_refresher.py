@@ -7,8 +7,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
+from ...base.background import start_task
 from ...proto.errors import KafkaError
-from ...transport.background import start_task
 from ...transport.cancellation import end_tasks
 from .backoff import client_backoff
 from .cluster_client import ClusterClient

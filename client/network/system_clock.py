@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 
-from ...transport.real_time import monotonic_ns
+from ...base.real_time import monotonic_ns
 
 
 class SystemClock:

@@ -20,6 +20,7 @@ import grpc
 import grpc.aio
 
 from ... import __version__
+from ...base.real_time import is_wall_time_faked
 from ...proto.broker_pb2 import (
     AppendCopyResponse,
     FetchResponse,
@@ -43,7 +44,6 @@ from ...proto.records_pb2 import TakeJobsResponse
 from ...transport.cancellation import end_tasks
 from ...transport.channels import WINDOW_BYTES, client_channel, error_number
 from ...transport.node_network import SETUP_TIMEOUT_MS
-from ...transport.real_time import is_wall_time_faked
 from ..security import Security
 from ..structs import BrokerAddress
 from .fixture_guard import FixtureGuard

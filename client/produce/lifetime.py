@@ -9,8 +9,8 @@ from contextlib import suppress
 from functools import partial
 from typing import Final, NamedTuple
 
+from ...base.background import start_task
 from ...proto.errors import IllegalStateError, KafkaError, KafkaTimeoutError
-from ...transport.background import start_task
 from ..network.closing import to_completion
 from ..network.loop_thread import LoopThread
 from ..process import Hooks, Part, note_client, register

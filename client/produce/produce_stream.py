@@ -20,6 +20,7 @@ from typing import Any, Final, NamedTuple
 import grpc
 import grpc.aio
 
+from ...base.background import start_task
 from ...proto.broker_pb2 import (
     MetadataRequest,
     PartitionProduceRequest,
@@ -29,7 +30,6 @@ from ...proto.broker_pb2 import (
 )
 from ...proto.errors import KafkaError, NetworkError, RequestTimedOutError
 from ...proto.identifiers import TopicPartition
-from ...transport.background import start_task
 from ...transport.cancellation import end_tasks
 from ...transport.login_metadata import STREAM_ACCEPTED
 from ..network.system_clock import SystemClock

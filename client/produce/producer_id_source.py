@@ -6,10 +6,10 @@ import asyncio
 from collections.abc import Callable
 from typing import Final
 
+from ...base.background import start_task
 from ...proto.broker_pb2 import InitProducerIdRequest
 from ...proto.errors import ErrorCode, KafkaError, error_for
 from ...proto.identifiers import NONE_ID
-from ...transport.background import start_task
 from ...transport.cancellation import end_tasks
 from ..network.cluster_client import ClusterClient
 

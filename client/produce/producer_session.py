@@ -13,9 +13,9 @@ from collections.abc import Callable
 from random import Random
 from typing import Final
 
+from ...base.background import start_task
 from ...proto.broker_pb2 import ProducerHeartbeat, ProducerSessionResponse
 from ...proto.errors import ErrorCode, KafkaError
-from ...transport.background import start_task
 from ...transport.cancellation import end_tasks
 from ..network.backoff import client_backoff
 from ..network.coordinator import CoordinatorClient

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Final, TypeVar
 
-from ...transport.shielding import shielded
+from ...base.shielding import shielded
 from ..threads import in_thread
 
 _KEPT_MAX: Final = 10_000

@@ -11,10 +11,10 @@ from typing import Any, Self, cast
 import grpc
 import grpc.aio
 
+from ...base.background import start_task
 from ...proto import records_pb2 as pb
 from ...proto.broker_pb2 import MetadataRequest
 from ...proto.errors import KafkaError, NetworkError, RequestTimedOutError
-from ...transport.background import start_task
 from ...transport.cancellation import end_tasks
 from ..network.system_clock import SystemClock
 from ..network.transport import Channels, translate

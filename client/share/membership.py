@@ -13,6 +13,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from typing import Final
 
+from ...base.background import start_task
 from ...proto import records_pb2 as pb
 from ...proto.broker_pb2 import MetadataRequest
 from ...proto.errors import (
@@ -25,7 +26,6 @@ from ...proto.errors import (
     error_for,
 )
 from ...proto.share_offsets_pb2 import DescribeShareGroupOffsetsRequest, SharePartitionOffsets
-from ...transport.background import start_task
 from ...transport.cancellation import end_tasks
 from ..network.backoff import client_backoff
 from ..network.cluster_client import ClusterClient

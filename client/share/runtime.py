@@ -16,11 +16,11 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
+from ...base.background import start_task
+from ...base.shielding import shielded
 from ...proto import records_pb2 as pb
 from ...proto.errors import IllegalStateError, KafkaError, KafkaTimeoutError, NetworkError, RequestTimedOutError
-from ...transport.background import start_task
 from ...transport.cancellation import end_tasks
-from ...transport.shielding import shielded
 from ..network.locks import interrupt_safe
 from ..network.loop_thread import loop_thread
 from ..network.system_clock import SystemClock

@@ -7,10 +7,10 @@ from collections.abc import Collection
 from typing import Any, Final
 from uuid import UUID
 
+from ...base.spelling import did_you_mean
 from ...proto.broker_pb2 import PartitionListOffsetsResponse
 from ...proto.errors import OffsetOutOfRangeError, UnknownTopicOrPartitionError
 from ...proto.identifiers import TopicPartition
-from ...proto.spelling import did_you_mean
 from ..async_consumer import AsyncConsumer
 from ..consume.offset_lookup import ask_for_offsets
 from ..consumer_record import ConsumerRecord

@@ -14,8 +14,8 @@ from starlette.routing import Route
 
 from ...client.admin import Admin
 from ...client.admin.security import ClientQuota, UserScramCredential
-from ...client.operations.quotas import entity_text, limit_text, matching_quotas, parse_limit
-from ...client.operations.user_acls import STORED_ACLS_STAY, UserAllows, allows_leaving_with, remove_allows
+from ...operations.quotas import entity_text, limit_text, matching_quotas, parse_limit
+from ...operations.user_acls import STORED_ACLS_STAY, UserAllows, allows_leaving_with, remove_allows
 from ...proto.access_control import (
     ANYTHING,
     CLUSTER_NAME,

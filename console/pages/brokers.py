@@ -14,11 +14,11 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from ...client import AsyncAdmin, BucketInfo, ClusterInfo, ConfigResource, ConfigResourceType, ProblemList
-from ...client.operations.retention import held_back
-from ...client.operations.status.cluster_status import bucket_line
-from ...client.operations.status.health import is_under_replicated
-from ...client.operations.status.problems import fault_lines
 from ...client.structs import BrokerInfo, ConfigEntry, QuorumInfo, QuorumNodeInfo, Reassignment
+from ...operations.retention import held_back
+from ...operations.status.cluster_status import bucket_line
+from ...operations.status.health import is_under_replicated
+from ...operations.status.problems import fault_lines
 from ...proto.errors import KafkaError, NodeNotReadyError
 from ...proto.identifiers import TopicPartition
 from ..lists import Column, Table, numeric, searched

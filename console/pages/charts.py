@@ -11,7 +11,7 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 from starlette.routing import Route
 
-from ...client.operations.offset_reset import SHARE
+from ...operations.offset_reset import SHARE
 from ..site import render, visit_of
 from ..watch.history import GROUPS_MAX, TOPICS_MAX, Series
 

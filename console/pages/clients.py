@@ -12,7 +12,7 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from ...client.admin.client_warnings import ClientWarningInfo
-from ...client.operations.clients import ConnectedClient, connected_clients
+from ...operations.clients import ConnectedClient, connected_clients
 from ...proto.client_warnings.libraries import without_serial_number
 from ..lists import Column, Table, numeric, searched
 from ..site import render, visit_of

@@ -21,8 +21,10 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
+from ...base.wording import count_of
 from ...client import Admin
-from ...client.operations.dead_letters import (
+from ...client.sent_back import Progress
+from ...operations.dead_letters import (
     DeadLetters,
     OtherReadersError,
     Selection,
@@ -31,8 +33,6 @@ from ...client.operations.dead_letters import (
     other_readers_text,
     targets_text,
 )
-from ...client.operations.wording import count_of
-from ...client.sent_back import Progress
 from ...proto.dead_letter_headers import GROUP, PROGRESS_PREFIX
 from ...proto.errors import KafkaError, KafkaTimeoutError, TransactionalIdAuthorizationFailedError, UnknownTopicIdError
 from ..records.contents import ShownRecord

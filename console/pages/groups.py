@@ -12,14 +12,14 @@ from starlette.requests import Request
 from starlette.responses import RedirectResponse, Response
 from starlette.routing import Route
 
+from ...base.wording import count_of
 from ...client import AsyncAdmin, TopicPartition
-from ...client.operations.dead_letters import origin_of
-from ...client.operations.lag import LOG_RANGE, GroupProgress, PartitionLag, partition_lags
-from ...client.operations.offset_reset import DEAD, SHARE, WITHOUT_MEMBERS, OffsetReset
-from ...client.operations.offsets import OffsetsByTime, offsets_by_time_within
-from ...client.operations.wording import count_of
 from ...client.sent_back import owner_of, progress_group_text
 from ...client.structs import EARLIEST, LATEST, GroupDescription, GroupListing, MemberDescription
+from ...operations.dead_letters import origin_of
+from ...operations.lag import LOG_RANGE, GroupProgress, PartitionLag, partition_lags
+from ...operations.offset_reset import DEAD, SHARE, WITHOUT_MEMBERS, OffsetReset
+from ...operations.offsets import OffsetsByTime, offsets_by_time_within
 from ...proto.errors import GroupIdNotFoundError, NonEmptyGroupError
 from ..lists import Column, Table, numeric, searched
 from ..site import (

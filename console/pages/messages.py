@@ -14,7 +14,7 @@ from starlette.requests import Request
 from starlette.responses import Response, StreamingResponse
 from starlette.routing import Route
 
-from ...client.operations.units import size_text
+from ...base.units import size_text
 from ...client.structs import LATEST, TopicInfo
 from ...proto.errors import KafkaError
 from ..position import Position

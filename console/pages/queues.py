@@ -14,15 +14,15 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
+from ...base.units import shown_value
 from ...client import AsyncAdmin, TopicPartition
 from ...client.admin.delay_setup import count_scheduled_in
 from ...client.admin.share_structs import ShareOffsets
-from ...client.operations import queues
-from ...client.operations.dead_letters import origin_of
-from ...client.operations.offset_reset import WITHOUT_MEMBERS
-from ...client.operations.queues import Backlog, attempts_text, backlog_of
-from ...client.operations.units import shown_value
 from ...client.queue_settings import DEAD_LETTER_TOPIC, DEFAULTS
+from ...operations import queues
+from ...operations.dead_letters import origin_of
+from ...operations.offset_reset import WITHOUT_MEMBERS
+from ...operations.queues import Backlog, attempts_text, backlog_of
 from ...proto.errors import GroupIdNotFoundError, KafkaError
 from ...proto.problems import retention_warnings
 from ...proto.queues import dead_letter_topic_of

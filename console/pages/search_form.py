@@ -11,8 +11,8 @@ from urllib.parse import urlencode
 from starlette.exceptions import HTTPException
 from starlette.requests import Request
 
-from ...client.operations.field_filter import parse_filter
 from ...client.structs import TopicInfo
+from ...operations.field_filter import parse_filter
 from ..search import Query
 from ..site import time_ms_of
 

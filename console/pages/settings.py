@@ -13,8 +13,8 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from ...client import ConfigResource, ConfigResourceType
-from ...client.operations.retention import held_back
 from ...client.structs import ConfigEntry
+from ...operations.retention import held_back
 from ..lists import Column, Table, searched
 from ..shown_settings import entered_value
 from ..site import change, failing_fast, render, text_of, visit_of

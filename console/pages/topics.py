@@ -15,14 +15,14 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
+from ...base.wording import time_span
 from ...client import ConfigResource, ConfigResourceType, NewPartitions, NewTopic
 from ...client.admin.compaction import reason_not_to_add_partitions
-from ...client.operations.lag import GroupProgress, partition_lags, total_lag
-from ...client.operations.partitions import name_of
-from ...client.operations.status.problems import fault_lines, note_lines, of_topic
-from ...client.operations.status.topic_state import HEALTHY, may_be_tiered, topic_state
-from ...client.operations.wording import time_span
 from ...client.structs import EARLIEST, LATEST, PartitionInfo, PartitionTiers, ProblemList, TopicInfo
+from ...operations.lag import GroupProgress, partition_lags, total_lag
+from ...operations.partitions import name_of
+from ...operations.status.problems import fault_lines, note_lines, of_topic
+from ...operations.status.topic_state import HEALTHY, may_be_tiered, topic_state
 from ...proto.copy_notes import NOTES, Note, lag_ms
 from ..lists import Column, Table, numeric, searched
 from ..mask_notices import mask_notices

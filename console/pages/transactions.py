@@ -12,8 +12,8 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
-from ...client.operations.transactions import hanging_transaction, records_waiting, state_of
 from ...client.structs import OpenTransaction, TransactionDescription, TransactionListing
+from ...operations.transactions import hanging_transaction, records_waiting, state_of
 from ...proto.errors import KafkaError, TransactionalIdNotFoundError
 from ...proto.identifiers import TopicPartition
 from ..lists import Column, Table, numeric, searched

@@ -12,7 +12,7 @@ from starlette.requests import Request
 from starlette.routing import Route
 
 from ...client import Admin, AsyncProducer, Consumer
-from ...client.operations.key_placement import compaction_of, reason_not_to_write_keys
+from ...operations.key_placement import compaction_of, reason_not_to_write_keys
 from ...proto.errors import TopicAuthorizationFailedError
 from ...schemas.registry_client import RegistryError
 from ...schemas.wire_format import Part

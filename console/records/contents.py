@@ -9,10 +9,10 @@ from dataclasses import dataclass, replace
 from typing import Any, Final
 from urllib.parse import urlencode
 
+from ...base.exact_json import dump_json, parse_json
 from ...client import ConsumerRecord
-from ...client.operations.searched_text import searched_text
+from ...operations.searched_text import searched_text
 from ...proto.dead_letter_headers import source_topics
-from ...proto.exact_json import dump_json, parse_json
 from ...proto.identifiers import USUAL_BATCH_BYTES_MAX
 from ...schemas.record_encoder import key_as_json, other_key_reading
 from ...schemas.registry_client import RegistryError, RegistrySettings

@@ -10,8 +10,8 @@ from typing import Final, NamedTuple
 from google.protobuf.descriptor_pb2 import DescriptorProto, FileDescriptorProto, FileDescriptorSet
 from google.protobuf.message import DecodeError
 
+from ...base.text_files import read_text
 from ...proto.errors import KafkaConfigurationError
-from ...proto.text_files import read_text
 from ...schemas.protobuf.wire import write_indexes
 from ...schemas.schema import Import, Schema, SchemaType
 

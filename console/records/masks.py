@@ -13,10 +13,10 @@ from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
 from typing import Any, Final
 
-from ...client.operations.searched_text import folded, searched_text
+from ...base.exact_json import dump_json, parse_json
+from ...operations.searched_text import folded, searched_text
 from ...proto import dead_letter_headers
 from ...proto.delays import names_for_rules
-from ...proto.exact_json import dump_json, parse_json
 
 HIDDEN: Final = "***"
 ALL: Final = "*"

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from ...client.operations.record_files import Meaning, csv_line, decoded_json_line, escaped_bytes
-from ...proto.exact_json import dump_json
+from ...base.exact_json import dump_json
+from ...operations.record_files import Meaning, csv_line, decoded_json_line, escaped_bytes
 from .contents import Content, ShownRecord
 
 _INCOMPLETE: Final = "incomplete"

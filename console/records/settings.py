@@ -24,8 +24,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
+from ...base.text_files import read_password, read_text
 from ...proto.errors import KafkaConfigurationError
-from ...proto.text_files import read_password, read_text
 from ...schemas.registry_client import RegistrySettings, parse_urls
 from .file_schemas import FileSchema, load_schema
 from .masks import ALL, Mask, fits_topic, parse_field

@@ -9,7 +9,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 from typing import Final
 
-from ...client.operations.wording import partition_list
+from ...base.wording import partition_list
 from .problem_events import problem_events
 from .view import CUT_OFF, BrokerView, ClusterView, Event, PartitionView
 

@@ -10,11 +10,11 @@ from typing import Final
 
 from ...client import AsyncAdmin
 from ...client.admin.batching import BATCH_SIZE
-from ...client.operations.lag import LOG_RANGE, GroupProgress, partition_lags, total_lag
-from ...client.operations.offset_reset import SHARE, WITHOUT_MEMBERS
-from ...client.operations.offsets import offsets_by_time_within
-from ...client.operations.queues import backlog_of
 from ...client.structs import GroupListing, TopicInfo
+from ...operations.lag import LOG_RANGE, GroupProgress, partition_lags, total_lag
+from ...operations.offset_reset import SHARE, WITHOUT_MEMBERS
+from ...operations.offsets import offsets_by_time_within
+from ...operations.queues import backlog_of
 from ...proto.errors import (
     GroupAuthorizationFailedError,
     GroupIdNotFoundError,

@@ -10,9 +10,9 @@ from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import Final, NamedTuple
 
-from ...client.operations.status.problems import line_of, subject_of
-from ...client.operations.wording import partition_list
+from ...base.wording import partition_list
 from ...client.structs import Problem, ProblemList
+from ...operations.status.problems import line_of, subject_of
 from ...proto.severity import Severity
 from .view import Event
 

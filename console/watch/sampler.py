@@ -9,8 +9,8 @@ from contextlib import suppress
 from typing import Final
 
 from ...client import AsyncAdmin
-from ...client.operations.offset_reset import WITHOUT_MEMBERS
 from ...client.structs import GroupListing, TopicInfo
+from ...operations.offset_reset import WITHOUT_MEMBERS
 from ...proto.errors import KafkaError
 from .group_lags import STEP_MS_MAX, lags_of
 from .history import GROUPS_MAX, INTERVAL_MS, History, Lag, Sample, to_keep

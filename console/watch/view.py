@@ -6,8 +6,8 @@ from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field, replace
 from typing import Any, Final
 
-from ...client.operations.status.problems import fault_lines, note_findings
 from ...client.structs import ProblemList
+from ...operations.status.problems import fault_lines, note_findings
 
 CUT_OFF: Final = "cut off"
 """The state of a process that runs, but that no other node reaches."""

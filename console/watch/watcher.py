@@ -13,11 +13,11 @@ from typing import Any, Final, NamedTuple
 
 from ...client import AsyncAdmin
 from ...client.network.cluster_client import LoginEndedError
-from ...client.operations.status.cluster_status import UNREACHABLE
-from ...client.operations.status.health import is_under_replicated
-from ...client.operations.status.outages import REACHABLE, outages
-from ...client.operations.status.problems import state_of
 from ...client.structs import LATEST, ClusterInfo, PartitionInfo, ProblemList
+from ...operations.status.cluster_status import UNREACHABLE
+from ...operations.status.health import is_under_replicated
+from ...operations.status.outages import REACHABLE, outages
+from ...operations.status.problems import state_of
 from ...proto.errors import KafkaError
 from .events import events_between
 from .problem_events import with_last_known

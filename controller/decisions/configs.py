@@ -37,7 +37,6 @@ from ...cluster.records import (
     config_record,
 )
 from ...cluster.remote_log import tiering_error
-from ...cluster.security.settings_access import names_author
 from ...cluster.security.tool_state import ADMINISTRATOR_SETTINGS
 from ...cluster.topic_config import (
     CLUSTER_CONFIG_KEYS,
@@ -49,6 +48,7 @@ from ...cluster.topic_config import (
     validate_key,
 )
 from ...cluster.topic_names import is_internal_topic, topic_name_error
+from ...node.security.settings_access import names_author
 from ...proto import command_pb2
 from ...proto.command_pb2 import CommandResponse
 from ...proto.copies import copy_setting_error

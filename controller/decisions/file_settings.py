@@ -1,8 +1,8 @@
-"""Stores the cluster-wide settings that nodes have in their files (cluster/settings/cluster_wide.py).
+"""Stores the cluster-wide settings that nodes have in their files (node/settings/cluster_wide.py).
 
 The metadata have those of each registered broker, those of the active controller, and the combination that is in force.
 A change of that affects partitions in the same way as one of the dynamic default. The metadata also say which
-protections every broker is expected to have (cluster/settings/compared.py).
+protections every broker is expected to have (node/settings/compared.py).
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from ...cluster.config_key import ConfigKey
+from ...cluster.deleting_settings import deleting_settings_at, safest_of_files
 from ...cluster.features import RECORDED_DECISIONS_VERSION
 from ...cluster.frozen_settings import BROKER_FILE_KEYS, CONTROLLER_FILE_KEYS
 from ...cluster.image import MetadataImage
@@ -20,10 +21,9 @@ from ...cluster.records import (
     PROTECTIONS_NAME,
     config_record,
 )
-from ...cluster.settings.cluster_wide import OF_A_BROKER, OF_A_CONTROLLER, combined, given_texts
-from ...cluster.settings.compared import ENTRIES_MAX, ENTRY_LENGTH_MAX, expected_protections, is_compared
-from ...cluster.settings.deleting import deleting_settings_at, safest_of_files
-from ...cluster.settings.node_config import ConfigDefinition, NodeConfigKey
+from ...node.settings.cluster_wide import OF_A_BROKER, OF_A_CONTROLLER, combined, given_texts
+from ...node.settings.compared import ENTRIES_MAX, ENTRY_LENGTH_MAX, expected_protections, is_compared
+from ...node.settings.node_config import ConfigDefinition, NodeConfigKey
 from ...proto import command_pb2
 from ...proto.command_pb2 import CommandResponse
 from ...proto.errors import ErrorCode, KafkaConfigurationError

@@ -15,11 +15,11 @@ from typing import Final
 
 from google.protobuf.message import DecodeError
 
+from ...base.invariant import InvariantError
 from ...cluster.features import FIRST_METADATA_VERSION, METADATA_VERSION, RECORDED_DECISIONS_VERSION, UNKNOWN_FORMAT
 from ...cluster.group_settings import Author
 from ...cluster.history import History, Tenure
 from ...cluster.image import MetadataImage, PartitionImage
-from ...cluster.invariant import InvariantError
 from ...proto.command_pb2 import Command, CommandResponse
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import NONE_ID, BrokerId, MetadataOffset, TopicId

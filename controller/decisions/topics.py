@@ -12,9 +12,9 @@ from ...cluster.delay_topics import binding_error
 from ...cluster.image import MetadataImage, TopicImage
 from ...cluster.records import CONFIG_RESOURCE_TOPIC, cluster_record, config_record, remove_topic_record, topic_record
 from ...cluster.remote_log import tiering_error
-from ...cluster.settings.cluster_wide import DELETE_TOPIC_ENABLE
 from ...cluster.topic_config import PARTITIONS_PER_TOPIC_MAX, PARTITIONS_TOTAL_MAX, conflict, default_replication_factor
 from ...cluster.topic_names import collision_key, is_internal_topic, topic_name_error
+from ...node.settings.cluster_wide import DELETE_TOPIC_ENABLE
 from ...proto import command_pb2
 from ...proto.command_pb2 import CommandResponse
 from ...proto.copies import COPY_OF

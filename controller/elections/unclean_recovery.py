@@ -17,7 +17,7 @@ from typing import Final, NamedTuple
 
 from ...cluster.features import SYNCED_LEADERS_VERSION
 from ...cluster.image import MetadataImage, PartitionImage, TopicImage
-from ...cluster.problems import Finding, Problems
+from ...node.problems import Finding, Problems
 from ...proto.command_pb2 import Command, DeposeLeadersCommand, ElectByLogsCommand, ElectLeadersCommand
 from ...proto.controller_pb2 import BrokerHeartbeat
 from ...proto.identifiers import BrokerId

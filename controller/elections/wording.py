@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from ...proto.suggested_command import klamm_command
+from ...base.suggested_command import klamm_command
 from .best_log import Logs
 from .leaderless import Choice, Reason, Wait
 

@@ -6,7 +6,7 @@ import zlib
 from collections.abc import Mapping
 from pathlib import Path
 
-from ...proto.text_files import parse_settings
+from ...base.text_files import parse_settings
 from .contract import DataFolderError
 
 

@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 from random import Random
 from typing import Any, Final, Protocol
 
-from ...cluster.clock import Clock
+from ...base.clock import Clock
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import NodeId
 from ...proto.raft_pb2 import RaftMessage

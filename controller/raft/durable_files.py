@@ -1,4 +1,4 @@
-"""Files that Raft can rely on after a crash, over the servers' one file system (cluster/process/file_system.py).
+"""Files that Raft can rely on after a crash, over the servers' one file system (node/process/file_system.py).
 
 There are two ways to write. `replace` swaps in a whole new file: after a crash either the old or the new one is there.
 A `JournalFile` is written in place, and nothing in it counts before `sync` has returned.
@@ -13,7 +13,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, Protocol
 
-from ...cluster.process.file_system import (
+from ...node.process.file_system import (
     DiskSpace,
     RealFileSystem,
     is_out_of_space,
@@ -21,7 +21,7 @@ from ...cluster.process.file_system import (
     write_all,
     write_file_atomically,
 )
-from ...cluster.process.folder_owner import LOCK
+from ...node.process.folder_owner import LOCK
 from .contract import WAY_OUT, DataFolderError
 
 logger = logging.getLogger(__name__)

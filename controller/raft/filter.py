@@ -14,7 +14,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Protocol
 
-from ...cluster.invariant import invariant
+from ...base.invariant import invariant
 from .contract import Entry
 
 

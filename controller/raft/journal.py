@@ -16,8 +16,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import overload
 
-from ...cluster.invariant import invariant
-from ...cluster.process.file_system import is_out_of_space
+from ...base.invariant import invariant
+from ...node.process.file_system import is_out_of_space
 from ...proto.identifiers import NodeId
 from .contract import VOTERS, WAY_OUT, DataFolderError, Entry
 from .durable_files import DurableFiles, JournalFile, read_or_refuse

@@ -20,10 +20,10 @@ from random import Random
 from types import FunctionType
 from typing import Any, Final
 
-from ...cluster.clock import Clock
-from ...cluster.invariant import InvariantError, invariant
-from ...cluster.process.file_system import is_out_of_space
-from ...cluster.process.hidden_package import hidden_package
+from ...base.clock import Clock
+from ...base.invariant import InvariantError, invariant
+from ...node.process.file_system import is_out_of_space
+from ...node.process.hidden_package import hidden_package
 from ...proto.identifiers import NodeId
 from ...proto.raft_pb2 import RaftMessage
 from .contract import (

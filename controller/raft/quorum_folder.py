@@ -40,7 +40,7 @@ from pathlib import Path
 from typing import Final
 
 from ...cluster.features import UNKNOWN_FORMAT
-from ...cluster.process.folder_owner import MARK, META_PROPERTIES, QUORUM_PROPERTIES, describe_other_owner
+from ...node.process.folder_owner import MARK, META_PROPERTIES, QUORUM_PROPERTIES, describe_other_owner
 from ...proto.identifiers import NodeId
 from .checked_properties import decode_properties, encode_properties
 from .contract import NO_OP, WAY_OUT, DataFolderError, FolderFormatError

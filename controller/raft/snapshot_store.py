@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from ...cluster.process.file_system import is_out_of_space
+from ...node.process.file_system import is_out_of_space
 from .contract import WAY_OUT, DataFolderError, Entry
 from .durable_files import DurableFiles, read_or_refuse, repair_file
 

@@ -18,13 +18,13 @@ from typing import Any, Final, Literal, Protocol
 import grpc
 from grpc import aio
 
+from ...base.background import keep_running
+from ...base.backoff import Backoff
 from ...proto.clock_pb2 import ClockStamp
 from ...proto.controller_pb2 import ControllerContacts
 from ...proto.identifiers import NodeId
 from ...proto.raft_pb2 import RaftMessage, RaftStreamEnd
 from ...proto.raft_pb2_grpc import RaftServicer, RaftStub
-from ...transport.background import keep_running
-from ...transport.backoff import Backoff
 from ...transport.cancellation import end_tasks
 from ...transport.channels import address_of, raft_channel
 from ...transport.node_network import TCP, NodeNetwork

@@ -8,9 +8,9 @@ from dataclasses import replace
 from itertools import groupby
 from typing import Final
 
+from ...base.escaping import printable
 from ...faults.fault_rule import BUCKET, RequestFilter, Selector
 from ...faults.seen_request import SeenPartition, SeenRequest
-from ...proto.escaping import printable
 from .fault_table import FaultStatus
 
 EARLIER_FAULTS_MAX: Final = 5

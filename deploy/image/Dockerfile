@@ -40,7 +40,7 @@ RUN SETUPTOOLS_SCM_PRETEND_VERSION="$KLAMM_VERSION" \
 RUN /opt/klamm/bin/pip install --no-index "$(echo dist/*.whl)[console,registry]" \
  && /opt/klamm/bin/pip uninstall --yes --quiet pip setuptools setuptools-scm vcs-versioning \
  && rm -rf /opt/klamm/lib/python3*/site-packages/*/tests
-# With this file, errors about a missing package give advice for an image without pip (proto/install_advice.py).
+# With this file, errors about a missing package give advice for an image without pip (base/install_advice.py).
 RUN touch /opt/klamm/klamm-image
 
 FROM ${BASE}

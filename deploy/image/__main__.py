@@ -15,7 +15,7 @@ KLAMM_REGISTRY=true, it runs one beside the node.
 environment.py explains the variables. When the node is ready, it also prints the lines for which the containers of
 `testcontainers` wait.
 
-Exit codes: those of every node (cluster/process/node_main.py).
+Exit codes: those of every node (node/process/node_main.py).
 """
 
 from __future__ import annotations
@@ -32,17 +32,17 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from ...broker import __main__ as broker
-from ...broker.config import BrokerConfig
-from ...cluster.process.log_format import report_to_starter
-from ...cluster.process.node_main import NEEDS_A_HUMAN, run_process
+from ...broker.settings.config import BrokerConfig
 from ...cluster.security.scram_credential import ScramCredential
-from ...cluster.settings.config_errors import ConfigErrors
-from ...cluster.settings.config_file import read_config
-from ...cluster.settings.node_config import Address, parse_properties
 from ...controller import __main__ as controller
 from ...controller.config import ControllerConfig
 from ...controller.first_users import parse_users
 from ...controller.raft.contract import DataFolderError
+from ...node.process.log_format import report_to_starter
+from ...node.process.node_main import NEEDS_A_HUMAN, run_process
+from ...node.settings.config_errors import ConfigErrors
+from ...node.settings.config_file import read_config
+from ...node.settings.node_config import Address, parse_properties
 from ...proto.errors import KafkaConfigurationError
 from ...proto.scram_salt import new_salt
 from ..machine.paths import path_exists

@@ -19,7 +19,7 @@ from contextlib import closing, suppress
 from pathlib import Path
 from typing import Final
 
-from ...cluster.process.monitoring.metrics_access import NEEDED_METRICS, RECOVERY_METRICS
+from ...node.monitoring.metrics_access import NEEDED_METRICS, RECOVERY_METRICS
 
 NODE_PORT: Final = 9404
 HOOK_PORT: Final = 9089  # below all ports of the node, because those of its workers count upwards

@@ -6,7 +6,7 @@ import os
 import tempfile
 from pathlib import Path
 
-from ...proto.operating_system import sync_fully
+from ...base.operating_system import sync_fully
 
 
 def copy_certificates(secret: Path, pod: str, folder: Path) -> None:

@@ -8,7 +8,7 @@ Without any setting the result is a complete cluster with one node. What a conta
 is added: listeners on all interfaces, and for each of them an address that clients can use.
 
 The names that Klamm does not share with Kafka are translated later, as in every `server.properties`
-(cluster/settings/kafka_properties.py). This module handles only the names that exist in these images, and
+(node/settings/kafka_properties.py). This module handles only the names that exist in these images, and
 `other_images.py` those of other images.
 """
 
@@ -22,14 +22,14 @@ from typing import Final, NamedTuple
 
 import javaproperties
 
-from ...cluster.process.folder_owner import META_PROPERTIES
-from ...cluster.settings.config_errors import ConfigErrors
-from ...cluster.settings.kafka_names import PROTOCOL_MAP, SECURITY_PROTOCOLS
-from ...cluster.settings.kafka_properties import CONTROLLER_LISTENER, metadata_folder
-from ...cluster.settings.node_config import Address, parse_properties
-from ...cluster.settings.node_network_keys import SOCKET_DIR, NodeNetworkConfig
-from ...cluster.settings.setting import keys_of
 from ...controller.config import QUORUM_ID, VOTERS
+from ...node.process.folder_owner import META_PROPERTIES
+from ...node.settings.config_errors import ConfigErrors
+from ...node.settings.kafka_names import PROTOCOL_MAP, SECURITY_PROTOCOLS
+from ...node.settings.kafka_properties import CONTROLLER_LISTENER, metadata_folder
+from ...node.settings.node_config import Address, parse_properties
+from ...node.settings.node_network_keys import SOCKET_DIR, NodeNetworkConfig
+from ...node.settings.setting import keys_of
 from ...proto.errors import KafkaConfigurationError
 from ...proto.identifiers import GRPC_LISTENER, GRPC_LISTENERS, KAFKA_LISTENER, NODES_LISTENER
 from ..machine.properties import properties_text
@@ -359,7 +359,7 @@ def _keep_default_grpc_port(settings: dict[str, str]) -> None:
     """Puts gRPC on the port that the SDK tries by default, unless the container uses that port for something else.
 
     The node would choose the same hosts, but derive the port from one for Kafka clients. Beside a protected listener,
-    gRPC is still left to the node, which opens it only to this container (cluster/settings/added_listeners.py).
+    gRPC is still left to the node, which opens it only to this container (node/settings/added_listeners.py).
     """
     listeners = {listener.name.upper(): listener for listener in _parts(settings["listeners"])}
     advertised = {listener.name.upper(): listener for listener in _parts(settings["advertised.listeners"])}

@@ -26,14 +26,14 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from ...cluster.process.folder_owner import META_PROPERTIES
-from ...cluster.process.monitoring.config import MonitoringConfig
-from ...cluster.process.monitoring.monitor import Monitor
 from ...cluster.security.scram_credential import ScramCredential
 from ...controller.config import ControllerConfig
 from ...controller.first_users import encode_users
 from ...controller.raft.contract import DataFolderError
 from ...controller.raft.quorum_folder import MARKER, check_unformatted, format_new
+from ...node.monitoring.config import MonitoringConfig
+from ...node.monitoring.monitor import Monitor
+from ...node.process.folder_owner import META_PROPERTIES
 from ..machine.paths import path_exists
 from .sidecar_client import SidecarClient
 from .zookeeper import FOUND_QUORUM, WAY_OUT

@@ -16,8 +16,8 @@ from http.client import HTTPException, HTTPSConnection
 from pathlib import Path
 from typing import Any, Final, Literal
 
+from ...base.text_files import read_text
 from ...proto.errors import KafkaConfigurationError
-from ...proto.text_files import read_text
 from ...transport.tls.trust import trusting_context
 
 _ACCOUNT: Final = Path("/var/run/secrets/kubernetes.io/serviceaccount")

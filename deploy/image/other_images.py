@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from ...cluster.settings.kafka_names import PROTOCOL_MAP
+from ...node.settings.kafka_names import PROTOCOL_MAP
 from ...proto.errors import KafkaConfigurationError
 
 CONFIG_FOLDERS: Final = ("/bitnami/kafka/config", "/opt/bitnami/kafka/config", "/opt/kafka/config", "/kafka/config")

@@ -20,13 +20,13 @@ from typing import Final
 
 from ...client.network.kafka_port import grpc_addresses
 from ...client.structs import BrokerAddress
-from ...cluster.process.node_main import NEEDS_A_HUMAN, STOPPED, run_process
-from ...cluster.security.jaas import modules_text, parse_sections
-from ...cluster.settings.config_errors import ConfigErrors
-from ...cluster.settings.config_file import read_config
-from ...cluster.settings.jaas_keys import JAAS_CONFIG, JAAS_FILE
-from ...cluster.settings.node_config import Address, parse_address
 from ...kafka_client.client_settings import ClientSettings
+from ...node.process.node_main import NEEDS_A_HUMAN, STOPPED, run_process
+from ...node.security.jaas import modules_text, parse_sections
+from ...node.settings.config_errors import ConfigErrors
+from ...node.settings.config_file import read_config
+from ...node.settings.jaas_keys import JAAS_CONFIG, JAAS_FILE
+from ...node.settings.node_config import Address, parse_address
 from ...proto.errors import KafkaConfigurationError
 from ...registry.__main__ import run
 from ...registry.settings import RegistrySettings

@@ -11,9 +11,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
-from ...cluster.settings.jaas_keys import JAAS_FILE
-from ...cluster.settings.setting import keys_of
-from ...cluster.settings.tls_keys import TlsConfig
+from ...node.settings.jaas_keys import JAAS_FILE
+from ...node.settings.setting import keys_of
+from ...node.settings.tls_keys import TlsConfig
 from ...proto.errors import KafkaConfigurationError
 from ...registry.settings import RegistrySettings, client_argument
 from .environment import HTTP_PORT, log_level_of, setting_name, unescaped

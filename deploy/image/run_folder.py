@@ -12,9 +12,9 @@ import os
 from pathlib import Path
 from typing import Final
 
+from ...base.text_files import read_text
 from ...cluster.security.scram_credential import ScramMechanism
 from ...proto.errors import KafkaConfigurationError
-from ...proto.text_files import read_text
 from ...transport.node_network import make_private
 from .environment import RUN_FOLDER
 from .security_variables import FirstUser

@@ -14,11 +14,11 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from ...cluster.security.jaas import modules_text, plain_module
 from ...cluster.security.scram_credential import ScramMechanism
-from ...cluster.settings.jaas_keys import JAAS_CONFIG, JAAS_FILE
-from ...cluster.settings.kafka_names import PROTOCOL_MAP
-from ...cluster.settings.kafka_properties import CONTROLLER_LISTENER
+from ...node.security.jaas import modules_text, plain_module
+from ...node.settings.jaas_keys import JAAS_CONFIG, JAAS_FILE
+from ...node.settings.kafka_names import PROTOCOL_MAP
+from ...node.settings.kafka_properties import CONTROLLER_LISTENER
 from ...proto.errors import KafkaConfigurationError
 from .other_images import is_for_apaches_image
 

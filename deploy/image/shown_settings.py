@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from ...cluster.secret_settings import is_secret
+from ...node.settings.secret_settings import is_secret
 
 _HIDDEN: Final = "[hidden]"
 _SETTING: Final = re.compile(r"^(?P<name>[^=\n]*)=(?P<value>(?:\\.|[^\\\n])*)", re.MULTILINE | re.DOTALL)

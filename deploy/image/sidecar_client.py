@@ -9,7 +9,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import Final
 
-from ...cluster.process.monitoring.metrics import Family
+from ...node.monitoring.metrics import Family
 from .sidecar import BEFORE_FORMATTING, BEFORE_VOTING, GO_AHEAD
 
 logger = logging.getLogger(__name__)

@@ -13,8 +13,8 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from ...cluster.settings.kafka_properties import CONTROLLER_LISTENER
 from ...controller.config import QUORUM_ID, VOTERS
+from ...node.settings.kafka_properties import CONTROLLER_LISTENER
 
 FOUND_PORT: Final = 9797
 """The port of voters that have found each other by name. It is an unusual one, because they do not know each other's

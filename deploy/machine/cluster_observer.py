@@ -12,7 +12,8 @@ from typing import Final
 
 import grpc
 
-from ...client.operations.status.cluster_status import active_controller, newest_quorum
+from ...base.real_time import is_wall_time_faked
+from ...operations.status.cluster_status import active_controller, newest_quorum
 from ...proto.broker_pb2 import (
     DescribeClusterRequest,
     DescribeClusterResponse,
@@ -28,7 +29,6 @@ from ...proto.controller_pb2 import DescribeQuorumRequest, DescribeQuorumRespons
 from ...proto.controller_pb2_grpc import ControllerStub
 from ...transport.channels import observer_channel
 from ...transport.node_network import TCP
-from ...transport.real_time import is_wall_time_faked
 from .layout import CONTROLLER, ClusterLayout, NodeSpec
 
 CALL_SECONDS: Final = 2.0

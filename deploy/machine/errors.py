@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from ...proto.operating_system import USE_WSL, can_run_servers
+from ...base.operating_system import USE_WSL, can_run_servers
 
 
 class DeployError(Exception):

@@ -26,9 +26,9 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final, Literal, Self
 
-from ...proto.bucket_url import BucketUrl
+from ...base.bucket_url import BucketUrl
+from ...base.text_files import read_text
 from ...proto.errors import KafkaConfigurationError
-from ...proto.text_files import read_text
 from ...transport.node_network import PATH_BYTES_MAX, TCP, NodeNetwork
 from . import security_files
 from .errors import ClusterStateError

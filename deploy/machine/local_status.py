@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
-from ...client.operations.status.cluster_status import RUNNING, ClusterStatus, NodeStatus, cluster_status, newest_quorum
+from ...operations.status.cluster_status import RUNNING, ClusterStatus, NodeStatus, cluster_status, newest_quorum
 from .cluster_processes import ClusterProcesses
 from .layout import CONTROLLER, ClusterLayout, NodeSpec
 from .security_files import authority_path

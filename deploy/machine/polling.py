@@ -14,7 +14,7 @@ from collections.abc import Callable
 from contextvars import ContextVar
 from typing import Final
 
-from ...transport.real_time import monotonic_ns
+from ...base.real_time import monotonic_ns
 
 QUICK_PAUSE_SECONDS: Final = 0.004
 PAUSE_SECONDS_MIN: Final = 0.01

@@ -20,7 +20,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from ...proto.operating_system import can_share_held_port
+from ...base.operating_system import can_share_held_port
 from .errors import PortForbiddenError, PortInUseError
 from .layout import CONFIG_FILE, STATE_FILE
 

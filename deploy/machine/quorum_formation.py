@@ -14,9 +14,9 @@ import os
 from pathlib import Path
 from typing import Final
 
+from ...base.operating_system import sync_fully
+from ...base.text_files import read_text
 from ...proto.errors import KafkaConfigurationError
-from ...proto.operating_system import sync_fully
-from ...proto.text_files import read_text
 from .paths import path_exists
 
 _ID_FILE: Final = "quorum-id"

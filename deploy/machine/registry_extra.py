@@ -6,7 +6,7 @@ from functools import cache
 from importlib.util import find_spec
 from typing import Final
 
-from ...proto.install_advice import install_advice
+from ...base.install_advice import install_advice
 from .errors import DeployError
 
 _PACKAGES: Final = ("starlette", "uvicorn", "fastavro", "grpc_tools", "jsonschema", "cachetools")

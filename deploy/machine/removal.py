@@ -14,9 +14,9 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final
 
-from ...proto.bucket_url import REPLACED
+from ...base.bucket_url import REPLACED
+from ...base.text_files import read_text
 from ...proto.errors import KafkaConfigurationError
-from ...proto.text_files import read_text
 from . import control_process
 from .errors import ClusterStateError
 from .git_ignore import remove_git_ignore

@@ -18,9 +18,9 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
-from ...proto import text_files
+from ...base import text_files
+from ...base.real_time import wall_time
 from ...proto.errors import KafkaConfigurationError
-from ...transport.real_time import wall_time
 from .errors import ClusterStateError
 from .git_ignore import ignore_in_git, remove_git_ignore
 from .paths import path_exists

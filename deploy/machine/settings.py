@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
-from ...proto.bucket_url import BucketUrl
+from ...base.bucket_url import BucketUrl
 
 STANDS_IN_FOR_KAFKA: Final = "group.share.describe.kafka.defaults"
 """The test kit sets it to "false" for a cluster with Klamm's own defaults, whose registry then has them too."""

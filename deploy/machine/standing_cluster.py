@@ -24,10 +24,10 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Self
 
+from ...base.log_rotation import ROTATED_LOG_VARIABLE
+from ...base.operating_system import can_run_servers, lock_file
+from ...base.text_files import read_text
 from ...proto.errors import KafkaConfigurationError
-from ...proto.operating_system import can_run_servers, lock_file
-from ...proto.text_files import read_text
-from ...transport.log_rotation import ROTATED_LOG_VARIABLE
 from . import control_process
 from .cluster_processes import ClusterProcesses
 from .cluster_users import ClusterUsers
@@ -58,7 +58,7 @@ from .security_files import ADMIN
 from .settings import SortedSettings
 
 if TYPE_CHECKING:
-    from ...client.operations.status.cluster_status import ClusterStatus
+    from ...operations.status.cluster_status import ClusterStatus
 
 STATE_VERSION: Final = 3
 FOLDER_VARIABLE: Final = "KLAMM_FOLDER"

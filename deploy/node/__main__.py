@@ -1,6 +1,6 @@
 """`python -m klamm.deploy.node --config F`: a broker and a controller in one process.
 
-cluster/process/node_main.py describes the process.
+node/process/node_main.py describes the process.
 """
 
 from __future__ import annotations
@@ -10,18 +10,18 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
 
-from ...proto.operating_system import USE_WSL
+from ...base.operating_system import USE_WSL
 
 if sys.platform == "win32":  # before the other imports, which fail there
     sys.exit(USE_WSL)
 
 from ...broker import __main__ as broker
-from ...cluster.process.allocator import keep_freed_memory
-from ...cluster.process.memory_limit import fit_into_memory_limit
-from ...cluster.process.node_main import argument_parser, run_process, serve
 from ...cluster.security.scram_credential import ScramCredential
 from ...controller import __main__ as controller
 from ...controller import first_users
+from ...node.process.allocator import keep_freed_memory
+from ...node.process.memory_limit import fit_into_memory_limit
+from ...node.process.node_main import argument_parser, run_process, serve
 from .config import CombinedConfig
 
 

@@ -14,15 +14,15 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from ...broker.server import BrokerServer, ServingAt
-from ...cluster.problems import Problems
-from ...cluster.process.file_system import FileSystem
-from ...cluster.process.log_format import report_logs_loaded, report_waiting
-from ...cluster.process.monitoring.metrics import Family
-from ...cluster.process.system_clock import SystemClock
 from ...cluster.security.scram_credential import ScramCredential
-from ...cluster.settings.node_config import Address
 from ...controller.raft.durable_files import DurableFiles
 from ...controller.server import ControllerServer
+from ...node.monitoring.metrics import Family
+from ...node.problems import Problems
+from ...node.process.file_system import FileSystem
+from ...node.process.log_format import report_logs_loaded, report_waiting
+from ...node.process.system_clock import SystemClock
+from ...node.settings.node_config import Address
 from .config import CombinedConfig
 from .departure import Need, needed_by
 

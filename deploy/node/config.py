@@ -11,23 +11,23 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
-from ...broker.config import BOOTSTRAP, BROKER_DEFINITION, BrokerConfig
+from ...broker.settings.config import BOOTSTRAP, BROKER_DEFINITION, BrokerConfig
 from ...broker.workers.settings import check_ports
-from ...cluster.process.monitoring.config import MonitoringConfig
-from ...cluster.security.authorization import UNAUTHENTICATED_NODES
-from ...cluster.settings.config_errors import ConfigErrors
-from ...cluster.settings.config_file import read_properties
-from ...cluster.settings.kafka_properties import from_kafka
-from ...cluster.settings.node_config import (
+from ...cluster.topic_config import default_replication_factor
+from ...controller.config import CONTROLLER_DEFINITION, LISTENER_NAME, VOTERS, ControllerConfig
+from ...node.monitoring.config import MonitoringConfig
+from ...node.security.authorization import UNAUTHENTICATED_NODES
+from ...node.settings.config_errors import ConfigErrors
+from ...node.settings.config_file import read_properties
+from ...node.settings.kafka_properties import from_kafka
+from ...node.settings.node_config import (
     Address,
     ConfigDefinition,
     parse_properties,
     parse_voters,
     without_process_roles,
 )
-from ...cluster.settings.unknown_keys import declared_only
-from ...cluster.topic_config import default_replication_factor
-from ...controller.config import CONTROLLER_DEFINITION, LISTENER_NAME, VOTERS, ControllerConfig
+from ...node.settings.unknown_keys import declared_only
 from ...proto.errors import KafkaConfigurationError
 from ...proto.identifiers import BrokerId
 from ...transport.node_network import NodeNetwork

@@ -7,6 +7,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 
+from ...base.bucket_url import REPLACED
 from ...broker.bucket.bucket import Bucket
 from ...broker.bucket.objects import cluster_of
 from ...broker.bucket.round_objects import (
@@ -25,9 +26,8 @@ from ...broker.bucket.round_objects import (
 from ...broker.bucket.store import BucketError, Store, UnreadableObjectError
 from ...broker.tiering.cuts import put_checked
 from ...cluster.image import MetadataImage
-from ...cluster.process.system_clock import SystemClock
 from ...controller.recovery.plan import RecoveryError
-from ...proto.bucket_url import REPLACED
+from ...node.process.system_clock import SystemClock
 from ...proto.rounds_pb2 import RestorePlan
 
 

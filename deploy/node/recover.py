@@ -15,8 +15,6 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from ...broker.log.errors import LogDirectoryError
-from ...cluster.process.file_system import RealFileSystem, write_file_atomically
-from ...cluster.process.system_clock import SystemClock
 from ...controller.config import ControllerConfig
 from ...controller.decisions.security import SECRET_BYTES
 from ...controller.first_start import ask
@@ -26,6 +24,8 @@ from ...controller.raft.durable_files import DiskFiles
 from ...controller.recovery.folders import survey_controller, write_recovered
 from ...controller.recovery.plan import RecoveryError, plan_recovery
 from ...controller.recovery.wording import describe_plan
+from ...node.process.file_system import RealFileSystem, write_file_atomically
+from ...node.process.system_clock import SystemClock
 from ...proto.errors import KafkaConfigurationError
 from ...proto.recovery_pb2 import Survey
 from .survey import controller_folder, encode_report, load_roles, read_report, survey_brokers

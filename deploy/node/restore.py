@@ -11,30 +11,30 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+from ...base.bucket_url import BucketUrl
+from ...base.suggested_command import klamm_command
+from ...base.wording import time_span
 from ...broker.bucket.bucket import open_store
 from ...broker.bucket.config import REHEARSAL_DIR, BucketConfig
 from ...broker.bucket.round_objects import RestorePointName, image_of, restore_point_names
 from ...broker.bucket.store import Store
-from ...broker.config import BrokerConfig
 from ...broker.log.errors import LogDirectoryError
-from ...client.operations.restored_ends import ends_and_steps
-from ...client.operations.wording import time_span
+from ...broker.settings.config import BrokerConfig
 from ...cluster.image import MetadataImage
-from ...cluster.process.file_system import RealFileSystem
-from ...cluster.process.system_clock import SystemClock
 from ...cluster.records import CONFIG_RESOURCE_BROKER
-from ...cluster.security.authorization import Authorization
-from ...cluster.settings.node_config import ConfigDefinition
-from ...cluster.settings.setting import build, key_of, keys_of
 from ...controller.first_users import credentials_from
 from ...controller.raft.contract import RaftError
 from ...controller.raft.durable_files import DiskFiles
 from ...controller.recovery.plan import RecoveryError
-from ...proto.bucket_url import BucketUrl
+from ...node.process.file_system import RealFileSystem
+from ...node.process.system_clock import SystemClock
+from ...node.security.authorization import Authorization
+from ...node.settings.node_config import ConfigDefinition
+from ...node.settings.setting import build, key_of, keys_of
+from ...operations.restored_ends import ends_and_steps
 from ...proto.errors import KafkaConfigurationError, KafkaError
 from ...proto.identifiers import TopicId
 from ...proto.rounds_pb2 import Round
-from ...proto.suggested_command import klamm_command
 from .lineage import list_keys, list_restore_points, only_cluster, shown_time, take_over, topics_with_history
 from .restore_check import check_restore
 from .restoring import Machine, Restored

@@ -29,7 +29,6 @@ from ...broker.bucket.round_objects import (
     restore_point_names,
 )
 from ...broker.bucket.store import Store, UnreadableObjectError
-from ...broker.config import BrokerConfig
 from ...broker.log.disks.claims import FolderClaims
 from ...broker.log.disks.log_dirs import LogDirs
 from ...broker.log.disks.opening import open_log_dirs
@@ -38,14 +37,12 @@ from ...broker.log.folder.config import LogManagerConfig
 from ...broker.log.folder.meta_properties import MetaProperties, write_meta_properties
 from ...broker.log.formats.folder_names import is_partition_folder
 from ...broker.log.log_config import LogConfig
+from ...broker.settings.config import BrokerConfig
 from ...broker.tiering.restored_logs import RestoredPartition, copy_mergeable_objects, write_logs
+from ...cluster.deleting_settings import DELETING_TOPIC_DEFAULTS
 from ...cluster.image import MetadataImage
-from ...cluster.process.file_system import FileSystem, write_file_atomically
-from ...cluster.process.folder_owner import LOCK
-from ...cluster.process.system_clock import SystemClock
 from ...cluster.records import CLUSTER_RESOURCE_NAME, CONFIG_RESOURCE_BROKER, config_record
 from ...cluster.security.scram_credential import ScramCredential
-from ...cluster.settings.deleting import DELETING_TOPIC_DEFAULTS
 from ...cluster.topic_config import CLUSTER_CONFIG_KEYS
 from ...controller.active_controller import new_cluster_id
 from ...controller.config import ControllerConfig
@@ -56,6 +53,9 @@ from ...controller.raft.voters import Voter
 from ...controller.recovery.folders import survey_controller, write_recovered
 from ...controller.recovery.plan import RecoveryError, RecoveryPlan
 from ...controller.recovery.restore_plan import log_dir_id, plan_restore
+from ...node.process.file_system import FileSystem, write_file_atomically
+from ...node.process.folder_owner import LOCK
+from ...node.process.system_clock import SystemClock
 from ...proto.errors import KafkaStorageError
 from ...proto.identifiers import BrokerId, TopicId, worker_ids
 from ...proto.restores import keeps_more

@@ -8,12 +8,12 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
-from ...broker.config import BOOTSTRAP, BrokerConfig
-from ...cluster.security.authorization import AUTHORIZER, UNAUTHENTICATED_NODES, names_authorizer
-from ...cluster.settings.config_errors import ConfigErrors
-from ...cluster.settings.node_network_keys import SOCKET_DIR, is_unprotected
-from ...cluster.settings.providers import with_provided_values
+from ...broker.settings.config import BOOTSTRAP, BrokerConfig
 from ...controller.config import VOTERS, ControllerConfig
+from ...node.security.authorization import AUTHORIZER, UNAUTHENTICATED_NODES, names_authorizer
+from ...node.settings.config_errors import ConfigErrors
+from ...node.settings.node_network_keys import SOCKET_DIR, is_unprotected
+from ...node.settings.providers import with_provided_values
 from ...proto.identifiers import NODES_LISTENER
 from ...transport.node_identity import NodeRole
 

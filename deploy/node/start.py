@@ -1,6 +1,6 @@
 """The program behind `klamm node start`: runs a broker, a controller or both, as process.roles in the file says.
 
-It imports only the roles that it runs. cluster/process/node_main.py describes the process.
+It imports only the roles that it runs. node/process/node_main.py describes the process.
 """
 
 from __future__ import annotations
@@ -10,10 +10,10 @@ import sys
 from importlib import import_module
 from pathlib import Path
 
-from ...cluster.process.log_format import print_error
-from ...cluster.process.node_main import NEEDS_A_HUMAN
-from ...cluster.settings.config_file import read_properties
-from ...cluster.settings.node_config import program_of
+from ...node.process.log_format import print_error
+from ...node.process.node_main import NEEDS_A_HUMAN
+from ...node.settings.config_file import read_properties
+from ...node.settings.node_config import program_of
 from ...proto.errors import KafkaConfigurationError
 
 

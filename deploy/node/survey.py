@@ -14,15 +14,13 @@ from typing import Final
 
 from google.protobuf.message import DecodeError
 
-from ...broker.config import BROKER_DEFINITION, BrokerConfig
 from ...broker.groups.offsets_topic import offsets_topic_config
 from ...broker.log.errors import DirectoryFailedError, LogDirectoryError
 from ...broker.log.folder.meta_properties import MetaProperties, read_meta_properties
 from ...broker.log.folder.survey import survey_logs
 from ...broker.membership.metadata_store import read_newest_copy, read_position
+from ...broker.settings.config import BROKER_DEFINITION, BrokerConfig
 from ...broker.transactions.coordinator import transactions_topic_config
-from ...cluster.process.file_system import FileSystem
-from ...cluster.settings.config_file import read_properties
 from ...controller.config import CONTROLLER_DEFINITION, METADATA_LOG_DIR, ControllerConfig
 from ...controller.raft.contract import DataFolderError
 from ...controller.raft.durable_files import DurableFiles
@@ -30,6 +28,8 @@ from ...controller.raft.quorum_folder import new_directory_id, read_marker
 from ...controller.raft.voters import Voter
 from ...controller.recovery.folders import ControllerFolder
 from ...controller.recovery.plan import RecoveryError
+from ...node.process.file_system import FileSystem
+from ...node.settings.config_file import read_properties
 from ...proto.metadata_pb2 import ControllerSnapshot, MetadataRecord
 from ...proto.recovery_pb2 import BrokerSurvey, InternalTopic, LogSurvey, Survey
 from .config import CombinedConfig

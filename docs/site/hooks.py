@@ -54,7 +54,7 @@ def on_config(config: Any) -> None:
     # The package is the root of the repository, where mkdocstrings would also read .venv and the tests.
     package = ROOT / "build" / "site-source" / "klamm"
     shutil.rmtree(package, ignore_errors=True)
-    for folder in ("client", "deploy", "faults", "proto", "schemas", "tables", "testing", "transport"):
+    for folder in ("base", "client", "deploy", "faults", "proto", "schemas", "tables", "testing", "transport"):
         shutil.copytree(ROOT / folder, package / folder, ignore=shutil.ignore_patterns("*_pb2*", "__pycache__"))
     shutil.copy(ROOT / "__init__.py", package)
 

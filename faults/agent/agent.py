@@ -20,9 +20,9 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final, Generic, NamedTuple
 
+from ...base.background import start_awaited, start_task
 from ...proto.errors import KafkaError
 from ...proto.kafka_types import ConnectionCutError
-from ...transport.background import start_awaited, start_task
 from ...transport.cancellation import end_tasks
 from ..api_errors import error_in_version
 from ..fault_rule import FaultRule

@@ -14,7 +14,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
 
-from ...transport.background import keep_running
+from ...base.background import keep_running
 from ...transport.cancellation import end_tasks
 from ...transport.local_sockets import SEND_BUFFER_BYTES
 from ..messages import encode

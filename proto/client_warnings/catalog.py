@@ -11,8 +11,8 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final, NamedTuple
 
+from ...base.spelling import did_you_mean
 from ..errors import ErrorCode
-from ..spelling import did_you_mean
 from .libraries import recognize, settings_of
 
 

@@ -18,7 +18,7 @@ import fastavro
 from fastavro.io.binary_decoder import BinaryDecoder
 from fastavro.io.binary_encoder import BinaryEncoder
 
-from ...proto.exact_json import JsonNumber
+from ...base.exact_json import JsonNumber
 from ..schema import BranchName, InvalidRecordError
 from .bare_bytes import from_avro, to_avro
 from .model import INTEGERS, NO_DEFAULT, Field, Type, is_default_of

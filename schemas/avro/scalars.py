@@ -17,7 +17,7 @@ from decimal import Decimal
 from typing import Any, Final
 from uuid import UUID
 
-from ...proto.exact_json import JsonNumber
+from ...base.exact_json import JsonNumber
 from ..formats import is_exact_float
 from .model import INTEGERS, Type
 

@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from jsonschema import ValidationError
 
-from ...proto import exact_json
+from ...base import exact_json
 from ..schema import InvalidRecordError
 from .document import parse_json
 from .findings import Budget, TooComplexError, show

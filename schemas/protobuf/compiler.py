@@ -17,7 +17,7 @@ from typing import Final, NamedTuple
 
 from google.protobuf.descriptor_pb2 import FileDescriptorProto, FileDescriptorSet
 
-from ...proto.install_advice import install_advice
+from ...base.install_advice import install_advice
 from ..schema import InvalidSchemaError
 from . import built_in, maps, repairs, source
 from .descriptors import import_lists

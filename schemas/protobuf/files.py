@@ -15,7 +15,7 @@ from google.protobuf import descriptor_pool
 from google.protobuf.descriptor_pb2 import FileDescriptorProto
 from google.protobuf.message import DecodeError
 
-from ...proto.install_advice import install_advice
+from ...base.install_advice import install_advice
 from ..schema import InvalidSchemaError, Schema
 from . import built_in, maps, repairs, source
 from .compiler import Compiled, compile_source

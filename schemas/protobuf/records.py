@@ -7,7 +7,7 @@ from typing import Any
 
 from google.protobuf.message import DecodeError, Message
 
-from ...proto.exact_json import JsonNumber
+from ...base.exact_json import JsonNumber
 from ..schema import InvalidRecordError, InvalidSchemaError
 from . import record_errors
 from .descriptors import Indexes, messages_of, qualified

@@ -8,7 +8,7 @@ from typing import Final, Protocol, cast
 
 import pyarrow as pa
 
-from ...proto.install_advice import install_advice
+from ...base.install_advice import install_advice
 from ...schemas.schema import InvalidRecordError, Schema, SchemaType
 
 NUMBER: Final = b"klamm.number"

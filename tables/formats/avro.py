@@ -20,7 +20,7 @@ from typing import Any, Final, NamedTuple
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from ...proto.exact_json import parse_json
+from ...base.exact_json import parse_json
 from ...proto.records.scan import write_varint
 from ...schemas.avro.bare_bytes import is_bare
 from ...schemas.avro.model import NO_DEFAULT, Field, Type

@@ -13,8 +13,8 @@ from typing import Any, Final, NamedTuple
 
 import pyarrow as pa
 
+from ...base.exact_json import NUMBER_CLASSES
 from ...client.serialization.models.semantic_types import DECIMAL
-from ...proto.exact_json import NUMBER_CLASSES
 from ...schemas.schema import InvalidRecordError, InvalidSchemaError
 from .casts import has_repeated_keys, map_items, require
 from .connect_types import logical_type, unscaled_bytes

@@ -18,7 +18,7 @@ from typing import Any, Final
 
 import pyarrow as pa
 
-from ...proto.exact_json import NUMBER_CLASSES
+from ...base.exact_json import NUMBER_CLASSES
 from ...schemas.schema import InvalidRecordError
 from ..sources import source_of, with_source
 from .casts import LISTS, family, type_name

@@ -13,7 +13,7 @@ from typing import Any, Final, NamedTuple
 
 import pyarrow as pa
 
-from ...proto.exact_json import NUMBER_CLASSES
+from ...base.exact_json import NUMBER_CLASSES
 from ...schemas.json_schema.alternatives import Unions
 from ...schemas.json_schema.cases import Case, Cases
 from ...schemas.json_schema.findings import Budget, TooComplexError

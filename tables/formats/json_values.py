@@ -12,7 +12,7 @@ from typing import Any, Final
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from ...proto.exact_json import NUMBER_CLASSES, RepeatedNameError, parse_json
+from ...base.exact_json import NUMBER_CLASSES, RepeatedNameError, parse_json
 from ...schemas.schema import InvalidRecordError
 from .casts import family, require
 from .json_types import Part, integers_of

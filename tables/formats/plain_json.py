@@ -9,7 +9,7 @@ from typing import Any, Final
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from ...proto.exact_json import NUMBER_CLASSES
+from ...base.exact_json import NUMBER_CLASSES
 from ...schemas.schema import InvalidRecordError
 from .casts import map_items, type_name
 from .json_reader import JsonReader, are_usual

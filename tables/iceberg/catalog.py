@@ -20,7 +20,7 @@ from pyiceberg.table import Table
 from sqlalchemy import URL
 from sqlalchemy.exc import DBAPIError
 
-from ...proto.operating_system import sync_fully
+from ...base.operating_system import sync_fully
 from ...schemas.registry_client import RegistryUnavailableError
 from . import SinkError
 from .library_names import set_timeout

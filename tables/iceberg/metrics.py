@@ -8,9 +8,9 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 
 from ...client.network.loop_thread import loop_thread
-from ...cluster.process.monitoring.http_listener import HttpListener, HttpListenerError
-from ...cluster.process.monitoring.metrics import Family, Sample, counter, gauge, label
-from ...cluster.settings.node_config import parse_address
+from ...node.monitoring.http_listener import HttpListener, HttpListenerError
+from ...node.monitoring.metrics import Family, Sample, counter, gauge, label
+from ...node.settings.node_config import parse_address
 from ...proto.errors import KafkaConfigurationError
 from . import SinkError
 

@@ -25,15 +25,15 @@ from typing import Any, Final, Unpack
 from pyiceberg.catalog import Catalog
 from pyiceberg.exceptions import CommitFailedException
 
+from ...base.backoff import Backoff
 from ...client import ConsumerRebalanceListener, TopicPartition
-from ...client.operations.reading import partitions_of
+from ...client.reading import partitions_of
 from ...proto.copies import COPY_OF, RESTORE_PREFIX, earlier_topic_ids
 from ...proto.errors import InconsistentGroupProtocolError, KafkaConfigurationError, KafkaError, OffsetOutOfRangeError
 from ...proto.refusals import REFUSED_RESOURCE
 from ...proto.restores import RESTORES
 from ...schemas.registry_client import RegistryError
 from ...schemas.schema import InvalidSchemaError
-from ...transport.backoff import Backoff
 from ..changes.deleted_start import DeletedStart
 from ..changes.snapshots import is_within
 from ..column_warnings import ColumnWarnings

@@ -12,8 +12,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from ...base.operating_system import lock_file
 from ...deploy.machine.polling import pause
-from ...proto.operating_system import lock_file
 from .trial import Run, Trial
 from .verdict import Norm
 

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final
 
-from ...proto.spelling import did_you_mean
+from ...base.spelling import did_you_mean
 
 SECONDS_DEFAULT: Final = 60.0
 SEEDS_DEFAULT: Final = 20

@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable
 from typing import Final
 
-from ...client.operations.wording import count_of
+from ...base.wording import count_of
 from .search import Exploration, Finding
 from .trial import Cause, Run, Trial, family_of, kind_of, outage_seconds_of
 

@@ -24,7 +24,7 @@ from contract.kafka_tools import KafkaTools, NoKafkaToolsError
 from harness.network.lab import lab_obstacle
 from harness.own_network import in_own_network, is_in_own_network
 from harness.s3_servers import SERVERS
-from klamm.proto.build_info import BUILD
+from klamm.base.build_info import BUILD
 
 from campaigns.bucket.campaign import BUCKET
 from campaigns.chaos.campaign import CHAOS

@@ -33,7 +33,7 @@ from harness.iceberg import lossy_proxy, read_twice, rest_catalog, s3_properties
 from harness.s3_servers import running
 from harness.waiting import wait_for
 from klamm.client import Admin, Consumer, NewTopic, Producer
-from klamm.client.operations.reading import partitions_of
+from klamm.client.reading import partitions_of
 from klamm.deploy.local import LocalCluster
 from klamm.schemas.registry_client import RegistryClient, RegistrySettings
 from klamm.tables import sink

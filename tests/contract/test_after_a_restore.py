@@ -21,8 +21,8 @@ from harness.klamm_command import run_klamm
 from harness.migration import migrate
 from harness.waiting import WAIT_S
 from klamm.client import Admin, NewTopic, Producer, TopicPartition
-from klamm.client.operations.lag import group_lags
 from klamm.deploy.local import LocalCluster
+from klamm.operations.lag import group_lags
 from klamm.testing.relay import Relay
 
 pytestmark = [pytest.mark.job("java"), pytest.mark.timeout(600)]

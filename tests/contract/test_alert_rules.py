@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 from harness.fake_clock import FakeClock
-from klamm.cluster.problems import Problems
-from klamm.cluster.process.monitoring.metrics import text_of
-from klamm.cluster.process.monitoring.problem_metrics import problem_families
+from klamm.node.monitoring.metrics import text_of
+from klamm.node.monitoring.problem_metrics import problem_families
+from klamm.node.problems import Problems
 from klamm.proto.problems import URGENCIES, Severity, kind_name
 
 RULES = Path(__file__).parents[2] / "deploy" / "samples" / "alerts.yml"

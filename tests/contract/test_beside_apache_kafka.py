@@ -45,7 +45,7 @@ from klamm.broker.log.recovery.open_log import create_log, load_log
 from klamm.broker.log.segments.descriptor_pool import DescriptorPool
 from klamm.broker.log.views.producers import open_transaction
 from klamm.client import Admin
-from klamm.cluster.process.file_system import RealFileSystem
+from klamm.node.process.file_system import RealFileSystem
 from klamm.proto.errors import NodeNotReadyError
 from klamm.proto.identifiers import Offset, ProducerId
 from klamm.proto.identifiers import TopicPartition as KlammPartition

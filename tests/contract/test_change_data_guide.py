@@ -34,8 +34,8 @@ from harness.repository import ROOT
 from harness.samples import run_python, run_shell, sample
 from harness.waiting import wait_for
 from klamm.client import Admin, NewTopic
-from klamm.cluster.settings.node_config import parse_properties
 from klamm.deploy.local import LocalCluster
+from klamm.node.settings.node_config import parse_properties
 from klamm.tables import scan
 
 pytestmark = [pytest.mark.job("java"), pytest.mark.timeout(900)]  # Maven may have to bring the jars

@@ -38,9 +38,9 @@ from klamm.broker.kafka.sasl_login import SaslLogin
 from klamm.broker.listeners import KafkaConfig, ListenerConfig, ListenerSecurity
 from klamm.broker.replication.refused_batches import GIVEN_UP_AFTER_MS
 from klamm.broker.security.sasl.config import SaslConfig
-from klamm.cluster.process.system_clock import SystemClock
 from klamm.cluster.security.scram_credential import ScramCredential, ScramMechanism
-from klamm.cluster.settings.node_config import Address
+from klamm.node.process.system_clock import SystemClock
+from klamm.node.settings.node_config import Address
 from klamm.proto.command_pb2 import AlterScramCredentialsCommand
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import BrokerId

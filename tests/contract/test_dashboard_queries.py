@@ -10,8 +10,8 @@ from collections import defaultdict
 from pathlib import Path
 
 import pytest
-from klamm.cluster.process.monitoring.metrics import text_of
-from klamm.cluster.process.pauses import PROBE_S, Pauses
+from klamm.node.monitoring.metrics import text_of
+from klamm.node.process.pauses import PROBE_S, Pauses
 
 DASHBOARD = Path(__file__).parents[2] / "deploy" / "samples" / "dashboard.json"
 pytestmark = [

@@ -35,8 +35,8 @@ from harness.postgres import USER, NoPostgresError, postgres
 from harness.samples import sample
 from harness.waiting import wait_for
 from klamm.client import Admin, NewTopic
-from klamm.cluster.settings.node_config import parse_properties
 from klamm.deploy.local import LocalCluster
+from klamm.node.settings.node_config import parse_properties
 from klamm.tables import scan
 
 pytestmark = [pytest.mark.job("java"), pytest.mark.timeout(900)]  # Maven may have to bring the jars

@@ -20,8 +20,8 @@ from harness.iceberg import duckdb_with_iceberg
 from harness.mariadb import MariaDb, NoMariaDbError, mariadb
 from harness.samples import sample
 from klamm.client import Admin, NewTopic
-from klamm.cluster.settings.node_config import parse_properties
 from klamm.deploy.local import LocalCluster
+from klamm.node.settings.node_config import parse_properties
 from klamm.tables import InvalidRecordError, SinkError, scan, sink
 
 pytestmark = [pytest.mark.job("java"), pytest.mark.timeout(900)]  # Maven may have to bring the jars

@@ -13,16 +13,16 @@ import pytest
 from contract.kafka_tools import SERVER, KafkaTools, NoKafkaToolsError, compiled
 from harness.metadata_cluster import cluster_of
 from harness.waiting import WAIT_S
-from klamm.broker.config import BROKER_DEFINITION
-from klamm.broker.membership.config_description import ConfigDescriber
+from klamm.broker.settings.config import BROKER_DEFINITION
+from klamm.broker.settings.config_description import ConfigDescriber
 from klamm.cluster.group_settings import GROUP_CONFIG_KEYS
 from klamm.cluster.records import CONFIG_RESOURCE_BROKER, CONFIG_RESOURCE_GROUP, CONFIG_RESOURCE_TOPIC
 from klamm.cluster.security.quotas import CLIENT_QUOTAS, CONNECTION_CREATION_RATE
-from klamm.cluster.settings.kafka_names import KAFKA_BROKER_SETTINGS, KAFKA_GROUP_SETTINGS, KAFKA_TOPIC_SETTINGS
-from klamm.cluster.settings.kafka_properties import TRANSLATED, from_kafka
 from klamm.cluster.topic_config import CLUSTER_CONFIG_KEYS, THROTTLE_RATES, TOPIC_CONFIG_KEYS, TOPIC_MARKS, validate
 from klamm.controller.config import CONTROLLER_DEFINITION
 from klamm.deploy.node.config import CombinedConfig
+from klamm.node.settings.kafka_names import KAFKA_BROKER_SETTINGS, KAFKA_GROUP_SETTINGS, KAFKA_TOPIC_SETTINGS
+from klamm.node.settings.kafka_properties import TRANSLATED, from_kafka
 from klamm.proto.errors import KafkaConfigurationError
 
 pytestmark = [

@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 from confluent_kafka import Consumer, TopicPartition
 from klamm.client import Admin, NewTopic, Producer
-from klamm.client.operations.archive.backup import back_up
-from klamm.client.operations.archive.restore import restore
 from klamm.deploy.local import LocalCluster
+from klamm.operations.archive.backup import back_up
+from klamm.operations.archive.restore import restore
 
 
 @pytest.mark.job("recovery")

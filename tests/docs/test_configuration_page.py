@@ -7,7 +7,7 @@ from types import ModuleType
 
 import pytest
 from harness.repository import ROOT
-from klamm.broker.config import BROKER_DEFINITION
+from klamm.broker.settings.config import BROKER_DEFINITION
 from klamm.controller.config import CONTROLLER_DEFINITION
 
 DOCS = ROOT / "docs"

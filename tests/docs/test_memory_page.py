@@ -15,7 +15,9 @@ def test_each_row_has_an_attack() -> None:
 
 def test_each_budget_has_a_row() -> None:
     paths = [
-        path for folder in ("broker", "registry", "console", "transport") for path in (ROOT / folder).rglob("*.py")
+        path
+        for folder in ("broker", "registry", "console", "transport", "base")
+        for path in (ROOT / folder).rglob("*.py")
     ]
     made = re.compile(r'(?:Budget(?:\[\w+\])?\(|\(Budget\[\w+\]\):.*?super\(\).__init__\()\s*"(\w+)"', re.DOTALL)
     in_source = {name for path in paths for name in made.findall(path.read_text())}

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 from harness.repository import PACKAGES, ROOT
 from harness.samples import run_shell, sample
-from klamm.broker.config import BrokerConfig
-from klamm.cluster.settings.node_config import parse_properties
+from klamm.broker.settings.config import BrokerConfig
+from klamm.node.settings.node_config import parse_properties
 from klamm.proto.identifiers import BrokerId
 from klamm.proto.problems_pb2 import ProblemKind
 

@@ -7,11 +7,11 @@ from pathlib import Path
 
 from harness.klamm_command import run_klamm
 from harness.samples import sample
-from klamm.broker.config import BrokerConfig
 from klamm.broker.listeners import ListenerSecurity
-from klamm.cluster.security.principal_rules import user_name
-from klamm.cluster.settings.node_config import parse_properties
+from klamm.broker.settings.config import BrokerConfig
 from klamm.deploy.node.config import CombinedConfig
+from klamm.node.security.principal_rules import user_name
+from klamm.node.settings.node_config import parse_properties
 
 BROKER = "node.id=1\nlog.dirs=/data\ncontroller.quorum.bootstrap.servers=127.0.0.1:9292\n"
 NODE = """

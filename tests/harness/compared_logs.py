@@ -6,9 +6,9 @@ from collections.abc import Mapping, Sequence
 
 from harness.fake_clock import FakeClock
 from harness.metadata_cluster import MetadataCluster
-from klamm.cluster.problems import Problems
 from klamm.controller.elections.leaderless import TIMEOUT_MS
 from klamm.controller.elections.unclean_recovery import UncleanRecovery
+from klamm.node.problems import Problems
 from klamm.proto import command_pb2 as pb
 from klamm.proto.controller_pb2 import BrokerHeartbeat
 from klamm.proto.errors import ErrorCode

@@ -20,7 +20,7 @@ from harness.fake_transactions import FakeTransactionCalls, FakeTransactions
 from klamm.broker.replication.large_responses import LargeResponses
 from klamm.broker.rpc.client_memory import GrpcMemory
 from klamm.broker.rpc.memory_guard import MemoryGuard
-from klamm.cluster.process.system_clock import SystemClock
+from klamm.node.process.system_clock import SystemClock
 from klamm.proto import broker_pb2 as pb
 from klamm.proto import broker_pb2_grpc, command_pb2, controller_pb2
 from klamm.proto.controller_pb2 import BrokerDisk

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 
 class FakeClock:
-    """See `klamm.cluster.clock.Clock`."""
+    """See `klamm.base.clock.Clock`."""
 
     def __init__(self, wall_ms: int = 1_700_000_000_000, *, now_ms: int = 0) -> None:
         self.now_ms = now_ms  # monotonic

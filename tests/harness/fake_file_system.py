@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 from random import Random
 
 from harness.bad_sectors import BadSectors
-from klamm.cluster.process.file_system import DiskSpace, FileStatus
+from klamm.node.process.file_system import DiskSpace, FileStatus
 from klamm.proto.records.batch import Buffer
 
 _NAMING_BYTES = 61  # the header of a batch
@@ -47,7 +47,7 @@ class _Fault:
 
 
 class FakeFileSystem:
-    """See `klamm.cluster.process.file_system.FileSystem`."""
+    """See `klamm.node.process.file_system.FileSystem`."""
 
     def __init__(self) -> None:
         self.files: dict[str, _File] = {}

@@ -13,7 +13,7 @@ from klamm.broker.rpc.service import BrokerService
 from klamm.broker.security.authorizer import Authorizer
 from klamm.broker.security.client_quotas import ClientQuotas
 from klamm.cluster.image import MetadataImage
-from klamm.cluster.security.authorization import Authorization
+from klamm.node.security.authorization import Authorization
 
 NOBODY: Any = None
 

@@ -17,6 +17,7 @@ import pytest
 JOB_OF_FOLDER: Final = {
     "smoke": "quick",
     "unit": "slow",
+    "unit/base": "quick",
     "unit/broker": "quick",
     "unit/broker/groups": "slow",
     "unit/broker/kafka/handlers": "slow",
@@ -25,6 +26,8 @@ JOB_OF_FOLDER: Final = {
     "unit/client": "quick",
     "unit/cluster": "quick",
     "unit/controller": "quick",
+    "unit/node": "quick",
+    "unit/operations": "quick",
     "unit/proto": "quick",
     "unit/transport": "quick",
     "docs": "slow",

@@ -18,26 +18,26 @@ from harness.fake_clock import FakeClock
 from harness.kafka_client import read_message
 from harness.metadata_cluster import MetadataCluster
 from kio.serial import entity_writer
-from klamm.broker.config import BROKER_DEFINITION, BrokerConfig
-from klamm.broker.dynamic_config import with_settings
 from klamm.broker.kafka import messages
 from klamm.broker.kafka.client_library import ClientLibrary
 from klamm.broker.kafka.context import BrokerContext, RequestContext
 from klamm.broker.kafka.encoder import entity_encoder
 from klamm.broker.kafka.table import APIS, Api
 from klamm.broker.membership.commands import AdminCommands
-from klamm.broker.membership.config_changes import ConfigChanges
-from klamm.broker.membership.config_description import ConfigDescriber
 from klamm.broker.membership.producer_ids import ProducerIds
 from klamm.broker.replication.streams.lost_leaders import LostLeaders
 from klamm.broker.security.authorizer import Authorizer
 from klamm.broker.security.client_quotas import ClientQuotas
 from klamm.broker.security.identity import NOBODY, ClientIdentity
+from klamm.broker.settings.config import BROKER_DEFINITION, BrokerConfig
+from klamm.broker.settings.config_changes import ConfigChanges
+from klamm.broker.settings.config_description import ConfigDescriber
+from klamm.broker.settings.dynamic_config import with_settings
 from klamm.cluster.features import METADATA_VERSION
 from klamm.cluster.image import MetadataImage
-from klamm.cluster.process.log_levels import log_levels
-from klamm.cluster.security.authorization import Authorization
 from klamm.controller.active_controller import VOTER_CHANGES
+from klamm.node.process.log_levels import log_levels
+from klamm.node.security.authorization import Authorization
 from klamm.proto.command_pb2 import Command, CommandResponse
 from klamm.proto.controller_pb2 import DescribeQuorumResponse
 from klamm.proto.errors import ErrorCode

@@ -12,7 +12,6 @@ from typing import Any, cast
 from harness.kafka_client import KafkaClient
 from harness.kafka_handlers import Handlers
 from harness.metadata_cluster import MetadataCluster
-from klamm.broker.config import BrokerConfig
 from klamm.broker.coordination.replica_log import ReplicaStateLogs
 from klamm.broker.groups.coordinator import GroupCoordinator
 from klamm.broker.groups.group_config import GroupConfig
@@ -32,6 +31,7 @@ from klamm.broker.replication.streams.transport import GrpcReplicaTransport, Rep
 from klamm.broker.replication.transactions.verification import TransactionVerifier
 from klamm.broker.security.authorizer import Authorizer
 from klamm.broker.security.client_quotas import ClientQuotas
+from klamm.broker.settings.config import BrokerConfig
 from klamm.broker.shares.context import ShareContext
 from klamm.broker.shares.coordinator_store import CoordinatorStore
 from klamm.broker.shares.leader_answers import LeaderAnswers
@@ -39,8 +39,8 @@ from klamm.broker.shares.partition_manager import SharePartitionManager
 from klamm.broker.transactions.config import TransactionConfig
 from klamm.broker.transactions.subsystem import TransactionLinks, TransactionSubsystem
 from klamm.cluster.image import Endpoint, MetadataImage
-from klamm.cluster.process.system_clock import SystemClock
-from klamm.cluster.settings.node_config import Address
+from klamm.node.process.system_clock import SystemClock
+from klamm.node.settings.node_config import Address
 from klamm.proto.command_pb2 import Command, CommandResponse
 from klamm.proto.errors import NetworkError
 from klamm.proto.identifiers import BrokerEpoch, BrokerId, ProducerId

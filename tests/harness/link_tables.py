@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from klamm.cluster.link import PATIENCE_MS, Link, Size, Target
-from klamm.cluster.link_table import SLOW_INTERVAL_MS, LinkTable
+from klamm.node.links.link import PATIENCE_MS, Link, Size, Target
+from klamm.node.links.link_table import SLOW_INTERVAL_MS, LinkTable
 from klamm.proto.links import Node, Report
 
 CONTROLLER = Node(is_controller=True, node_id=9)

@@ -12,8 +12,8 @@ from pathlib import Path
 from typing import Final
 from unittest.mock import patch
 
-from klamm.cluster.memory_scale import MEMORY_SCALE
-from klamm.cluster.process import memory_limit
+from klamm.node.process import memory_limit
+from klamm.node.process.memory_scale import MEMORY_SCALE
 
 SMALL_LIMIT_MIB: Final = 256
 BOTH_MODES: Final = (None, SMALL_LIMIT_MIB)

@@ -19,13 +19,13 @@ from hashlib import sha256
 from pathlib import Path
 from typing import Final
 
+from klamm.cluster.deleting_settings import DELETING_SETTINGS
 from klamm.cluster.features import METADATA_VERSION
 from klamm.cluster.group_settings import GROUP_CONFIG_KEYS
-from klamm.cluster.settings.cluster_wide import OF_A_CONTROLLER
-from klamm.cluster.settings.deleting import DELETING_SETTINGS
-from klamm.cluster.settings.kafka_names import KAFKA_BROKER_SETTINGS
 from klamm.cluster.topic_config import CLUSTER_CONFIG_KEYS, TOPIC_CONFIG_KEYS
 from klamm.controller.decisions.state import Applied, ControllerState, apply
+from klamm.node.settings.cluster_wide import OF_A_CONTROLLER
+from klamm.node.settings.kafka_names import KAFKA_BROKER_SETTINGS
 from klamm.proto.command_pb2 import ALTER_CONFIG_APPEND, ALTER_CONFIG_DELETE, ALTER_CONFIG_SUBTRACT, Command
 from klamm.proto.metadata_pb2 import CONFIG_RESOURCE_BROKER, CONFIG_RESOURCE_GROUP, CONFIG_RESOURCE_TOPIC
 

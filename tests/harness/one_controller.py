@@ -6,17 +6,17 @@ import asyncio
 from collections.abc import Callable
 
 from harness.fake_raft import FakeRaft
-from klamm.cluster.clock import Clock
+from klamm.base.clock import Clock
 from klamm.cluster.features import METADATA_VERSION
-from klamm.cluster.problems import Problems
-from klamm.cluster.process.system_clock import SystemClock
-from klamm.cluster.security.authorization import Authorization
 from klamm.controller.active_controller import ActiveController
 from klamm.controller.elections.unclean_recovery import UncleanRecovery
 from klamm.controller.metadata_log import MetadataLog
 from klamm.controller.service import ControllerService
 from klamm.controller.session_driver import SessionDriver
 from klamm.controller.state_machine import MetadataStateMachine
+from klamm.node.problems import Problems
+from klamm.node.process.system_clock import SystemClock
+from klamm.node.security.authorization import Authorization
 from klamm.proto.command_pb2 import (
     Command,
     CommandResponse,

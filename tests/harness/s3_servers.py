@@ -30,9 +30,9 @@ from harness.waiting import WAIT_S
 from klamm.broker.bucket.bucket import open_store
 from klamm.broker.bucket.config import BucketConfig
 from klamm.broker.bucket.store import BucketError, Store
-from klamm.cluster.process.file_system import RealFileSystem
-from klamm.cluster.settings.node_config import ConfigDefinition
-from klamm.cluster.settings.setting import build, keys_of
+from klamm.node.process.file_system import RealFileSystem
+from klamm.node.settings.node_config import ConfigDefinition
+from klamm.node.settings.setting import build, keys_of
 from klamm.transport.tls.authority import CertificateAuthority
 
 PACKAGES: Final = ("garage=2.2.0", "seaweedfs=4.18")

@@ -24,8 +24,8 @@ from klamm.broker.shares.state_updates import updated
 from klamm.broker.shares.stored_state import LoadedState, Snapshot, StateWrite
 from klamm.cluster.group_settings import DEAD_LETTER_TOPIC, Author, GroupSettings
 from klamm.cluster.security.acls import AccessControlEntry, Operation, PatternType, Permission, ResourceType
-from klamm.cluster.security.authorization import Authorization
-from klamm.cluster.security.command_permissions import missing_permission
+from klamm.node.security.authorization import Authorization
+from klamm.node.security.command_permissions import missing_permission
 from klamm.proto.command_pb2 import Command, CommandResponse
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import BrokerId, LeaderEpoch, ProducerId, TopicIdPartition

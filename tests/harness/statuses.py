@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from klamm.client.operations.status.cluster_status import ClusterStatus, NodeStatus, TopicStatus
+from klamm.operations.status.cluster_status import ClusterStatus, NodeStatus, TopicStatus
 
 
 def controller_status(**changes: object) -> NodeStatus:

@@ -13,7 +13,7 @@ from contextvars import Context, copy_context
 from heapq import heapify, heappop, heappush
 from typing import Any, Final, TypeVar
 
-from klamm.transport.background import watch_failures
+from klamm.base.background import watch_failures
 
 T = TypeVar("T")
 

@@ -11,7 +11,7 @@ from klamm.broker.membership.lifecycle import BrokerLifecycle
 from klamm.broker.membership.metadata_follower import MetadataFollower
 from klamm.broker.membership.registration import Registration
 from klamm.cluster.image import Endpoint, MetadataImage, TopicImage
-from klamm.cluster.process.system_clock import SystemClock
+from klamm.node.process.system_clock import SystemClock
 from klamm.proto.command_pb2 import Command, CommandResponse, CreatableTopic, CreateTopicsCommand
 from klamm.proto.identifiers import BrokerEpoch, BrokerId
 

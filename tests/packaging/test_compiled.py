@@ -13,7 +13,7 @@ import pytest
 from harness.repository import ROOT
 from klamm.compiled import MODULES, SHARED_LIBRARY, library_folder, source_paths
 
-VERSION = "from klamm.proto.build_info import BUILD, VERSION_LINE; print(BUILD, VERSION_LINE)"
+VERSION = "from klamm.base.build_info import BUILD, VERSION_LINE; print(BUILD, VERSION_LINE)"
 ORIGIN = "from importlib.util import find_spec; print(find_spec('klamm.proto.records.check').origin)"
 SOURCES = [Path(path).relative_to(ROOT) for path in source_paths()]
 
@@ -21,7 +21,7 @@ SOURCES = [Path(path).relative_to(ROOT) for path in source_paths()]
 @pytest.fixture
 def clone(tmp_path: Path) -> Path:
     """As much of a clone as the build needs."""
-    others = ("__init__.py", "compiled/__init__.py", "compiled/build.py", "proto/__init__.py", "proto/build_info.py")
+    others = ("__init__.py", "compiled/__init__.py", "compiled/build.py", "proto/__init__.py", "base/build_info.py")
     for name in (*others, "deploy/image/compile-requirements.txt", *SOURCES):
         (tmp_path / "klamm" / name).parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(ROOT / name, tmp_path / "klamm" / name)

@@ -34,8 +34,8 @@ from klamm.client.network.loop_thread import is_mine
 from klamm.client.serialization import confluent
 from klamm.client.serialization.models import pydantic_survey
 from klamm.client.service import signals
-from klamm.cluster.process import grpc_threads, log_format, node_main
 from klamm.console import app
+from klamm.node.process import grpc_threads, log_format, node_main
 from klamm.transport import ended_calls
 from klamm.transport.uvicorn_names import H11Protocol, ServerState
 from starlette.applications import Starlette

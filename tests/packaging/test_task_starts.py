@@ -1,4 +1,4 @@
-"""The servers start tasks only through `transport/background.py`, and the architecture page lists a broker's tasks.
+"""The servers start tasks only through `base/background.py`, and the architecture page lists a broker's tasks.
 
 Ruff's list of banned names cannot do this: it does not see `loop.create_task`, and holds for the whole repository.
 """
@@ -15,7 +15,18 @@ from harness.repository import ROOT
 
 pytestmark = pytest.mark.job("lint")
 
-SERVERS = ("broker", "cluster", "console", "controller", "deploy/node", "faults", "registry", "transport")
+SERVERS = (
+    "base",
+    "broker",
+    "cluster",
+    "console",
+    "controller",
+    "deploy/node",
+    "faults",
+    "node",
+    "registry",
+    "transport",
+)
 BANNED = {"create_task", "ensure_future"}
 
 
@@ -62,10 +73,10 @@ def test_the_servers_start_no_task_by_themselves() -> None:
     places = [
         f"{path.relative_to(ROOT)}:{line}"
         for path in modules_in(*SERVERS)
-        if path != ROOT / "transport" / "background.py"
+        if path != ROOT / "base" / "background.py"
         for line in bare_starts(path.read_text(encoding="utf-8"))
     ]
-    assert not places, f"use a function of transport/background.py in {places}"
+    assert not places, f"use a function of base/background.py in {places}"
 
 
 def named_tasks(source: str) -> Iterator[tuple[str, str]]:
@@ -94,7 +105,9 @@ def test_the_architecture_page_says_what_becomes_of_each_task_of_a_broker() -> N
         for names, outcome in re.findall(r"^\| (`.*`) \| .* \| (.*) \|$", table, re.MULTILINE)
         for name in re.findall(r"`(.+?)`", names)
     }
-    paths = [path for path in modules_in("broker", "cluster") if not path.is_relative_to(ROOT / "broker" / "faults")]
+    paths = [
+        path for path in modules_in("broker", "cluster", "node") if not path.is_relative_to(ROOT / "broker" / "faults")
+    ]
     assert listed == {task for path in paths for task in named_tasks(path.read_text(encoding="utf-8"))}
 
 

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 from builds.check_install import check
+from klamm.base.build_info import VERSION_LINE
 from klamm.compiled import has_libraries, library_folder
-from klamm.proto.build_info import VERSION_LINE
 
 
 def test_the_command_and_all_nodes_run_what_is_built() -> None:

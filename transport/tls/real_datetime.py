@@ -6,7 +6,7 @@ import datetime
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from ..freezegun_names import is_stand_in, real_datetime_class
+from ...base.freezegun_names import is_stand_in, real_datetime_class
 
 
 @contextmanager

@@ -20,17 +20,17 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-from ....cluster.clock import Clock
+from ....base.background import keep_running
+from ....base.clock import Clock
 from ....cluster.image import MetadataImage
 from ....faults.agent.agent import Agent
 from ....faults.messages import ADVANCES_FILE
-from ....transport.background import keep_running
 from ....transport.cancellation import end_tasks
-from ...config import BrokerConfig
 from ...coordination.shard import ShardState
 from ...delays.movers import Movers
 from ...groups.coordinator import GroupCoordinator
 from ...replication.replica_manager import ReplicaManager
+from ...settings.config import BrokerConfig
 from ...shares.job_retention import JobRetention
 from ...shares.partition_manager import SharePartitionManager
 from ...transactions.coordinator import TransactionCoordinator

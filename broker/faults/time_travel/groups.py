@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Container, Iterator
 from typing import Any
 
-from ....cluster.confirmed_clock import confirmed_wall_ms
-from ....cluster.settings.deleting import UNLIMITED_MINUTES
+from ....cluster.deleting_settings import UNLIMITED_MINUTES
 from ....faults.seen_request import KIT_CLIENT_PREFIX
+from ....node.clocks.confirmed_clock import confirmed_wall_ms
 from ...coordination.shard import ShardState
 from ...groups.classic.group import ClassicGroup
 from ...groups.classic_lookup import group_with_members

@@ -11,12 +11,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final
 
-from ....cluster.clock import Clock
+from ....base.clock import Clock
 from ....cluster.image import MetadataImage
 from ....cluster.topic_names import OFFSETS_TOPIC, is_internal_topic
 from ....proto.errors import KafkaStorageError
 from ....proto.identifiers import Offset
-from ...config import BrokerConfig
 from ...log.log_config import LogConfig
 from ...log.partition_log import PartitionLog
 from ...log.views.compaction import compaction_marks
@@ -25,6 +24,7 @@ from ...log.views.layout import active_base_offset, first_stored_offset, segment
 from ...log.views.producers import forget_producer, producer_entries
 from ...replication.partition import Partition
 from ...replication.replica_manager import ReplicaManager
+from ...settings.config import BrokerConfig
 from ...shares.job_retention import JobRetention
 from .advances import Advances, AgedPart, added_below, compacted_below, deleted_below, expired_below, written_ms
 

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from typing import Final
 
-from ....cluster.invariant import invariant
+from ....base.invariant import invariant
 from ....proto.errors import ErrorCode
 from ...coordination.effects import Ticket
 from ..group_request import UNKNOWN_MEMBER_ID, JoinedMember, JoinRequest

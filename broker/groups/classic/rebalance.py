@@ -25,7 +25,7 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from ....cluster.invariant import invariant
+from ....base.invariant import invariant
 from ....proto.errors import ErrorCode
 from ...coordination.append_errors import error_of_append
 from ...coordination.effects import Append, StateRecord, Ticket, Token

@@ -9,7 +9,7 @@ from __future__ import annotations
 import logging
 from dataclasses import dataclass
 
-from ....cluster.invariant import invariant
+from ....base.invariant import invariant
 from ....proto.consumer_protocol import ConsumerProtocolError, ConsumerProtocolSubscription
 from ....proto.errors import ErrorCode
 from ...coordination.effects import Ticket

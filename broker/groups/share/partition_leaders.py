@@ -8,11 +8,11 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, Mapping
 from typing import Final
 
+from ....base.timeouts import GrowingTimeouts
 from ....cluster.image import MetadataImage, PartitionImage
 from ....proto.errors import NetworkError
 from ....proto.identifiers import NONE_ID, BrokerId, TopicIdPartition
 from ....proto.share_state_pb2 import SharePartitionRequest, SharePartitionResponse, ShareStateRequest
-from ....transport.timeouts import GrowingTimeouts
 from ...replication.partition_request import EARLIEST_TIMESTAMP
 from ...shares.delivery import Progress
 from ...shares.state_requests import AskBroker, answers_of, partition_of, partition_request, progress_of, requests_for

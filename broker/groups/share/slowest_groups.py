@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from ....cluster.process.time_slice import TimeSlice
+from ....node.process.time_slice import TimeSlice
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import TopicIdPartition
 from ....proto.share_state_pb2 import SharePartitionRequest, SharePartitionResponse, ShareStateResponse

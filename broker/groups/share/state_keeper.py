@@ -9,7 +9,7 @@ import asyncio
 from collections.abc import Callable, Collection, Sequence
 from typing import Final
 
-from ....cluster.clock import Clock
+from ....base.clock import Clock
 from ....cluster.group_settings import GroupSettings, offset_reset_duration_ms
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import NONE_ID, TopicIdPartition

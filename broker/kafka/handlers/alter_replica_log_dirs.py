@@ -5,8 +5,8 @@ The response comes when the move has begun; DescribeLogDirs shows how far it is.
 
 from __future__ import annotations
 
-from ....cluster.process.time_slice import TimeSlice
 from ....cluster.security.acls import Operation, ResourceType
+from ....node.process.time_slice import TimeSlice
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import TopicPartition
 from ..context import RequestContext

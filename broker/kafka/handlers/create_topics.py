@@ -17,9 +17,9 @@ from collections import Counter
 from collections.abc import Hashable, Mapping
 from typing import Final
 
-from ....cluster.process.time_slice import TimeSlice
 from ....cluster.security.acls import Operation, ResourceType
 from ....cluster.topic_names import CLUSTER_METADATA_TOPIC
+from ....node.process.time_slice import TimeSlice
 from ....proto.command_pb2 import Command, CreatableTopic, CreatedTopic, CreateTopicsCommand, ReplicaAssignment
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import TopicId

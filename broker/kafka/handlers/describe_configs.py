@@ -13,12 +13,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from ....cluster.process.time_slice import TimeSlice
+from ....node.process.time_slice import TimeSlice
 from ....proto.errors import ErrorCode
 from ....proto.kafka_types import NO_TAGS, WireWriter
 from ....proto.metadata_pb2 import CONFIG_RESOURCE_BROKER
-from ...membership.config_description import ConfigDescriptions
-from ...membership.described_config import ConfigSource, DescribedConfig
+from ...settings.config_description import ConfigDescriptions
+from ...settings.described_config import ConfigSource, DescribedConfig
 from ..context import RequestContext
 from ..messages import encoded
 from ..typed.describe_configs import (

@@ -13,8 +13,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from ....cluster.process.time_slice import TimeSlice
 from ....cluster.security.acls import Operation, ResourceType
+from ....node.process.time_slice import TimeSlice
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import NONE_ID
 from ....proto.kafka_types import NO_TAGS, WireWriter

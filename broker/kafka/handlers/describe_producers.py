@@ -9,8 +9,8 @@ from __future__ import annotations
 import struct
 from typing import Final
 
-from ....cluster.process.time_slice import TimeSlice
 from ....cluster.topic_names import topic_name_error
+from ....node.process.time_slice import TimeSlice
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import TopicPartition
 from ....proto.kafka_types import NO_TAGS, WireWriter

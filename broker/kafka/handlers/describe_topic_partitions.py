@@ -11,9 +11,9 @@ from collections.abc import Set as AbstractSet
 from typing import Final
 
 from ....cluster.image import MetadataImage, PartitionImage
-from ....cluster.process.time_slice import TimeSlice
 from ....cluster.security.acls import Operation, ResourceType
 from ....cluster.topic_names import is_internal_topic, missing_topic_error
+from ....node.process.time_slice import TimeSlice
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import TopicId
 from ....proto.kafka_types import NO_TAGS, WireWriter

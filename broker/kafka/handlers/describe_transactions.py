@@ -5,7 +5,7 @@ from __future__ import annotations
 import struct
 from typing import Final
 
-from ....cluster.process.time_slice import TimeSlice
+from ....node.process.time_slice import TimeSlice
 from ....proto.kafka_types import NO_TAGS, WireWriter
 from ...transactions.requests import TransactionDescription
 from ..context import RequestContext

@@ -9,7 +9,7 @@ from __future__ import annotations
 from ....cluster.records import CONFIG_RESOURCE_CLIENT_METRICS
 from ....cluster.security.acls import Operation, ResourceType
 from ....proto.errors import ErrorCode
-from ...membership.config_description import RESOURCE_TYPES
+from ...settings.config_description import RESOURCE_TYPES
 from ..context import RequestContext
 from ..messages import NO_THROTTLE
 from ..typed.list_config_resources import ConfigResource, ListConfigResourcesRequest, ListConfigResourcesResponse

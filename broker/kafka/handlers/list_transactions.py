@@ -6,7 +6,7 @@
 
 from __future__ import annotations
 
-from ....cluster.process.time_slice import TimeSlice
+from ....node.process.time_slice import TimeSlice
 from ....proto.errors import ErrorCode
 from ....proto.kafka_types import NO_TAGS, WireWriter
 from ...groups.modern.topic_regex import InvalidTopicRegexError, TopicRegex

@@ -22,8 +22,8 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Sequence
 
 from ....cluster.image import Endpoint, MetadataImage
-from ....cluster.process.time_slice import TimeSlice
 from ....cluster.security.acls import Operation, ResourceType
+from ....node.process.time_slice import TimeSlice
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import BrokerId, TopicId
 from ...groups.share.topic_aliases import resolve_alias

@@ -20,8 +20,8 @@ from itertools import repeat
 from operator import attrgetter
 from typing import Final
 
-from ....cluster.process.time_slice import TimeSlice
 from ....cluster.security.acls import Operation
+from ....node.process.time_slice import TimeSlice
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import Offset
 from ...groups import group_request

@@ -8,7 +8,7 @@
 
 from __future__ import annotations
 
-from ....cluster.process.time_slice import TimeSlice
+from ....node.process.time_slice import TimeSlice
 from ....proto.identifiers import TopicPartition
 from ..context import RequestContext
 from ..messages import NO_THROTTLE

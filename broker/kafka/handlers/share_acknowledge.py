@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Awaitable
 from typing import Final
 
-from ....cluster.process.eager_start import start_eagerly
+from ....node.process.eager_start import start_eagerly
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import TopicIdPartition
 from ..context import RequestContext

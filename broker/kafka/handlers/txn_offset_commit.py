@@ -14,8 +14,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from ....cluster.process.time_slice import TimeSlice
 from ....cluster.security.acls import Operation
+from ....node.process.time_slice import TimeSlice
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import Offset, ProducerEpoch, ProducerId
 from ...groups.group_request import (

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
-from ....cluster.process.file_system import FileSystem
+from ....node.process.file_system import FileSystem
 from ....proto.identifiers import LeaderEpoch, Offset, TopicId, TopicPartition, topic_id_of
 from ..errors import CorruptFileError
 from ..formats.checked_file import read_checked, with_checksum

@@ -15,9 +15,9 @@ import logging
 from dataclasses import replace
 from typing import Final, NamedTuple
 
-from ....cluster.clock import Clock
-from ....cluster.process.file_system import FileSystem
-from ....cluster.process.time_slice import TimeSlice
+from ....base.clock import Clock
+from ....node.process.file_system import FileSystem
+from ....node.process.time_slice import TimeSlice
 from ....proto.identifiers import Offset, TopicPartition
 from ..storage.log_events import LogEvents
 from ..storage.rebuilt_files import RebuiltFiles

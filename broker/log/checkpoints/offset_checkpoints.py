@@ -22,7 +22,7 @@ from typing import Final
 
 from crc32c import crc32c
 
-from ....cluster.process.file_system import FileSystem, remove_if_present, write_file_atomically
+from ....node.process.file_system import FileSystem, remove_if_present, write_file_atomically
 from ....proto.identifiers import Offset, TopicId, TopicPartition
 from ..errors import CorruptFileError
 from ..formats.checked_file import read_small_file

@@ -15,8 +15,8 @@ from collections.abc import Callable, Sequence
 from typing import Final
 from uuid import UUID, uuid4
 
-from ....cluster.process.file_system import FileSystem, is_out_of_space
-from ....cluster.process.folder_owner import META_PROPERTIES
+from ....node.process.file_system import FileSystem, is_out_of_space
+from ....node.process.folder_owner import META_PROPERTIES
 from ....proto.identifiers import BrokerId
 from ..errors import DirectoryFailedError, LogDirectoryError
 from ..folder.claim import FolderClaim

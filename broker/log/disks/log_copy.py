@@ -10,7 +10,7 @@ import errno
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
-from ....cluster.process.file_system import FileSystem, read_file, remove_if_present, sync_file, write_all
+from ....node.process.file_system import FileSystem, read_file, remove_if_present, sync_file, write_all
 from ..partition_log import PartitionLog
 from ..recovery.log_files import LEFTOVER_SUFFIXES
 

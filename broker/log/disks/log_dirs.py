@@ -18,10 +18,10 @@ from functools import partial
 from typing import Final, NamedTuple
 from uuid import UUID
 
+from ....base.background import keep_running, start_task
 from ....proto.controller_pb2 import BrokerDisk
 from ....proto.errors import ErrorCode, KafkaStorageError
 from ....proto.identifiers import BrokerEpoch, TopicId, TopicIdPartition, TopicPartition
-from ....transport.background import keep_running, start_task
 from ....transport.cancellation import end_tasks
 from ..checkpoints.high_watermarks import HighWatermarkOf
 from ..errors import DiskFullError

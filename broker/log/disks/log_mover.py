@@ -22,11 +22,11 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
+from ....base.shielding import to_the_end
 from ....cluster.config_key import LONG_MAX
-from ....cluster.process.time_slice import next_turn
+from ....node.process.time_slice import next_turn
 from ....proto.errors import ErrorCode, KafkaStorageError
 from ....proto.identifiers import TopicIdPartition
-from ....transport.shielding import to_the_end
 from ..errors import lacks_descriptors
 from ..folder.manager import LogManager
 from ..formats.folder_names import future_name

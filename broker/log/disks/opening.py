@@ -21,8 +21,8 @@ from itertools import combinations
 from typing import NamedTuple
 from uuid import uuid4
 
-from ....cluster.clock import Clock
-from ....cluster.process.file_system import FileSystem
+from ....base.clock import Clock
+from ....node.process.file_system import FileSystem
 from ....proto.errors import KafkaStorageError
 from ....proto.identifiers import BrokerId, TopicIdPartition
 from ..errors import DirectoryFailedError

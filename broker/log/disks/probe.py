@@ -11,8 +11,8 @@ import errno
 from contextlib import suppress
 from typing import Final
 
-from ....cluster.process.file_system import is_out_of_space, write_all
-from ....transport.shielding import to_the_end
+from ....base.shielding import to_the_end
+from ....node.process.file_system import is_out_of_space, write_all
 from ..errors import lacks_descriptors
 from ..folder.manager import LogManager
 

@@ -17,7 +17,7 @@ from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from typing import Final
 
-from ....cluster.process.file_system import read_file, write_all, write_file_atomically
+from ....node.process.file_system import read_file, write_all, write_file_atomically
 from ....proto.identifiers import TopicIdPartition, topic_id_of
 from ..folder.manager import LogManager
 

@@ -18,8 +18,8 @@ from dataclasses import replace
 from typing import Final
 from uuid import UUID, uuid4
 
-from ....cluster.process.file_system import FileSystem, is_out_of_space, read_file, user_of
-from ....cluster.process.folder_owner import LOCK, META_PROPERTIES, describe_other_owner
+from ....node.process.file_system import FileSystem, is_out_of_space, read_file, user_of
+from ....node.process.folder_owner import LOCK, META_PROPERTIES, describe_other_owner
 from ....proto.identifiers import BrokerId
 from ..checkpoints.checked_checkpoint import CHECKED_CHECKPOINT
 from ..errors import DirectoryFailedError, LogDirectoryError

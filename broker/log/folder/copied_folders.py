@@ -12,7 +12,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from uuid import uuid4
 
-from ....cluster.process.file_system import FileSystem
+from ....node.process.file_system import FileSystem
 from ....proto.identifiers import TopicId, TopicPartition
 from ..checkpoints.offset_checkpoints import CheckpointedOffsets
 from ..formats.folder_names import stray_name

@@ -9,7 +9,7 @@ import hashlib
 import logging
 from contextlib import suppress
 
-from ....cluster.process.file_system import FileSystem, sync_file, write_all
+from ....node.process.file_system import FileSystem, sync_file, write_all
 from ..formats.file_names import LOG_SUFFIX, file_name
 from ..formats.folder_names import deleted_name
 from ..formats.text_files import PARTITION_METADATA, write_topic_id

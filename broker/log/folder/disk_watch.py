@@ -10,8 +10,8 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Final
 
-from ....cluster.clock import Clock
-from ....cluster.process.file_system import FileSystem
+from ....base.clock import Clock
+from ....node.process.file_system import FileSystem
 from ....proto.controller_pb2 import DISK_FULL, DISK_NEARLY_FULL, DISK_UNKNOWN, DiskState
 from ..partition_log import PartitionLog
 from ..segments.segment import Segment

@@ -7,8 +7,8 @@ import re
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
-from ....cluster.process.file_system import FileSystem
-from ....cluster.process.folder_owner import WORKER_FOLDER
+from ....node.process.file_system import FileSystem
+from ....node.process.folder_owner import WORKER_FOLDER
 from ....proto.identifiers import TopicId, TopicIdPartition, TopicPartition
 from ..formats.folder_names import DELETE_SUFFIX, parse_partition_folder
 from ..formats.state_file import STATE_FILE

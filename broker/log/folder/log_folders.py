@@ -5,7 +5,7 @@ from __future__ import annotations
 import errno
 import logging
 
-from ....cluster.process.file_system import remove_if_present
+from ....node.process.file_system import remove_if_present
 from ....proto.errors import KafkaStorageError
 from ..formats.state_file import STATE_FILE
 from ..formats.text_files import (

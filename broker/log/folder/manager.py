@@ -18,8 +18,8 @@ from pathlib import Path
 from typing import Final
 from uuid import UUID, uuid4
 
-from ....cluster.clock import Clock
-from ....cluster.process.file_system import FileSystem, RealFileSystem, is_out_of_space
+from ....base.clock import Clock
+from ....node.process.file_system import FileSystem, RealFileSystem, is_out_of_space
 from ....proto.errors import KafkaStorageError
 from ....proto.identifiers import BrokerEpoch, BrokerId, TopicId, TopicIdPartition, TopicPartition
 from ..checkpoints.checkpointer import Checkpointer

@@ -22,8 +22,8 @@ from uuid import UUID
 from crc32c import crc32c
 
 from ....cluster.features import UNKNOWN_FORMAT
-from ....cluster.process.file_system import FileSystem, write_file_atomically
-from ....cluster.process.folder_owner import MARK, META_PROPERTIES, describe_kafka, parse_meta_properties
+from ....node.process.file_system import FileSystem, write_file_atomically
+from ....node.process.folder_owner import MARK, META_PROPERTIES, describe_kafka, parse_meta_properties
 from ....proto.identifiers import BrokerId
 from ..errors import CorruptFileError, DirectoryFailedError, LogDirectoryError
 from ..formats.checked_file import read_checked, read_small_file, with_checksum

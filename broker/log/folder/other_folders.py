@@ -11,7 +11,7 @@ from collections.abc import Set as AbstractSet
 from dataclasses import fields
 from typing import Any, NamedTuple
 
-from ....cluster.process.file_system import FileSystem
+from ....node.process.file_system import FileSystem
 from ....proto.identifiers import TopicPartition
 from ..checkpoints.offset_checkpoints import CheckpointedOffsets, OffsetCheckpoints
 from ..storage.rebuilt_files import RebuiltFiles

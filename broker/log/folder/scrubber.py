@@ -13,11 +13,11 @@ from collections.abc import Iterator
 from contextlib import aclosing, suppress
 from typing import Final
 
-from ....cluster.clock import Clock
-from ....cluster.process.file_system import FileSystem, read_file, remove_if_present, write_file_atomically
+from ....base.background import keep_running, report_failure
+from ....base.clock import Clock
+from ....base.shielding import to_the_end
+from ....node.process.file_system import FileSystem, read_file, remove_if_present, write_file_atomically
 from ....proto.errors import KafkaStorageError
-from ....transport.background import keep_running, report_failure
-from ....transport.shielding import to_the_end
 from ..log_table import LogTable
 from ..partition_log import PartitionLog
 from ..upkeep.scrub import scrub_steps

@@ -22,9 +22,9 @@ from enum import StrEnum
 from typing import Final, NamedTuple
 from uuid import uuid4
 
-from ....cluster.clock import Clock
-from ....cluster.process.file_system import FileSystem, sync_file, write_all, write_file_atomically
-from ....cluster.process.time_slice import next_turn
+from ....base.clock import Clock
+from ....node.process.file_system import FileSystem, sync_file, write_all, write_file_atomically
+from ....node.process.time_slice import next_turn
 from ....proto.errors import KafkaStorageError, ResourceNotFoundError
 from ....proto.identifiers import Offset, TopicPartition
 from ..errors import CorruptFileError, lacks_descriptors

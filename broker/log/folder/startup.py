@@ -11,9 +11,9 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
-from ....cluster.clock import Clock
-from ....cluster.process.file_system import FileSystem, is_out_of_space
-from ....cluster.process.folder_owner import META_PROPERTIES
+from ....base.clock import Clock
+from ....node.process.file_system import FileSystem, is_out_of_space
+from ....node.process.folder_owner import META_PROPERTIES
 from ....proto.identifiers import Offset, TopicId, TopicIdPartition, TopicPartition
 from ..checkpoints.checkpointer import Checkpointer
 from ..checkpoints.last_run import LastRun

@@ -13,7 +13,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
-from ....cluster.process.file_system import FileSystem, read_file
+from ....node.process.file_system import FileSystem, read_file
 from ....proto.errors import KafkaError
 from ....proto.identifiers import NONE_ID, Offset
 from ....proto.records.batch import DELETE_HORIZON_FLAG, HEADER_SIZE, RecordBatchHeader, parse_header

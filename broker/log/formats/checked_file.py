@@ -6,7 +6,7 @@ from typing import Final
 
 from crc32c import crc32c
 
-from ....cluster.process.file_system import FileSystem, read_file
+from ....node.process.file_system import FileSystem, read_file
 from ..errors import CorruptFileError, is_damage
 
 _TRAILER: Final = b"crc32c %08x\n"

@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 
 from crc32c import crc32c
 
-from ....cluster.process.file_system import FileSystem
+from ....node.process.file_system import FileSystem
 from ....proto.identifiers import TopicId, topic_id_of
 from ..errors import SECTOR_BYTES, is_damage
 

@@ -16,7 +16,7 @@ from itertools import pairwise
 from typing import Final
 from uuid import UUID
 
-from ....cluster.process.file_system import (
+from ....node.process.file_system import (
     FileSystem,
     overwrite_small_file,
     remove_if_present,

@@ -19,7 +19,7 @@ from typing import Final, NamedTuple
 
 from crc32c import crc32c
 
-from ....cluster.process.file_system import read_file, remove_if_present, write_file_atomically
+from ....node.process.file_system import read_file, remove_if_present, write_file_atomically
 from ....proto.identifiers import Offset
 from ....proto.records.batch import Buffer, batches
 from ..errors import CorruptFileError, LogCorruptError, UnrepairableError

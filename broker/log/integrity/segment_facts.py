@@ -12,7 +12,7 @@ import logging
 from contextlib import suppress
 from typing import Final
 
-from ....cluster.process.file_system import write_all
+from ....node.process.file_system import write_all
 from ....proto.identifiers import TopicId
 from ....proto.records.batch import HEADER_SIZE, MAGIC_V2, parse_header
 from ..errors import CorruptFileError

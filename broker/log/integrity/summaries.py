@@ -18,7 +18,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Iterable
 
-from ....cluster.process.file_system import write_all
+from ....node.process.file_system import write_all
 from ....proto.records.batch import HEADER_SIZE
 from ..errors import CorruptFileError
 from ..formats.epoch_cache import EpochCache

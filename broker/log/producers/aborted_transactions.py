@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterable, Sequence
 from operator import attrgetter
 from typing import Final, NamedTuple
 
-from ....cluster.process.file_system import FileSystem, remove_if_present
+from ....node.process.file_system import FileSystem, remove_if_present
 from ....proto.identifiers import Offset
 from ..errors import CorruptFileError
 from ..formats.file_names import TRANSACTION_INDEX_SUFFIX, file_name

@@ -20,7 +20,7 @@ from collections.abc import Callable, Container, Mapping
 from contextlib import suppress
 from typing import Final
 
-from ....cluster.process.file_system import (
+from ....node.process.file_system import (
     FileSystem,
     is_out_of_space,
     remove_if_present,

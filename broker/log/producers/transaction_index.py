@@ -18,7 +18,7 @@ from typing import Final
 
 from crc32c import crc32c
 
-from ....cluster.process.file_system import FileSystem, remove_if_present, sync_file, write_all
+from ....node.process.file_system import FileSystem, remove_if_present, sync_file, write_all
 from ..errors import CorruptFileError, is_damage
 from .open_transactions import AbortMarker
 

@@ -10,7 +10,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Final, NamedTuple
 
-from ....cluster.memory_scale import MEMORY_SCALE
+from ....node.process.memory_scale import MEMORY_SCALE
 from ..storage.disk_calls import DiskCalls
 from .deferred_reads import DeferredReads, FileRange
 

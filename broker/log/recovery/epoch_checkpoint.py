@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Iterable, Sequence
 
-from ....cluster.process.file_system import is_out_of_space
+from ....node.process.file_system import is_out_of_space
 from ....proto.identifiers import Offset
 from ..checkpoints.last_run import LastRun
 from ..errors import CorruptFileError

@@ -10,7 +10,7 @@ from dataclasses import replace
 from itertools import zip_longest
 from typing import Final
 
-from ....cluster.process.file_system import remove_if_present
+from ....node.process.file_system import remove_if_present
 from ....proto.identifiers import TopicId
 from ..checkpoints.last_run import LastRun
 from ..errors import CorruptFileError

@@ -24,7 +24,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import NamedTuple
 
-from ....cluster.process.file_system import is_out_of_space, sync_file, write_all
+from ....node.process.file_system import is_out_of_space, sync_file, write_all
 from ....proto.identifiers import Offset, TopicId, TopicPartition
 from ....proto.records.batch import HEADER_SIZE, parse_header
 from ..checkpoints.last_run import LastRun

@@ -17,7 +17,7 @@ from functools import cached_property, lru_cache
 from typing import Final
 from uuid import NAMESPACE_OID, uuid5
 
-from ....cluster.process.file_system import FileSystem, remove_if_present
+from ....node.process.file_system import FileSystem, remove_if_present
 from ....proto.identifiers import TopicId, TopicPartition
 from ..errors import CorruptFileError
 from ..formats.file_names import (

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from ....cluster.process.file_system import FileSystem
+from ....node.process.file_system import FileSystem
 from ....proto.identifiers import Offset
 from ..checkpoints.last_run import LastRun
 from ..formats.epoch_cache import EpochCache

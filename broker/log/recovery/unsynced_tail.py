@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from ....cluster.process.file_system import FileSystem, read_file, write_all
+from ....node.process.file_system import FileSystem, read_file, write_all
 from ..formats.state_file import STATE_FILE
 from ..formats.text_files import LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA
 from ..segments.segment import Segment

@@ -14,7 +14,7 @@ from functools import partial
 from threading import Lock
 from typing import Final, Protocol, TypeVar
 
-from ....cluster.process.file_system import FileSystem
+from ....node.process.file_system import FileSystem
 from ..errors import lacks_descriptors
 
 T = TypeVar("T")

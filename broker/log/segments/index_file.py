@@ -15,7 +15,7 @@ from typing import ClassVar, Final, Self
 
 from crc32c import crc32c
 
-from ....cluster.process.file_system import FileSystem, sync_file, write_all
+from ....node.process.file_system import FileSystem, sync_file, write_all
 from ..errors import CorruptFileError
 from ..formats.checked_file import read_small_file
 

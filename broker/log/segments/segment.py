@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 from functools import partial
 from typing import Final
 
-from ....cluster.process.file_system import FileSystem, is_out_of_space, remove_if_present, write_all
+from ....node.process.file_system import FileSystem, is_out_of_space, remove_if_present, write_all
 from ....proto.records.batch import HEADER_SIZE, Buffer, RecordBatchHeader, parse_header
 from ..errors import CorruptFileError, is_damage
 from ..formats.file_names import DELETED_SUFFIX, INDEX_SUFFIX, LOG_SUFFIX, SUMMARY_SUFFIX, TIME_INDEX_SUFFIX, file_name

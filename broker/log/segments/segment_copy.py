@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
-from ....cluster.process.file_system import FileSystem, write_all
+from ....node.process.file_system import FileSystem, write_all
 from ..errors import DamagedBatchError
 from .segment import Segment
 from .segment_scan import DamagedRange, SegmentScan

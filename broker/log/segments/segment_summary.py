@@ -11,7 +11,7 @@ from __future__ import annotations
 import struct
 from typing import Final, NamedTuple
 
-from ....cluster.process.file_system import FileSystem
+from ....node.process.file_system import FileSystem
 from ....proto.identifiers import TopicId, topic_id_of
 from ....proto.records.batch import HEADER_SIZE, parse_header
 from ..errors import CorruptFileError

@@ -23,7 +23,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final
 
-from ....cluster.process.file_system import FileSystem, remove_if_present
+from ....node.process.file_system import FileSystem, remove_if_present
 from ..formats.file_names import (
     DELETED_SUFFIX,
     INDEX_SUFFIX,

@@ -16,8 +16,8 @@ from functools import partial
 from itertools import count
 from typing import Final
 
-from ....cluster.process.file_system import FileSystem
-from ....cluster.process.stalls import Stalls
+from ....node.process.file_system import FileSystem
+from ....node.process.stalls import Stalls
 
 THREADS_MAX: Final = 32
 """Enough for 3,000 syncs a second on a disk that needs 10 ms for each. They are started when they are needed."""

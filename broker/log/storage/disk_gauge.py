@@ -18,7 +18,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from ....cluster.process.file_system import DiskSpace
+from ....node.process.file_system import DiskSpace
 from ....proto.controller_pb2 import DISK_FULL, DISK_NEARLY_FULL, DISK_OK, DISK_UNKNOWN, BrokerDisk, DiskState
 from ..errors import DiskFullError
 

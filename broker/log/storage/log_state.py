@@ -25,7 +25,7 @@ from __future__ import annotations
 
 import logging
 
-from ....cluster.process.file_system import is_out_of_space, sync_file, write_all
+from ....node.process.file_system import is_out_of_space, sync_file, write_all
 from ....proto.identifiers import LeaderEpoch, Offset, TopicId
 from ..formats.state_file import NO_GAPS, STATE_FILE, Doubt, FoundState, StoredState, read_state
 from .log_storage import LogStorage

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import logging
 
-from ....cluster.process.file_system import FileSystem, is_out_of_space
+from ....node.process.file_system import FileSystem, is_out_of_space
 from ....proto.errors import KafkaStorageError
 from ....proto.identifiers import TopicPartition
 from ..errors import DescriptorsExhaustedError, DiskFullError, lacks_descriptors

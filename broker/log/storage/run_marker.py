@@ -22,8 +22,8 @@ import logging
 import threading
 from typing import Final, NamedTuple
 
-from ....cluster.process.file_system import FileSystem, remove_if_present, write_file_atomically
-from ....cluster.process.folder_owner import LOCK
+from ....node.process.file_system import FileSystem, remove_if_present, write_file_atomically
+from ....node.process.folder_owner import LOCK
 from ....proto.identifiers import BrokerEpoch
 from ..errors import CorruptFileError
 from ..formats.checked_file import read_small_file

@@ -12,8 +12,8 @@ import logging
 from contextlib import suppress
 from typing import Final
 
+from ....base.shielding import to_the_end
 from ....proto.identifiers import Offset
-from ....transport.shielding import to_the_end
 from ..errors import DiskFullError
 from ..partition_log import PartitionLog
 from ..segments.segment import Segment

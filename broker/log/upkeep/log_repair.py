@@ -20,12 +20,12 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
-from ....cluster.process.file_system import sync_file, write_all
-from ....cluster.process.time_slice import next_turn
+from ....base.shielding import to_the_end
+from ....node.process.file_system import sync_file, write_all
+from ....node.process.time_slice import next_turn
 from ....proto.errors import KafkaStorageError
 from ....proto.identifiers import LeaderEpoch, Offset
 from ....proto.records.batch import HEADER_SIZE, MAGIC_V2, batches, filler
-from ....transport.shielding import to_the_end
 from ..errors import CorruptFileError, DamagedBatchError, is_damage
 from ..integrity.segment_facts import set_file_aside
 from ..partition_log import PartitionLog

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Coroutine
 from typing import Any
 
-from ....transport.background import start_task
+from ....base.background import start_task
 from ..partition_log import PartitionLog
 
 

@@ -15,9 +15,9 @@ import asyncio
 import logging
 from contextlib import suppress
 
-from ....cluster.clock import Clock
-from ....cluster.process.file_system import FileSystem, sync_file, write_all
-from ....cluster.process.time_slice import TimeSlice
+from ....base.clock import Clock
+from ....node.process.file_system import FileSystem, sync_file, write_all
+from ....node.process.time_slice import TimeSlice
 from ..partition_log import PartitionLog
 from ..producers.producer_entry import CHUNK_PRODUCERS
 

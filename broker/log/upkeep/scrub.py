@@ -14,9 +14,9 @@ from contextlib import aclosing
 from functools import partial
 from typing import Final, NamedTuple
 
-from ....cluster.process.file_system import FileSystem
-from ....cluster.process.time_slice import next_turn
-from ....transport.shielding import to_the_end
+from ....base.shielding import to_the_end
+from ....node.process.file_system import FileSystem
+from ....node.process.time_slice import next_turn
 from ..errors import CorruptFileError
 from ..formats.epoch_cache import EpochCache
 from ..formats.text_files import PARTITION_METADATA, read_topic_id, restore_topic_id

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from hashlib import blake2b
 from typing import Final
 
-from ....cluster.process.time_slice import TimeSlice
+from ....node.process.time_slice import TimeSlice
 from ....proto import digest_pb2 as pb
 from ....proto.errors import KafkaError
 from ....proto.identifiers import Offset

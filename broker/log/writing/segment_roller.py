@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import Final
 
-from ....cluster.process.time_slice import TimeSlice, next_turn
+from ....node.process.time_slice import TimeSlice, next_turn
 from ..integrity.lost_files import LostFiles
 from ..integrity.summaries import Summaries
 from ..log_config import LogConfig

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 
-from ....cluster.process.file_system import is_out_of_space
+from ....node.process.file_system import is_out_of_space
 from ....proto.errors import KafkaStorageError
 from ....proto.identifiers import Offset
 from ..checkpoints.log_checkpoint import LogCheckpoint

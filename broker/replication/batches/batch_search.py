@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from ....cluster.process.time_slice import next_turn
+from ....node.process.time_slice import next_turn
 from ....proto.errors import InvalidRecordError
 from ....proto.identifiers import USUAL_BATCH_BYTES_MAX
 from ....proto.records.batch import RecordBatchHeader

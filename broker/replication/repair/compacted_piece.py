@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from ....cluster.process.time_slice import next_turn
+from ....node.process.time_slice import next_turn
 from ....proto.identifiers import Offset
 from ....proto.records.batch import Buffer, batches
 from ...log.errors import LogCorruptError

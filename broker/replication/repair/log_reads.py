@@ -11,8 +11,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
+from ....base.background import keep_running
 from ....proto.errors import KafkaStorageError
-from ....transport.background import keep_running
 from ....transport.cancellation import end_tasks
 from ...log.partition_log import PartitionLog
 from ...log.upkeep.scrub import scrub_log

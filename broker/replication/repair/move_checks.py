@@ -20,10 +20,10 @@ from functools import partial
 from random import Random
 from typing import TYPE_CHECKING, Final
 
+from ....base.background import keep_running
 from ....cluster.image import MetadataImage, PartitionImage
 from ....proto.command_pb2 import Command, CommandResponse, CompleteReassignmentsCommand
 from ....proto.identifiers import BrokerEpoch, BrokerId
-from ....transport.background import keep_running
 from ....transport.cancellation import end_tasks
 from ...log.views.integrity import is_damaged
 from ..streams.command_sender import CommandSender, Submit

@@ -23,14 +23,14 @@ from functools import partial
 from random import Random
 from typing import TYPE_CHECKING, Final
 
+from ....base.background import keep_running
+from ....base.backoff import Backoff
+from ....base.suggested_command import klamm_command
 from ....cluster.image import MetadataImage
 from ....proto.command_pb2 import Command, ReplicaFailedCommand
 from ....proto.errors import KafkaStorageError, NetworkError, PolicyViolationError
 from ....proto.identifiers import BrokerEpoch, BrokerId
 from ....proto.replication_pb2 import FetchRangeRequest, FetchRangeResponse
-from ....proto.suggested_command import klamm_command
-from ....transport.background import keep_running
-from ....transport.backoff import Backoff
 from ...log.formats.file_names import LOG_SUFFIX, file_name
 from ...log.integrity.damage import DamagedRange
 from ...log.upkeep.log_repair import LogRepair

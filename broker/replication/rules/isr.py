@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Final
 
-from ....cluster.invariant import invariant
+from ....base.invariant import invariant
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from ....cluster.invariant import invariant
+from ....base.invariant import invariant
 from ....proto.identifiers import Offset
 
 UNKNOWN_OFFSET: Final = Offset(-1)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from ....cluster.clock import Clock
+from ....base.clock import Clock
 from ....cluster.config_key import LONG_MAX
 
 BURST_MS: Final = 500

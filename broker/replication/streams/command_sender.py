@@ -14,10 +14,10 @@ from itertools import islice
 from random import Random
 from typing import Final, Protocol, TypeVar
 
+from ....base.backoff import Backoff, equal_jitter
 from ....proto.command_pb2 import Command, CommandResponse
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import BrokerEpoch
-from ....transport.backoff import Backoff, equal_jitter
 
 T = TypeVar("T", bound=Hashable)
 

@@ -18,10 +18,10 @@ from dataclasses import dataclass, field
 from random import Random
 from typing import TYPE_CHECKING, Final
 
+from ....base.backoff import equal_jitter
 from ....proto.errors import CorruptRecordError, KafkaStorageError
 from ....proto.identifiers import NONE_ID, BrokerEpoch, BrokerId
 from ....proto.replication_pb2 import ReplicaFetchRequest, ReplicaFetchResponse, ReplicaPartitionData, ReplicaPosition
-from ....transport.backoff import equal_jitter
 from ...log.errors import DiskFullError
 from ...log.storage.rolling import Rolling, UnpreparedAppend
 from ...log.views.compaction import compaction_marks

@@ -12,7 +12,7 @@ import logging
 from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, NamedTuple, cast
 
-from ....cluster.clock import Clock
+from ....base.clock import Clock
 from ....proto.command_pb2 import (
     AlterPartitionCommand,
     AlterPartitionEntry,

@@ -27,8 +27,8 @@ import asyncio
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Final
 
-from ....cluster.clock import Clock
-from ....cluster.memory_scale import MEMORY_SCALE
+from ....base.clock import Clock
+from ....node.process.memory_scale import MEMORY_SCALE
 from ....proto.errors import ErrorCode, KafkaStorageError, OffsetOutOfRangeError
 from ....proto.identifiers import BrokerEpoch, BrokerId, Offset
 from ....proto.records.batch import Buffer

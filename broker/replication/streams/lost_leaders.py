@@ -14,7 +14,7 @@ from __future__ import annotations
 import asyncio
 from typing import Final
 
-from ....cluster.clock import Clock
+from ....base.clock import Clock
 from ....proto.identifiers import BrokerId
 
 ELECTION_MS_MAX: Final = 1_000

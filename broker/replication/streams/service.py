@@ -13,8 +13,9 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 
 import grpc.aio
 
-from ....cluster.clock import Clock
-from ....cluster.process.time_slice import TimeSlice
+from ....base.background import start_awaited
+from ....base.clock import Clock
+from ....node.process.time_slice import TimeSlice
 from ....proto import replication_pb2_grpc
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import BrokerEpoch, BrokerId
@@ -27,7 +28,6 @@ from ....proto.replication_pb2 import (
     ReplicaFetchRequest,
     ReplicaFetchResponse,
 )
-from ....transport.background import start_awaited
 from ....transport.local_sockets import widen_local_sockets
 from ...log.reading.read_threads import ReadThreads
 from ..repair.source import serve_range

@@ -10,7 +10,7 @@ import grpc
 import grpc.aio
 
 from ....cluster.broker import Endpoint
-from ....cluster.memory_scale import MEMORY_SCALE
+from ....node.process.memory_scale import MEMORY_SCALE
 from ....proto.errors import NetworkError
 from ....proto.replication_pb2 import FetchRangeRequest, FetchRangeResponse, ReplicaFetchRequest, ReplicaFetchResponse
 from ....proto.replication_pb2_grpc import ReplicationStub

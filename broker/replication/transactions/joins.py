@@ -11,11 +11,11 @@ import logging
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
+from ....base.background import start_task
+from ....base.timeouts import TIMEOUT_MS_MAX
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import TopicId, TopicPartition
-from ....transport.background import start_task
 from ....transport.cancellation import end_tasks
-from ....transport.timeouts import TIMEOUT_MS_MAX
 from .guards import TransactionGuard, TransactionGuards
 from .verification import TransactionVerifier, TransactionWriter, VerificationRequest
 

@@ -8,11 +8,11 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from ....cluster.config_key import parse_bool, parse_int
-from ....cluster.security.jaas import parse_modules, plain_users
 from ....cluster.security.scram_credential import ScramMechanism
-from ....cluster.settings.jaas_keys import JAAS_CONFIG, parse_jaas
-from ....cluster.settings.node_config import ConfigValues
-from ....cluster.settings.setting import build, derived_from, key_of, section, setting, view
+from ....node.security.jaas import parse_modules, plain_users
+from ....node.settings.jaas_keys import JAAS_CONFIG, parse_jaas
+from ....node.settings.node_config import ConfigValues
+from ....node.settings.setting import build, derived_from, key_of, section, setting, view
 from ....proto.errors import KafkaConfigurationError
 from .web_token import ClaimRules
 

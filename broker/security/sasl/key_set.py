@@ -16,7 +16,7 @@ from http.client import HTTPException
 from typing import Any, Final
 from urllib.error import HTTPError, URLError
 
-from ....transport.background import start_task
+from ....base.background import start_task
 from ....transport.tls.trust import trusting_context
 from .exchange import LoginError, LoginPostponedError
 from .web_token import Json, SignedToken, has_signature_of

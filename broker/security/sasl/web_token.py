@@ -13,8 +13,8 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from ....cluster.config_key import parse_bool, parse_int
-from ....cluster.settings.node_config import parse_text
-from ....cluster.settings.setting import key_of, setting
+from ....node.settings.node_config import parse_text
+from ....node.settings.setting import key_of, setting
 from .exchange import LoginError
 
 LENGTH_MAX: Final = 64 * 1024

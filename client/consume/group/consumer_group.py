@@ -6,8 +6,8 @@ import asyncio
 from collections.abc import Callable, Collection
 from contextlib import suppress
 
+from ....base.background import start_task
 from ....proto.identifiers import TopicPartition
-from ....transport.background import start_task
 from ....transport.cancellation import end_tasks
 from ...network.cluster_client import ClusterClient
 from ...network.coordinator import CoordinatorClient

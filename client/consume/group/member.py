@@ -12,11 +12,11 @@ import re
 from collections.abc import Callable, Coroutine, Iterable
 from typing import Any, Final
 
+from ....base.suggested_command import klamm_command
 from ....proto import broker_pb2 as pb
 from ....proto.consumer_protocol import CONSUMER_PROTOCOL_TYPE, ConsumerProtocolAssignment, ConsumerProtocolSubscription
 from ....proto.errors import CommitFailedError, ErrorCode, KafkaError
 from ....proto.identifiers import TopicPartition
-from ....proto.suggested_command import klamm_command
 from ....transport.cancellation import end_tasks
 from ...network.backoff import client_backoff
 from ...network.cluster_client import ClusterClient

@@ -6,8 +6,8 @@ import dataclasses
 from importlib.util import find_spec
 from typing import Any, NewType, get_args, get_origin, get_type_hints
 
+from ....base.install_advice import install_advice
 from ....proto.errors import KafkaConfigurationError
-from ....proto.install_advice import install_advice
 from .model import Model, classes_of, without_none
 from .protobuf_model import ProtobufModel, is_message_class
 from .text_model import TEXT_CLASSES, TextModel

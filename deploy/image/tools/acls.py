@@ -15,7 +15,9 @@ from kio.schema.describe_acls.v2.request import DescribeAclsRequest
 from kio.schema.describe_acls.v2.response import DescribeAclsResponse
 from kio.static.primitive import i8
 
-from ....client.operations.acl_options import (
+from ....base.escaping import printable
+from ....kafka_client.connection import Connection, check, connect
+from ....operations.acl_options import (
     AclOptionError,
     Grant,
     Resource,
@@ -25,8 +27,7 @@ from ....client.operations.acl_options import (
     parse_pattern_type,
     parse_role,
 )
-from ....client.operations.acl_options import resources as named_resources
-from ....kafka_client.connection import Connection, check, connect
+from ....operations.acl_options import resources as named_resources
 from ....proto.access_control import (
     AccessControlEntry,
     AccessControlFilter,
@@ -36,7 +37,6 @@ from ....proto.access_control import (
     ResourceType,
 )
 from ....proto.errors import KafkaError
-from ....proto.escaping import printable
 from .options import add_connection_options, settings_from
 
 _LISTS = (

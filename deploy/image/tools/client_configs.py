@@ -17,10 +17,10 @@ from kio.schema.describe_user_scram_credentials.v0.request import DescribeUserSc
 from kio.schema.describe_user_scram_credentials.v0.response import DescribeUserScramCredentialsResponse
 from kio.static.primitive import f64, i8, i32
 
+from ....base.escaping import printable
 from ....kafka_client.connection import Connection, check
 from ....proto.access_control import user_name_mistake
 from ....proto.errors import KafkaConfigurationError
-from ....proto.escaping import printable
 from ....proto.scram_salt import new_salt
 
 _MECHANISMS: Final = {"SCRAM-SHA-256": i8(1), "SCRAM-SHA-512": i8(2)}

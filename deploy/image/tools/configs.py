@@ -17,10 +17,10 @@ from kio.schema.list_config_resources.v1.request import ListConfigResourcesReque
 from kio.schema.list_config_resources.v1.response import ListConfigResourcesResponse
 from kio.static.primitive import i8
 
-from ....cluster.settings.node_config import parse_properties
+from ....base.text_files import read_text
 from ....kafka_client.connection import Connection, check, connect
+from ....node.settings.node_config import parse_properties
 from ....proto.errors import KafkaConfigurationError
-from ....proto.text_files import read_text
 from .options import add_connection_options, pairs, settings_from
 
 Entity = dict[str, str | None]

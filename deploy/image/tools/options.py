@@ -6,8 +6,8 @@ import argparse
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 
-from ....cluster.settings.node_config import parse_properties
 from ....kafka_client.client_settings import ClientSettings, read_properties
+from ....node.settings.node_config import parse_properties
 from ....proto.errors import KafkaConfigurationError
 
 

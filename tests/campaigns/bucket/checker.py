@@ -13,8 +13,8 @@ from klamm.broker.bucket.objects import LOGS, Name, blocks_of
 from klamm.broker.bucket.round_objects import restore_point_names, restore_point_of_tail
 from klamm.broker.bucket.store import BucketError
 from klamm.broker.membership.metadata_store import read_newest_copy
-from klamm.cluster.process.file_system import RealFileSystem
 from klamm.deploy.machine.errors import WaitTimeoutError
+from klamm.node.process.file_system import RealFileSystem
 from klamm.proto.bucket_pb2 import RemoteLogRecord
 from klamm.proto.identifiers import TopicId, TopicIdPartition
 

@@ -22,7 +22,7 @@ from pathlib import Path
 from random import Random
 from typing import Final
 
-from klamm.cluster.process.census import census
+from klamm.node.process.census import census
 
 from campaigns.child_process import DUMP_SIGNAL
 from campaigns.clients.client import Client, ClientError, ClientSettings, PartitionKey

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from pathlib import Path
 
-from klamm.broker.config import BrokerConfig
-from klamm.cluster.settings.node_config import parse_properties
+from klamm.broker.settings.config import BrokerConfig
 from klamm.controller.config import ControllerConfig
 from klamm.deploy.machine.layout import BROKER, NodeSpec
+from klamm.node.settings.node_config import parse_properties
 
 from campaigns.cluster.certificates import Certificates, HostedNode, SecureLayout, key_path, trust_path
 

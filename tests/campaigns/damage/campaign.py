@@ -13,10 +13,10 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final
 
-from klamm.client.operations.verify.cluster import verify
 from klamm.deploy.machine.errors import NodeStartError
 from klamm.deploy.machine.layout import NodeSpec
 from klamm.deploy.machine.polling import poll
+from klamm.operations.verify.cluster import verify
 
 from campaigns.cluster.cluster import BROKERS, Cluster, ClusterSettings
 from campaigns.damage.disk_faults import copy_folder, damage, damage_last_summary

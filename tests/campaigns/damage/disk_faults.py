@@ -13,7 +13,7 @@ from typing import Final
 from klamm.broker.log.errors import CorruptFileError
 from klamm.broker.log.formats.state_file import SLOT_POSITIONS, STATE_FILE
 from klamm.broker.log.segments.segment_summary import read_summary
-from klamm.cluster.process.file_system import RealFileSystem
+from klamm.node.process.file_system import RealFileSystem
 
 SECTOR_BYTES: Final = 512
 HEADER_BYTES: Final = 21

@@ -11,7 +11,7 @@ import sys
 from time import perf_counter
 
 from harness.memory_limits import limit_in_this_process
-from klamm.proto.build_info import BUILD
+from klamm.base.build_info import BUILD
 
 from campaigns.fuzz.campaign import campaign
 from campaigns.fuzz.plan import Who

@@ -29,9 +29,9 @@ _SASL_LOGIN: Final = "broker/kafka/sasl_login.py"
 _CONNECTION_LIMITS: Final = "broker/kafka/connection_limits.py"
 _PARTITIONS: Final = "broker/access/partitions.py"
 _NODES: Final = "transport/node_identity.py"
-_NODE_CONFIG: Final = "cluster/settings/node_config.py"
+_NODE_CONFIG: Final = "node/settings/node_config.py"
 _TOOL_STATE: Final = "cluster/security/tool_state.py"
-_SETTINGS_ACCESS: Final = "cluster/security/settings_access.py"
+_SETTINGS_ACCESS: Final = "node/security/settings_access.py"
 _DEAD_LETTERS: Final = "broker/shares/dead_letter_writer.py"
 _STANDING: Final = "deploy/machine/standing_cluster.py"
 _DESCRIBE_FOR_ALL: Final = (
@@ -48,7 +48,7 @@ OF_APACHE_KAFKA: Final = (
         _PARTITIONS,
         "transaction is None and len(records) >= HEADER_SIZE and records[_FLAGS_POSITION] & TRANSACTIONAL_FLAG",
     ),
-    Hole("CVE-2019-12399", "broker/membership/config_description.py", 'is_secret(config.name, value or "")', "False"),
+    Hole("CVE-2019-12399", "broker/settings/config_description.py", 'is_secret(config.name, value or "")', "False"),
     Hole(
         "CVE-2021-38153",
         _SCRAM,
@@ -67,7 +67,7 @@ OF_APACHE_KAFKA: Final = (
         "member.decompress(data, piece_bytes)",
         "member.decompress(data)",
     ),
-    Hole("CVE-2023-25194", "cluster/settings/jaas_keys.py", "module.name not in _MODULES", "False"),
+    Hole("CVE-2023-25194", "node/settings/jaas_keys.py", "module.name not in _MODULES", "False"),
     Hole("CVE-2025-27817", _SASL_CONFIG, r'r"https?://[^\s/@]+(/\S*)?"', '".*"'),
     Hole(
         "CVE-2024-27309",
@@ -124,11 +124,11 @@ OF_KLAMM: Final = (
     Hole("8-hidden-topic-grpc", *_DESCRIBE_FOR_ALL),
     Hole("9-client-id", _PARTITIONS, " and self._client.may(Operation.CLUSTER_ACTION, ResourceType.CLUSTER)", ""),
     without_check("10-repeated-request-id", "controller/active_controller.py", "command.principal"),
-    without_check("11-unchecked-command", "cluster/security/command_permissions.py", "not allowed(permission)"),
+    without_check("11-unchecked-command", "node/security/command_permissions.py", "not allowed(permission)"),
     Hole("12-foreign-session", "broker/kafka/handlers/shared/fetch_session.py", " and session.owner == owner", ""),
     Hole("12-stale-permission", _PARTITIONS, "generation != self._generation", "not self._generation"),
-    Hole("13-file-mode", "cluster/process/file_system.py", "_FILE_MODE: Final = 0o600", "_FILE_MODE: Final = 0o644"),
-    Hole("14-log-flood", "cluster/process/bounded_log.py", "if self._lines <= LINES_MAX:", "if True:"),
+    Hole("13-file-mode", "node/process/file_system.py", "_FILE_MODE: Final = 0o600", "_FILE_MODE: Final = 0o644"),
+    Hole("14-log-flood", "node/process/bounded_log.py", "if self._lines <= LINES_MAX:", "if True:"),
     without_check("14-folder-name", "broker/log/folder/manager.py", "not is_partition_folder(str(topic_partition))"),
     Hole(
         "15-kafka-entries",
@@ -139,20 +139,20 @@ OF_KLAMM: Final = (
     without_check("15-grpc-entries", "broker/rpc/entry_guard.py", "has_more_entries(data, kind, ELEMENTS_FOR_ANYBODY)"),
     Hole(
         "16-silent-connections",
-        "cluster/process/monitoring/http_listener.py",
+        "node/monitoring/http_listener.py",
         "counts = Counter(other.host for other in (*self._connections, connection))",
         "return",
     ),
-    without_check("17-metrics-in-browser", "cluster/process/monitoring/http_listener.py", "self._is_misdirected(head)"),
+    without_check("17-metrics-in-browser", "node/monitoring/http_listener.py", "self._is_misdirected(head)"),
     without_check("18-foreign-token", "broker/security/sasl/config.py", "missing := config.rules.missing_settings"),
     Hole(
         "19-restored-permissions",
-        "client/operations/archive/restore.py",
+        "operations/archive/restore.py",
         "if with_permissions or (is_empty and is_elsewhere):",
         "if True:",
     ),
-    without_check("20-manifest-name", "client/operations/archive/confinement.py", "not form.fullmatch(name)"),
-    Hole("20-backup-link", "client/operations/archive/confinement.py", "path.lstat()", "path.stat()"),
+    without_check("20-manifest-name", "operations/archive/confinement.py", "not form.fullmatch(name)"),
+    Hole("20-backup-link", "operations/archive/confinement.py", "path.lstat()", "path.stat()"),
     Hole("21-no-audit-trail", "controller/active_controller.py", "machine.on_records = self._audit", "pass"),
     Hole("22-cookie-path", "console/app.py", "visit.cookie, path=visit.root,", "visit.cookie,"),
     without_check("23-unlimited-guesses", "console/visitors.py", "not self._rate_limit.admit(attempt)"),
@@ -169,10 +169,10 @@ OF_KLAMM: Final = (
     ),
     Hole("28-open-port", "deploy/kubernetes/cluster/network-policy.yaml", "- port: 9192", "- port: 9404"),
     Hole("29-printed-password", "deploy/image/__main__.py", "without_secrets(settings.text)", "settings.text"),
-    Hole("30-quiet-audit-trail", "cluster/process/log_format.py", "level=logging.INFO", "level=level"),
+    Hole("30-quiet-audit-trail", "node/process/log_format.py", "level=logging.INFO", "level=level"),
     Hole("31-false-server", "transport/node_protection.py", "token.encode(), certificate,", 'token.encode(), b"",'),
-    Hole("32-first-login", "transport/login_rate_limit.py", " if failure.address == attempt.address]", "]"),
-    Hole("32-known-password", "transport/login_rate_limit.py", "self._refusals[who] < REFUSALS_PER_USER_MAX", "False"),
+    Hole("32-first-login", "base/login_rate_limit.py", " if failure.address == attempt.address]", "]"),
+    Hole("32-known-password", "base/login_rate_limit.py", "self._refusals[who] < REFUSALS_PER_USER_MAX", "False"),
     Hole("33-subject-of-topic", "registry/permissions.py", ")-.+", ")-(?:key|value)"),
     Hole("34-full-registry", "registry/store.py", "if owner:", "if False:"),
     Hole("34-new-context", "registry/subject_routes.py", " or not state.has_context(split(subject)[0])", ""),
@@ -188,9 +188,7 @@ OF_KLAMM: Final = (
     Hole("41-unreadable-source", _DEAD_LETTERS, "may_copy = all(", "may_copy = any("),
     Hole("46-release-with-delay", "broker/shares/authors.py", "self.may(author, Operation.WRITE, topic)", "True"),
     Hole("47-lost-compression", "broker/delays/mover.py", "attributes & COMPRESSION_MASK", "0"),
-    Hole(
-        "48-derived-topics", "cluster/security/derived_topics.py", "_main_topic(image, question.name)", "question.name"
-    ),
+    Hole("48-derived-topics", "node/security/derived_topics.py", "_main_topic(image, question.name)", "question.name"),
     Hole(
         "41-forged-author", "controller/decisions/configs.py", "wanted.pop(author_key, None)", "wanted.get(author_key)"
     ),
@@ -204,7 +202,7 @@ OF_KLAMM: Final = (
         '.get(_ALLOW_DEFAULT, "")',
         '.get(_ALLOW_DEFAULT, "true")',
     ),
-    Hole("45-internal-topics", "cluster/security/command_permissions.py", "is_internal_topic(created.name)", "False"),
+    Hole("45-internal-topics", "node/security/command_permissions.py", "is_internal_topic(created.name)", "False"),
     Hole("49-secret-in-bucket", "broker/tiering/restore_points.py", "remove_secret(record)", "pass"),
     Hole("49-token-of-other-cluster", "broker/security/login_token.py", "cluster_id.encode() + ", ""),
     Hole(
@@ -216,30 +214,30 @@ OF_KLAMM: Final = (
     Hole("50-open-restore", "deploy/node/restoring.py", "self.check_metadata(old)", "pass"),
     Hole("51-table-folders", "tables/iceberg/catalog.py", "table_folder.mkdir(mode=0o700, ", "table_folder.mkdir("),
     Hole("52-unknown-author", "migration/group_settings.py", "safe_to_copy(settings)", "settings"),
-    Hole("52-named-author", "cluster/security/settings_access.py", "if names_author(resource, config):", "if False:"),
+    Hole("52-named-author", "node/security/settings_access.py", "if names_author(resource, config):", "if False:"),
     Hole("53-open-transaction", "broker/tiering/restore_points.py", "bool(self._error or self._held_back)", "False"),
     Hole("54-download-quota", "broker/bucket/downloads.py", "if requester.user:", "if False:"),
     Hole("55-other-queue", "tasks/dramatiq.py", "queues <= {message.queue_name}", "True"),
     Hole(
         "56-forged-dead-letter",
-        "client/operations/dead_letters.py",
+        "operations/dead_letters.py",
         "_contents(dead_letter.record) != _contents(original)",
         "False",
     ),
-    Hole("56-aborted-original", "client/operations/dead_letters.py", '"read_committed"', '"read_uncommitted"'),
+    Hole("56-aborted-original", "operations/dead_letters.py", '"read_committed"', '"read_uncommitted"'),
     Hole("57-copier-state", _TOOL_STATE, '(f"{NOTES}*",), Guard.ADMINISTRATOR', '(f"{NOTES}*",), Guard.NONE'),
     Hole(
         "58-chart-without-acls", "deploy/helm/klamm/templates/_security.tpl", "toString .Values.allowInsecure", '"true"'
     ),
     Hole(
         "59-new-topic",
-        "cluster/security/command_permissions.py",
+        "node/security/command_permissions.py",
         "any(map(created.configs.get, ADMINISTRATOR_SETTINGS))",
         "False",
     ),
     Hole("59-changed-setting", _SETTINGS_ACCESS, "config.name in ADMINISTRATOR_SETTINGS", "False"),
     Hole("60-copy", _TOOL_STATE, "operation in _CHANGES_A_COPY", "False"),
-    Hole("61-wildcard", "cluster/security/derived_topics.py", "rules.allows_only_by_wildcard(*question)", "False"),
+    Hole("61-wildcard", "node/security/derived_topics.py", "rules.allows_only_by_wildcard(*question)", "False"),
     Hole(
         "62-idle-calls",
         "broker/rpc/client_memory.py",
@@ -247,13 +245,13 @@ OF_KLAMM: Final = (
         "self._announced.held_by(user) >= self._announced.limit // 2",
     ),
     Hole("63-renamed-topic", "migration/survey.py", "taken.get(collision_key(pair.name), pair.name)", "pair.name"),
-    Hole("64-manifest-type", "client/operations/archive/manifest.py", 'check_shape(content, Manifest, "")', "pass"),
+    Hole("64-manifest-type", "operations/archive/manifest.py", 'check_shape(content, Manifest, "")', "pass"),
     Hole(
         "65-open-connection", "broker/components.py", "self.metadata.add_listener(self._kafka.metadata_applied)", "pass"
     ),
     Hole("65-queued-request", "broker/kafka/connection.py", "self._login.end_if_revoked()", "None"),
     Hole("65-console-visit", "console/watch/watcher.py", "self.on_login_ended()", "pass"),
-    without_check("66-broker", "cluster/security/authorization.py", "self.lacks_line and rules.entries"),
+    without_check("66-broker", "node/security/authorization.py", "self.lacks_line and rules.entries"),
     Hole("66-controller", "controller/server.py", "self._raft.on_caught_up = self._check_authorizer", "pass"),
     Hole("66-empty-variable", "deploy/image/environment.py", "if value.strip() or name.endswith(_MEANT_EMPTY)", ""),
     Hole(
@@ -264,7 +262,7 @@ OF_KLAMM: Final = (
     ),
     Hole(
         "68-unfinished-pieces",
-        "transport/budget.py",
+        "base/budget.py",
         "self.total - held > self._others_max",
         "self.total > self._others_max",
     ),

@@ -38,7 +38,7 @@ def sources(*folders: str) -> dict[str, str]:
 
 
 def test_each_row_has_one_marker_in_its_file_and_each_marker_a_row() -> None:
-    code = sources("broker", "cluster", "controller", "faults", "proto", "transport")
+    code = sources("base", "broker", "cluster", "controller", "faults", "node", "proto", "transport")
     marked = [(name, file) for file, source in code.items() for name in MARKER.findall(source)]
     assert sorted(marked) == sorted((case.name, case.file) for case in CLIENT_CASES)
     assert sorted(SWITCHES) == sorted(name for name, _ in marked)

@@ -46,8 +46,8 @@ from campaigns.memory.attacks import (
 )
 from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
 from klamm.client import Admin, NewTopic, Producer, TopicPartition
-from klamm.cluster.process.allocator import RETURN_SECONDS
 from klamm.deploy.local import LocalCluster
+from klamm.node.process.allocator import RETURN_SECONDS
 
 SLOWDOWN_MAX: Final = 3.0
 _WRITES: Final = 25

@@ -28,7 +28,7 @@ from harness.http2_connection import PREFACE, data_frame, headers_frame, setting
 from harness.kafka_client import part
 from harness.record_batches import record_batch
 from harness.waiting import wait_for
-from klamm.cluster.process.open_files import raise_open_files_limit
+from klamm.node.process.open_files import raise_open_files_limit
 from klamm.proto import broker_pb2, broker_pb2_grpc, records_pb2, records_pb2_grpc
 from klamm.proto.errors import ErrorCode
 from klamm.proto.records.codec import build_batch, new_builder

@@ -6,7 +6,7 @@ import signal
 from typing import Final
 
 from klamm.client import Consumer, TopicPartition
-from klamm.client.operations.reading import read_records
+from klamm.client.reading import read_records
 from klamm.deploy.machine.layout import NodeSpec
 
 from campaigns.cluster.cluster import ClusterSettings

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from klamm.client import Consumer, ConsumerRecord
-from klamm.client.operations.reading import partitions_of, read_records
+from klamm.client.reading import partitions_of, read_records
 
 from campaigns.cluster.cluster import ClusterSettings
 from campaigns.faults.injector import Injection

@@ -10,7 +10,7 @@ from typing import Final
 
 import pytest
 from klamm.client import AsyncAdmin, ConfigResource, ConfigResourceType
-from klamm.cluster.process.census import table_sizes
+from klamm.node.process.census import table_sizes
 from klamm.proto.errors import GroupIdNotFoundError
 from simulator.worlds.cluster import ClusterWorld, simulate
 

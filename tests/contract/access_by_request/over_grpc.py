@@ -43,8 +43,8 @@ from klamm.client.network.login import ClientLogin, Metadata
 from klamm.client.network.transport import ended_while_writing
 from klamm.client.security import Security
 from klamm.cluster.image import MetadataImage
-from klamm.cluster.process import standard_services
 from klamm.cluster.security.scram_credential import ScramCredential, ScramMechanism
+from klamm.node.process import standard_services
 from klamm.proto import broker_pb2, records_pb2
 from klamm.proto.broker_pb2_grpc import BrokerStub
 from klamm.proto.errors import ErrorCode

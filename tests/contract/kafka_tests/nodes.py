@@ -11,7 +11,6 @@ from dataclasses import replace
 from typing import Final
 
 from harness.waiting import WAIT_S
-from klamm.cluster.settings.node_config import parse_properties
 from klamm.deploy.machine.cluster_observer import ClusterObserver
 from klamm.deploy.machine.errors import ClusterStateError
 from klamm.deploy.machine.layout import BROKER, NodeSpec
@@ -23,6 +22,7 @@ from klamm.deploy.machine.properties import properties_text
 from klamm.deploy.machine.readiness import await_cluster, await_metadata
 from klamm.deploy.machine.settings import SortedSettings
 from klamm.deploy.owned_cluster import ClusterArguments, OwnedCluster
+from klamm.node.settings.node_config import parse_properties
 
 HOST: Final = "127.0.0.1"
 BROKERS_MAX: Final = 8

@@ -41,7 +41,7 @@ def release(terminal: Terminal) -> dict[str, str]:
 
 def follow_the_advice_for_an_extra(terminal: Terminal, python: str) -> None:
     """Runs the command that an error would advise, and imports what the extra adds."""
-    program = "from klamm.proto.install_advice import install_advice; print(install_advice('klamm[otel]'))"
+    program = "from klamm.base.install_advice import install_advice; print(install_advice('klamm[otel]'))"
     advice = terminal.run(f"{python} -", typed=program)
     terminal.run(advice.strip())
     terminal.run(f"{python} -c 'import opentelemetry.trace'")

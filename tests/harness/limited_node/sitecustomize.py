@@ -5,7 +5,7 @@ import sys
 
 # Other programs are left alone, because some tests check what they import.
 if any(argument.startswith(("klamm.broker", "klamm.deploy.node")) for argument in sys.orig_argv):
-    from klamm.cluster.process import memory_limit
+    from klamm.node.process import memory_limit
 
     def read_memory_limit(*_: object) -> int | None:
         limit_mib = os.environ.get("TEST_MEMORY_LIMIT_MIB")

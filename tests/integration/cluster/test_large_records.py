@@ -11,9 +11,9 @@ import confluent_kafka
 from harness.waiting import WAIT_S
 from klamm.client import Admin, NewTopic, Producer
 from klamm.client.arguments import FOR_ANY_RECORD
-from klamm.client.operations.archive.backup import back_up
-from klamm.client.operations.archive.restore import restore
 from klamm.deploy.local import LocalCluster
+from klamm.operations.archive.backup import back_up
+from klamm.operations.archive.restore import restore
 from klamm.proto.identifiers import GRPC_MESSAGE_BYTES_MAX
 
 

@@ -11,8 +11,8 @@ from pathlib import Path
 from harness.fake_controllers import until
 from harness.waiting import PROMPT_S, wait_for
 from integration.controller_processes import ControllerProcesses
-from klamm.broker.config import BrokerConfig
 from klamm.broker.server import BrokerServer
+from klamm.broker.settings.config import BrokerConfig
 from klamm.transport.tls.authority import CertificateAuthority
 
 WITHOUT_GRACE, SHORT_GRACE, LONG_GRACE = 1, 2, 3

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from harness.console_tab import console_tab, needs_chromium
 from klamm.client import Admin, Consumer, NewTopic, Producer, TopicPartition
-from klamm.client.operations.dead_letters import DeadLetters
 from klamm.deploy.local import LocalCluster
+from klamm.operations.dead_letters import DeadLetters
 from klamm.proto.dead_letter_headers import dead_letter_headers
 from playwright.sync_api import expect
 

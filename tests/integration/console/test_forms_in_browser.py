@@ -11,8 +11,8 @@ from harness.free_ports import free_range
 from harness.klamm_command import KLAMM
 from harness.waiting import WAIT_MS, wait_for
 from klamm.client import Admin, ConfigResource, Consumer, NewPartitions, NewTopic, Producer, TopicPartition
-from klamm.client.operations.retention import held_back
 from klamm.deploy.machine.standing_cluster import ClusterPlan, StandingCluster
+from klamm.operations.retention import held_back
 from klamm.proto.dead_letter_headers import dead_letter_headers
 from playwright.sync_api import expect, sync_playwright
 

@@ -18,9 +18,9 @@ from harness.raw_client import node_log
 from harness.waiting import WAIT_S
 from klamm import __version__
 from klamm.client import Admin, Consumer, NewTopic, Producer, TopicPartition
-from klamm.client.operations.clients import connected_clients
 from klamm.console.visitors import Visitors
 from klamm.deploy.local import LocalCluster
+from klamm.operations.clients import connected_clients
 from klamm.proto.errors import MessageSizeTooLargeError
 
 HOSTILE = "<b>old</b>\x1b[2J"

@@ -1,6 +1,6 @@
 """What comes and goes in a node leaves next to no reference cycles, which would stay for good once they are frozen.
 
-The nodes here never collect garbage, which is the worst that `cluster/process/garbage.py` can do to them.
+The nodes here never collect garbage, which is the worst that `node/process/garbage.py` can do to them.
 """
 
 from __future__ import annotations

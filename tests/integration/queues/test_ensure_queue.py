@@ -9,8 +9,8 @@ from uuid import uuid4
 import pytest
 from harness.waiting import WAIT_MS, wait_for
 from klamm.client import Admin, ConfigResource, NewTopic, Producer, ShareConsumer
-from klamm.client.operations.queues import queue_settings
 from klamm.deploy.local import LocalCluster
+from klamm.operations.queues import queue_settings
 from klamm.proto.errors import GroupAuthorizationFailedError, GroupIdNotFoundError, InvalidConfigurationError
 from klamm.testing import Kit
 

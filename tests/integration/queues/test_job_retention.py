@@ -12,10 +12,10 @@ import pytest
 from harness.klamm_command import run_klamm
 from harness.waiting import WAIT_MS
 from klamm.client import Admin, ConfigResource, NewPartitions, Producer, ShareConsumer, TopicPartition
-from klamm.client.operations.archive import restore as restoring
-from klamm.client.operations.archive.archive import Archive
-from klamm.client.operations.archive.backup import back_up
-from klamm.client.operations.archive.settings import read_topic_settings
+from klamm.operations.archive import restore as restoring
+from klamm.operations.archive.archive import Archive
+from klamm.operations.archive.backup import back_up
+from klamm.operations.archive.settings import read_topic_settings
 from klamm.proto.queues import KEEPS_JOBS
 from klamm.testing import Kit
 

@@ -30,15 +30,15 @@ from klamm.client import (
     TopicPartition,
 )
 from klamm.client.admin.security import ClientQuota
-from klamm.client.operations.archive import backup as backing_up
-from klamm.client.operations.archive import reader
-from klamm.client.operations.archive.archive import Archive
-from klamm.client.operations.archive.backup import back_up
-from klamm.client.operations.archive.manifest import VERSION
-from klamm.client.operations.archive.restore import restore
-from klamm.client.operations.archive.topic_copier import TopicCopier
-from klamm.client.operations.archive.topic_restore import TopicRestore
 from klamm.deploy.local import LocalCluster
+from klamm.operations.archive import backup as backing_up
+from klamm.operations.archive import reader
+from klamm.operations.archive.archive import Archive
+from klamm.operations.archive.backup import back_up
+from klamm.operations.archive.manifest import VERSION
+from klamm.operations.archive.restore import restore
+from klamm.operations.archive.topic_copier import TopicCopier
+from klamm.operations.archive.topic_restore import TopicRestore
 from klamm.proto.access_control import (
     CLUSTER_NAME,
     AccessControlEntry,
@@ -380,7 +380,7 @@ def test_a_backup_in_another_format_is_refused_and_left_as_it_is(
     source: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with monkeypatch.context() as patch:
-        patch.setattr("klamm.client.operations.archive.manifest.VERSION", VERSION + 1)
+        patch.setattr("klamm.operations.archive.manifest.VERSION", VERSION + 1)
         asyncio.run(back_up(tmp_path, ["orders"], bootstrap_servers=source))
     before = contents_of(tmp_path)
 

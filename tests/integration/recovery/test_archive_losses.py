@@ -16,11 +16,11 @@ import kafka
 import pytest
 from harness.klamm_command import run_klamm
 from klamm.client import Admin, AsyncConsumer, ConfigResource, ConfigResourceType, NewTopic, Producer, TopicPartition
-from klamm.client.operations.archive.archive import Archive
-from klamm.client.operations.archive.backup import back_up
-from klamm.client.operations.archive.manifest import Manifest
-from klamm.client.operations.archive.restore import restore
 from klamm.deploy.local import LocalCluster
+from klamm.operations.archive.archive import Archive
+from klamm.operations.archive.backup import back_up
+from klamm.operations.archive.manifest import Manifest
+from klamm.operations.archive.restore import restore
 from klamm.proto.access_control import AccessControlEntry, Operation, PatternType, Permission, ResourceType
 from klamm.proto.copies import TOPIC_IDS
 from klamm.proto.restores import RESTORES

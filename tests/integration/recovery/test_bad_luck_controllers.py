@@ -21,8 +21,6 @@ from integration.acked_records import AckedRecords
 from integration.refused_node import run_node
 from klamm.client import Admin, NewTopic
 from klamm.cluster.features import METADATA_VERSION
-from klamm.cluster.process.system_clock import SystemClock
-from klamm.cluster.settings.node_config import Address
 from klamm.controller.config import ControllerConfig
 from klamm.controller.raft.contract import REGULAR, DataFolderError
 from klamm.controller.raft.durable_files import DiskFiles
@@ -33,6 +31,8 @@ from klamm.controller.raft.snapshot_store import SnapshotStore
 from klamm.controller.raft.vote_store import VoteStore
 from klamm.controller.server import ControllerServer
 from klamm.deploy.local import LocalCluster
+from klamm.node.process.system_clock import SystemClock
+from klamm.node.settings.node_config import Address
 from klamm.proto.command_pb2 import Command
 
 JOURNAL, VOTES, SNAPSHOT = Journal.FILE_NAME, VoteStore.FILE_NAME, SnapshotStore.FILE_NAME

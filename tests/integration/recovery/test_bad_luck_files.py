@@ -24,8 +24,8 @@ from klamm.broker.log.formats.text_files import (
     RECOVERY_POINT_CHECKPOINT,
 )
 from klamm.client import Admin, Consumer, NewTopic
-from klamm.cluster.process.folder_owner import META_PROPERTIES
 from klamm.deploy.local import LocalCluster
+from klamm.node.process.folder_owner import META_PROPERTIES
 
 _numbers = count()
 

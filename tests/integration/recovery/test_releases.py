@@ -27,10 +27,10 @@ from harness.klamm_command import run_klamm
 from harness.repository import RELEASES, ROOT
 from harness.waiting import WAIT_MS, WAIT_S, wait_for
 from klamm.client import Admin, ConfigResource, Consumer, ConsumerRecord, Producer, ShareConsumer, TopicPartition
-from klamm.client.operations.archive.archive import Archive
 from klamm.deploy.local import LocalCluster
 from klamm.deploy.machine.client_settings import settings_path
 from klamm.deploy.machine.security_files import create_secrets, user_folder, write_private
+from klamm.operations.archive.archive import Archive
 from klamm.proto.errors import TopicAuthorizationFailedError
 from klamm.tables.iceberg.sink import sink
 from pyiceberg.catalog.sql import SqlCatalog

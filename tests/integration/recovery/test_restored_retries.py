@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 from harness.waiting import WAIT_MS, WAIT_S, wait_for
 from klamm.client import Admin, Producer, ShareConsumer, read
-from klamm.client.operations.archive.backup import back_up
-from klamm.client.operations.archive.restore import restore
 from klamm.deploy.local import LocalCluster
+from klamm.operations.archive.backup import back_up
+from klamm.operations.archive.restore import restore
 
 SETTINGS = {"offsets.topic.num.partitions": 1, "transaction.state.log.num.partitions": 1}
 

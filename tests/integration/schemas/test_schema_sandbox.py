@@ -13,7 +13,7 @@ from pathlib import Path
 import psutil
 import pytest
 from harness.waiting import PROMPT_S, wait_for
-from klamm.proto.install_advice import install_advice
+from klamm.base.install_advice import install_advice
 from klamm.schemas import worker_process
 from klamm.schemas.sandbox import ENDS_MAX, BlockingSandbox, Decoded, Encoded, Sandbox
 from klamm.schemas.schema import Direction, Forms, InvalidSchemaError, Schema, SchemaType

@@ -23,8 +23,8 @@ from klamm.client import (
     TopicPartition,
 )
 from klamm.client.network.coordinator import CoordinatorClient
-from klamm.client.operations.lag import group_lags
 from klamm.deploy.local import LocalCluster
+from klamm.operations.lag import group_lags
 
 PARTITIONS = 6
 GROUP = "workers"

@@ -16,8 +16,8 @@ from harness.samples import sample
 from harness.waiting import WAIT_MS, WAIT_S
 from klamm.client import ConfigResource, Consumer, NewTopic, Producer, ShareConsumer
 from klamm.client.admin import Admin
-from klamm.cluster.settings.node_config import parse_properties
 from klamm.deploy.local import LocalCluster
+from klamm.node.settings.node_config import parse_properties
 from klamm.proto.errors import ClusterAuthorizationFailedError, TopicAuthorizationFailedError
 
 SETTINGS = parse_properties(sample("acls-settings")) | {"allow.everyone.if.no.acl.found": "true"}

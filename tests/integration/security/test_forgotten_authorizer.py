@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 from klamm.client import AccessControlEntry, Admin, Operation, PatternType, Permission, ResourceType
-from klamm.cluster.security.authorization import STANDARD_AUTHORIZER
 from klamm.deploy.local import LocalCluster
 from klamm.deploy.machine.errors import DeployError
+from klamm.node.security.authorization import STANDARD_AUTHORIZER
 
 LINE = "authorizer.class.name"
 CHECKED = {LINE: STANDARD_AUTHORIZER, "super.users": "User:ANONYMOUS"}

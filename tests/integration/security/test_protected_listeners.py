@@ -17,8 +17,8 @@ from harness.free_ports import free_range
 from harness.java_stores import as_jks
 from harness.waiting import WAIT_S
 from klamm.client import Admin, NewTopic
-from klamm.client.operations.status.problems import note_lines
-from klamm.cluster.security.jaas import PLAIN_MODULE
+from klamm.node.security.jaas import PLAIN_MODULE
+from klamm.operations.status.problems import note_lines
 from klamm.proto.replication_pb2 import HighWatermarksRequest
 from klamm.proto.replication_pb2_grpc import ReplicationStub
 from klamm.transport.node_network import AWAITED_BROKERS_VARIABLE

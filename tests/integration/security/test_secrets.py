@@ -21,12 +21,11 @@ from harness.klamm_command import run_klamm
 from harness.samples import sample
 from harness.waiting import WAIT_MS
 from klamm.broker.bucket.round_objects import RestorePointName, decode, encode, image_of, remove_secret
-from klamm.broker.config import BROKER_DEFINITION
 from klamm.broker.security.login_token import LoginTokens
+from klamm.broker.settings.config import BROKER_DEFINITION
 from klamm.client import Admin, ConfigResource, Consumer, NewTopic, Producer
 from klamm.cluster.dynamic_keys import is_dynamic
 from klamm.cluster.image import MetadataImage
-from klamm.cluster.security.authorization import STANDARD_AUTHORIZER
 from klamm.console.visitors import Visitors
 from klamm.controller.decisions.state import ControllerState
 from klamm.controller.raft.durable_files import DiskFiles
@@ -37,6 +36,7 @@ from klamm.deploy.machine.restoring import prepare_restore
 from klamm.deploy.machine.security_files import broker_config
 from klamm.deploy.machine.standing_cluster import StandingCluster
 from klamm.deploy.node.survey import controller_folder, load_roles
+from klamm.node.security.authorization import STANDARD_AUTHORIZER
 from klamm.proto.broker_pb2 import DescribeClusterRequest
 from klamm.proto.broker_pb2_grpc import BrokerStub
 from klamm.proto.rounds_pb2 import Round

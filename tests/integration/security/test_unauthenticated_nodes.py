@@ -14,7 +14,7 @@ import pytest
 from harness.free_ports import free_range
 from harness.waiting import WAIT_S
 from klamm.client import Admin, KafkaError, NewTopic
-from klamm.cluster.security.authorization import STANDARD_AUTHORIZER
+from klamm.node.security.authorization import STANDARD_AUTHORIZER
 from klamm.proto.replication_pb2 import HighWatermarksRequest
 from klamm.proto.replication_pb2_grpc import ReplicationStub
 

@@ -12,8 +12,8 @@ import pytest
 from harness.waiting import wait_for
 from klamm.client import Admin, ConsumerRebalanceListener, NewTopic, Producer, TopicPartition, errors
 from klamm.client.network.fixture_guard import WrongClusterError, only_cluster
-from klamm.client.operations.reading import offsets_of_range, partitions_of
-from klamm.client.operations.record_range import parse_offset_range
+from klamm.client.reading import offsets_of_range, partitions_of
+from klamm.client.record_range import parse_offset_range
 from klamm.deploy.local import LocalCluster
 from klamm.tables import scan
 from klamm.tables.connection import Connection

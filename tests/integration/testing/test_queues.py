@@ -26,10 +26,10 @@ from harness.sample_project import write_files
 from harness.samples import sample
 from harness.waiting import PROMPT_MS, WAIT_MS
 from klamm.client import Admin, ConfigResourceType, Job, KafkaError, Producer, ShareConsumer
-from klamm.client.operations.archive import reader
-from klamm.client.operations.archive.backup import back_up
-from klamm.client.operations.archive.restore import restore
-from klamm.client.operations.dead_letters import DeadLetters
+from klamm.operations.archive import reader
+from klamm.operations.archive.backup import back_up
+from klamm.operations.archive.restore import restore
+from klamm.operations.dead_letters import DeadLetters
 from klamm.proto import records_pb2, records_pb2_grpc
 from klamm.testing import Kit, SeenRequest, WaitTimeoutError
 from klamm.testing.job_queue import Queue

@@ -13,9 +13,9 @@ import pytest
 from harness.console_browser import browser
 from harness.klamm_command import run_klamm
 from harness.waiting import WAIT_S
-from klamm.broker.config import BrokerConfig
 from klamm.broker.log.errors import LogDirectoryError
 from klamm.broker.server import BrokerServer
+from klamm.broker.settings.config import BrokerConfig
 from klamm.client import Producer
 from klamm.console.visitors import Visitors
 from klamm.deploy.machine.errors import ClusterStateError

@@ -14,10 +14,10 @@ from harness.kafka_client import KafkaClient
 from harness.kafka_handlers import request_of
 from harness.klamm_command import run_klamm
 from harness.waiting import WAIT_S
-from klamm.client.operations.archive.backup import back_up
-from klamm.client.operations.archive.restore import restore
 from klamm.console.visitors import Visitors
 from klamm.deploy.machine.errors import ClusterStateError
+from klamm.operations.archive.backup import back_up
+from klamm.operations.archive.restore import restore
 from klamm.proto.errors import ErrorCode
 from klamm.testing import Kit
 

@@ -39,8 +39,8 @@ TESTS: Final = (
     "tests/unit/broker/rpc",
     "tests/unit/broker/security/sasl/test_oauth_bearer.py",
     "tests/unit/broker/groups/modern/test_topic_regex.py",
-    "tests/unit/cluster/process/test_garbage.py",  # versions of Python collect differently
-    "tests/unit/cluster/process/test_standard_services.py",
+    "tests/unit/node/process/test_garbage.py",  # versions of Python collect differently
+    "tests/unit/node/process/test_standard_services.py",
     "tests/contract/test_both_doors.py",  # a cluster of three brokers
     "tests/unit/registry/test_app.py",
     "tests/unit/registry/test_listener.py",

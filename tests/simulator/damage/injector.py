@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Any, Final
 from klamm.broker.log.errors import LogDirectoryError
 from klamm.broker.log.storage.run_marker import RUN_MARKER
 from klamm.cluster.image import MetadataImage, PartitionImage
-from klamm.cluster.process.folder_owner import LOCK
 from klamm.controller.raft.journal import Journal
+from klamm.node.process.folder_owner import LOCK
 from klamm.proto.errors import InvalidRequestError
 from klamm.proto.identifiers import BrokerId, TopicIdPartition
 from simulator.damage.copies import BROKER_FOLDER, Copies, Record, is_segment, partition_named_by, segments_of

@@ -15,7 +15,7 @@ from typing import Any, Final
 
 import grpc
 import grpc.aio
-from klamm.transport.shielding import shielded
+from klamm.base.shielding import shielded
 from simulator.machine.grpc_server import Bell, encoded
 from simulator.machine.network import End, Network
 from simulator.machine.process import Process

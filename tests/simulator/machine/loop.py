@@ -14,7 +14,7 @@ from heapq import heappop, heappush
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from harness.virtual_loop import Deadlock, VirtualLoop
-from klamm.cluster.process.scheduler import Scheduler
+from klamm.node.process.scheduler import Scheduler
 from simulator.machine.process import Process, current_process
 from simulator.machine.sockets import ListeningSocket, TcpServer, create_connection, create_server
 from simulator.machine.tcp import TcpTransport

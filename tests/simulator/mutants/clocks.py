@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Final
 
 from klamm.broker.replication.coordinated_compaction import CoordinatedCompaction
-from klamm.cluster.confirmed_clock import ConfirmedClock
 from klamm.controller.node_clocks import NodeClocks
+from klamm.node.clocks.confirmed_clock import ConfirmedClock
 from simulator.mutants.mutant import Mutant, rewrite
 
 MUTANTS: Final = (

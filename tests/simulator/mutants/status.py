@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Final
 
 from klamm.broker.membership.lifecycle import BrokerLifecycle
-from klamm.cluster.link_watch import LinkWatch
 from klamm.controller.session_driver import SessionDriver
+from klamm.node.links.link_watch import LinkWatch
 from klamm.proto.links import LinkMap
 from simulator.mutants.mutant import Mutant, rewrite
 

@@ -16,9 +16,9 @@ from klamm.broker.bucket.round_objects import RestorePointName, decode, restore_
 from klamm.broker.bucket.store import DamagedObjectError
 from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.log.partition_log import PartitionLog
-from klamm.cluster.process.system_clock import SystemClock
 from klamm.controller.recovery.plan import RecoveryError
 from klamm.deploy.node.restoring import Machine
+from klamm.node.process.system_clock import SystemClock
 from klamm.proto.bucket_pb2 import RemoteLogRecord
 from klamm.proto.identifiers import Offset, TopicId, TopicPartition
 from klamm.proto.records.batch import batches

@@ -10,12 +10,12 @@ from unittest.mock import AsyncMock
 import pytest
 from klamm.broker.cuts.backup import BackupCuts
 from klamm.client import AsyncAdmin, AsyncProducer, KafkaConfigurationError, KafkaError, NewTopic, TopicPartition
-from klamm.client.operations.archive import backup, topic_copier
-from klamm.client.operations.archive.archive import Archive
-from klamm.client.operations.archive.backup import back_up
-from klamm.client.operations.archive.cut import take_cut
-from klamm.client.operations.archive.reader import Reader
-from klamm.client.operations.archive.restore import restore
+from klamm.operations.archive import backup, topic_copier
+from klamm.operations.archive.archive import Archive
+from klamm.operations.archive.backup import back_up
+from klamm.operations.archive.cut import take_cut
+from klamm.operations.archive.reader import Reader
+from klamm.operations.archive.restore import restore
 from klamm.proto.records.transaction_marker import closing_marker
 from klamm.proto.rounds_pb2 import RoundRequest
 from simulator.worlds.folder_backup import ORDERS, Operator, manifest_in, run

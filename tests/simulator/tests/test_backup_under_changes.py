@@ -12,13 +12,13 @@ import pytest
 from klamm.broker.cuts.maker import CutMaker
 from klamm.client import AsyncAdmin, AsyncConsumer, AsyncProducer, ConfigResource, NewTopic, TopicPartition
 from klamm.client.admin.records import removal_marks
-from klamm.client.operations.archive import backup, topic_copier
-from klamm.client.operations.archive.archive import MANIFEST, Archive, ArchivedPartition
-from klamm.client.operations.archive.backup import back_up
-from klamm.client.operations.archive.manifest import _checksum
-from klamm.client.operations.archive.reader import Reader
-from klamm.client.operations.archive.restore import restore
-from klamm.client.operations.archive.topic_watch import TopicWatch
+from klamm.operations.archive import backup, topic_copier
+from klamm.operations.archive.archive import MANIFEST, Archive, ArchivedPartition
+from klamm.operations.archive.backup import back_up
+from klamm.operations.archive.manifest import _checksum
+from klamm.operations.archive.reader import Reader
+from klamm.operations.archive.restore import restore
+from klamm.operations.archive.topic_watch import TopicWatch
 from klamm.proto.errors import KafkaConfigurationError, KafkaError
 from simulator.worlds.folder_backup import ORDERS, Operator, manifest_in, run
 
@@ -294,7 +294,7 @@ def test_a_restore_does_not_resume_after_a_fresh_copy(tmp_path: Path) -> None:
         await back_up(tmp_path / "nightly", ["customers"], **me.settings)
         await me.admin.delete_topics(["customers"])
         with pytest.MonkeyPatch.context() as patch, pytest.raises(InterruptedError):
-            patch.setattr("klamm.client.operations.archive.saved_topic.SavedTopic.encode", interrupt)
+            patch.setattr("klamm.operations.archive.saved_topic.SavedTopic.encode", interrupt)
             await restore(tmp_path / "older", **me.settings)
 
         with pytest.raises(KafkaConfigurationError, match="a copy of something else"):

@@ -8,7 +8,7 @@ from random import Random
 
 import pytest
 from klamm.client.network.problems import problem_list
-from klamm.client.operations.status.problems import subject_of
+from klamm.operations.status.problems import subject_of
 from klamm.proto.broker_pb2 import DescribeClusterResponse
 from klamm.proto.problems_pb2 import ProblemKind
 from simulator.faults import image_of, reconnect

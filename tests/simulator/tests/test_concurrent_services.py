@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from klamm.client import BadRecordError, ConsumerRecord, IllegalStateError, KafkaTimeoutError, RetriableError
 from klamm.client.produce.transaction_manager import TransactionManager
-from klamm.cluster.process.eager_start import Started, start_eagerly
+from klamm.node.process.eager_start import Started, start_eagerly
 from klamm.proto import broker_pb2 as pb
 from klamm.proto import dead_letter_headers
 from simulator.shop import RECORD_BYTES_MAX, Shop, fails_for, in_both_modes, play

@@ -8,8 +8,8 @@ from collections.abc import Awaitable, Callable
 import pytest
 from harness.keyed_logs import keyed_batch
 from klamm.client import AsyncAdmin, AsyncConsumer, AsyncProducer, ConfigResource, ConfigResourceType, NewTopic
-from klamm.client.operations.transactions import state_of
 from klamm.client.structs import AbortTransactionSpec
+from klamm.operations.transactions import state_of
 from klamm.proto.copies import COPY_OF
 from klamm.proto.errors import (
     InvalidConfigurationError,

@@ -11,9 +11,9 @@ import pytest
 from klamm.broker import components
 from klamm.broker.detection.link_targets import link_targets
 from klamm.client import AsyncAdmin, AsyncProducer, NewTopic
-from klamm.cluster import link_table
 from klamm.cluster.image import PartitionImage
-from klamm.cluster.link import LinkState
+from klamm.node.links import link_table
+from klamm.node.links.link import LinkState
 from simulator.faults import image_of
 from simulator.machine.network import Impairment
 from simulator.worlds.cluster import ClusterWorld, Node, simulate

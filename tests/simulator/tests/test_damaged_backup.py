@@ -11,10 +11,10 @@ from typing import Any
 
 import pytest
 from klamm.client import AsyncAdmin, AsyncProducer, NewTopic
-from klamm.client.operations.archive import archive as archiving
-from klamm.client.operations.archive.archive import CREDENTIALS, MANIFEST, Archive
-from klamm.client.operations.archive.backup import back_up
-from klamm.client.operations.archive.restore import restore
+from klamm.operations.archive import archive as archiving
+from klamm.operations.archive.archive import CREDENTIALS, MANIFEST, Archive
+from klamm.operations.archive.backup import back_up
+from klamm.operations.archive.restore import restore
 from klamm.proto.records.batch import batches
 from simulator.lone_client import simulate_client
 from simulator.topic_creation import create_topics

@@ -7,7 +7,7 @@ import asyncio
 import pytest
 from klamm.broker.replication.problems import ProblemKind
 from klamm.client import AsyncAdmin
-from klamm.client.operations.verify.cluster import verify
+from klamm.operations.verify.cluster import verify
 from klamm.proto.errors import KafkaError
 from klamm.proto.identifiers import TopicPartition
 from simulator.worlds.cluster import ClusterWorld, simulate

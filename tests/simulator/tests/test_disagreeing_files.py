@@ -7,7 +7,7 @@ import asyncio
 import pytest
 from klamm.client import AsyncAdmin, AsyncConsumer, AsyncProducer, OffsetAndMetadata, TopicPartition
 from klamm.client.structs import ClusterInfo
-from klamm.cluster.security.authorization import STANDARD_AUTHORIZER
+from klamm.node.security.authorization import STANDARD_AUTHORIZER
 from simulator.worlds.cluster import ClusterWorld, simulate
 from simulator.worlds.reported_problems import as_client, seen_at_broker_1, start
 

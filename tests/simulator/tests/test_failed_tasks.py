@@ -5,12 +5,12 @@ from __future__ import annotations
 import asyncio
 
 import pytest
+from klamm.base.background import start_awaited
 from klamm.broker.detection.cut_off import CutOffWatch
 from klamm.broker.log.upkeep.log_tasks import start_log_task
 from klamm.client import AsyncAdmin, AsyncProducer, NewTopic
-from klamm.cluster.process.time_slice import next_turn
+from klamm.node.process.time_slice import next_turn
 from klamm.proto.problems_pb2 import ProblemKind
-from klamm.transport.background import start_awaited
 from simulator.worlds.cluster import ClusterWorld, simulate
 
 

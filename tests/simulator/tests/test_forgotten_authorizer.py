@@ -14,7 +14,7 @@ from klamm.client import (
     Permission,
     ResourceType,
 )
-from klamm.cluster.security.authorization import STANDARD_AUTHORIZER
+from klamm.node.security.authorization import STANDARD_AUTHORIZER
 from klamm.proto.errors import KafkaConfigurationError
 from simulator.worlds.cluster import ClusterWorld, Node, simulate
 from simulator.worlds.reported_problems import as_client, start

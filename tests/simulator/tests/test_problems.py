@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 from klamm.broker.replication.problems import ProblemKind
 from klamm.client import AsyncAdmin, AsyncProducer, NewTopic
-from klamm.client.operations.archive.backup import back_up
-from klamm.client.operations.verify.cluster import Progress, verify
-from klamm.client.operations.verify.findings import Finding
 from klamm.client.structs import ClusterInfo
+from klamm.operations.archive.backup import back_up
+from klamm.operations.verify.cluster import Progress, verify
+from klamm.operations.verify.findings import Finding
 from klamm.proto.errors import KafkaError
 from klamm.proto.identifiers import TopicPartition
 from simulator.topic_creation import create_topics

@@ -17,13 +17,13 @@ from klamm.broker.log.producers.open_transactions import OpenTransactions
 from klamm.broker.replication.rules.leader import LeaderState
 from klamm.broker.transactions.transaction import Transaction
 from klamm.client import AsyncProducer
-from klamm.cluster.link_table import LinkTable
 from klamm.controller import sessions
 from klamm.controller.decisions.election import PartitionChange
 from klamm.controller.liveness import Liveness
 from klamm.controller.raft.core import RaftCore
 from klamm.controller.raft.hardening import HardenedRaft
 from klamm.controller.raft.messages import RaftMessages
+from klamm.node.links.link_table import LinkTable
 from simulator.faults import FAULTS
 from simulator.oracles import Breach
 from simulator.oracles.transactions.log_oracle import TransactionLogOracle

@@ -21,8 +21,8 @@ from klamm.client import (
     ConsumerRecord,
     NewTopic,
 )
-from klamm.client.operations.archive.backup import back_up
-from klamm.client.operations.archive.restore import restore
+from klamm.operations.archive.backup import back_up
+from klamm.operations.archive.restore import restore
 from klamm.proto.errors import (
     CommitFailedError,
     IllegalStateError,

@@ -16,14 +16,14 @@ from klamm.client import (
     KafkaError,
     NewTopic,
 )
-from klamm.client.operations.archive import archive as archiving
-from klamm.client.operations.archive import restore as restoring
-from klamm.client.operations.archive.archive import Archive
-from klamm.client.operations.archive.backup import back_up
-from klamm.client.operations.archive.restore import restore
-from klamm.client.operations.archive.settings import read_group_settings
-from klamm.client.operations.archive.topic_copier import TopicCopier
 from klamm.client.queue_settings import COPY_RECORD, DEAD_LETTER_TOPIC, START, TOPICS, author_keys
+from klamm.operations.archive import archive as archiving
+from klamm.operations.archive import restore as restoring
+from klamm.operations.archive.archive import Archive
+from klamm.operations.archive.backup import back_up
+from klamm.operations.archive.restore import restore
+from klamm.operations.archive.settings import read_group_settings
+from klamm.operations.archive.topic_copier import TopicCopier
 from klamm.proto.copies import COPY_OF
 from klamm.proto.errors import ClusterAuthorizationFailedError
 from klamm.proto.queues import TAKES_DEAD_LETTERS

@@ -10,11 +10,11 @@ from typing import Any
 
 import pytest
 from klamm.client import KafkaConfigurationError, NewTopic
-from klamm.client.operations.archive.archive import MANIFEST, Archive
-from klamm.client.operations.archive.backup import back_up
-from klamm.client.operations.archive.manifest import _checksum
-from klamm.client.operations.archive.restore import restore
-from klamm.client.operations.archive.topic_restore import TopicRestore
+from klamm.operations.archive.archive import MANIFEST, Archive
+from klamm.operations.archive.backup import back_up
+from klamm.operations.archive.manifest import _checksum
+from klamm.operations.archive.restore import restore
+from klamm.operations.archive.topic_restore import TopicRestore
 from simulator.worlds.folder_backup import ORDERS, Operator, manifest_in, run
 
 ACL = {

@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 from klamm.client import AsyncAdmin, ConfigResource, NewTopic, TopicInfo
-from klamm.client.operations.archive.restore import restore
 from klamm.controller import session_driver
+from klamm.operations.archive.restore import restore
 from klamm.proto.restores import RESTORES, id_floor
 from simulator.lone_client import simulate_client
 from simulator.worlds import bucket_backup

@@ -10,11 +10,11 @@ from typing import Any
 
 import pytest
 from klamm.client import AsyncProducer, ConfigResource, KafkaConfigurationError, NewTopic, OffsetAndMetadata
-from klamm.client.operations.archive.archive import Archive
-from klamm.client.operations.archive.backup import back_up
-from klamm.client.operations.archive.manifest import LIFETIME_SETTINGS
-from klamm.client.operations.archive.restore import restore
 from klamm.client.queue_settings import TOPICS
+from klamm.operations.archive.archive import Archive
+from klamm.operations.archive.backup import back_up
+from klamm.operations.archive.manifest import LIFETIME_SETTINGS
+from klamm.operations.archive.restore import restore
 from klamm.proto.queues import KEEPS_JOBS
 from simulator.worlds.folder_backup import ORDERS, Operator, manifest_in, run
 

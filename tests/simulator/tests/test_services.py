@@ -7,7 +7,7 @@ from itertools import pairwise
 
 import pytest
 from klamm.client import AsyncAdmin, AsyncConsumer, AsyncProducer, ConsumerRecord, NewTopic
-from klamm.client.operations.dead_letters import Origin, origin_of
+from klamm.operations.dead_letters import Origin, origin_of
 from klamm.proto import dead_letter_headers, errors
 from simulator.shop import RECORD_BYTES_MAX, Shop, fails_for, in_both_modes, play
 

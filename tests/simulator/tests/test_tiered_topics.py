@@ -28,7 +28,7 @@ from klamm.client import (
     ClientQuota,
     ConfigResource,
 )
-from klamm.client.operations.verify.cluster import verify
+from klamm.operations.verify.cluster import verify
 from klamm.proto.errors import CorruptRecordError, ErrorCode, InvalidConfigurationError, KafkaError
 from klamm.proto.problems_pb2 import ProblemKind
 from klamm.proto.records.batch import batches

@@ -29,16 +29,16 @@ from aiokafka.record.default_records import DefaultRecordBatchBuilder
 from harness.fake_file_system import FakeFileSystem
 from harness.memory_disk import MemoryDisk
 from harness.threads_in_line import threads_in_line
-from klamm.broker.config import BrokerConfig
+from klamm.base.background import watch_failures
 from klamm.broker.rpc.connection_watch import ConnectionWatch
 from klamm.broker.server import BrokerServer
+from klamm.broker.settings.config import BrokerConfig
 from klamm.client.produce import lifetime
-from klamm.cluster.process.system_clock import SystemClock
-from klamm.cluster.settings.node_config import parse_properties
 from klamm.controller.config import ControllerConfig
 from klamm.controller.raft.quorum_folder import format_new
 from klamm.controller.server import ControllerServer
-from klamm.transport.background import watch_failures
+from klamm.node.process.system_clock import SystemClock
+from klamm.node.settings.node_config import parse_properties
 from simulator.damage.injector import Injector
 from simulator.ledger import Ledger
 from simulator.machine.bucket import SimulatedBucket
@@ -447,7 +447,7 @@ def simulate[T](seed: int, main: Callable[[ClusterWorld], Coroutine[Any, Any, T]
 
 def _no_version() -> AbstractContextManager[object]:
     """The length of the version would change the timing on narrow links, and so the run of a seed in each checkout."""
-    return patch("klamm.cluster.link_watch.__version__", "")
+    return patch("klamm.node.links.link_watch.__version__", "")
 
 
 def _bury(world: ClusterWorld) -> None:
@@ -543,7 +543,7 @@ def _grpc(world: ClusterWorld) -> Iterator[None]:
         patch.object(grpc.aio, "server", server),
         patch("klamm.transport.channels.can_move", lambda _: False),  # simulated hosts are not looked up
         patch("klamm.broker.bucket.bucket.open_store", lambda *_: world.bucket),
-        patch("klamm.cluster.process.held_port.socket", SocketModule(world.network)),
+        patch("klamm.node.process.held_port.socket", SocketModule(world.network)),
         patch.object(ConnectionWatch, "run", lambda *_: asyncio.Event().wait()),  # it looks at the real process
     ):
         yield

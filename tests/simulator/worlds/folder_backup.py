@@ -10,10 +10,10 @@ from typing import Any
 import pytest
 from klamm.client import AsyncAdmin, AsyncConsumer, AsyncProducer, NewTopic
 from klamm.client import TopicPartition as Partition
-from klamm.client.operations.archive.archive import Archive
-from klamm.client.operations.archive.backup import back_up
-from klamm.client.operations.archive.manifest import Manifest
-from klamm.client.operations.archive.restore import restore
+from klamm.operations.archive.archive import Archive
+from klamm.operations.archive.backup import back_up
+from klamm.operations.archive.manifest import Manifest
+from klamm.operations.archive.restore import restore
 from simulator.lone_client import simulate_client
 
 ORDERS = Partition("orders", 0)

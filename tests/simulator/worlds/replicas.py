@@ -23,9 +23,9 @@ from klamm.broker.replication.replica_manager import ReplicaManager
 from klamm.broker.replication.streams.leader_session import HIGH_WATERMARK_DELAY_MS
 from klamm.cluster.features import METADATA_VERSION
 from klamm.cluster.image import MetadataImage, PartitionImage
-from klamm.cluster.problems import Problems
 from klamm.controller.decisions.state import Applied
 from klamm.controller.elections.unclean_recovery import UncleanRecovery
+from klamm.node.problems import Problems
 from klamm.proto.command_pb2 import (
     ELECTION_UNCLEAN,
     Command,

@@ -16,6 +16,7 @@ from random import Random
 from typing import Any, Final
 from unittest.mock import patch
 
+from klamm.base.bucket_url import REPLACED
 from klamm.broker.bucket.object_list import ObjectList
 from klamm.broker.bucket.round_objects import OWNS, RESTORED_FROM, restore_point_names
 from klamm.broker.tiering.restore_points import RestorePoints
@@ -23,7 +24,6 @@ from klamm.client import AsyncAdmin, AsyncConsumer, AsyncProducer, NewTopic
 from klamm.controller.config import ControllerConfig
 from klamm.deploy.node.lineage import take_over
 from klamm.deploy.node.restoring import Machine, Restored
-from klamm.proto.bucket_url import REPLACED
 from klamm.proto.errors import KafkaError
 from klamm.proto.identifiers import TopicPartition
 from simulator.machine.process import Process

@@ -26,10 +26,10 @@ from klamm.broker.shares.coordinator_store import CoordinatorStore
 from klamm.broker.shares.leader_answers import LeaderAnswers
 from klamm.broker.shares.partition_manager import SharePartitionManager
 from klamm.broker.shares.state_requests import ask_over
-from klamm.cluster.confirmed_clock import ConfirmedClock
 from klamm.cluster.group_settings import GroupSettings
 from klamm.cluster.image import MetadataImage
-from klamm.cluster.security.authorization import Authorization
+from klamm.node.clocks.confirmed_clock import ConfirmedClock
+from klamm.node.security.authorization import Authorization
 from klamm.proto.errors import NetworkError
 from klamm.proto.forwarding_pb2 import ForwardedRequest, ForwardedResponse
 from klamm.proto.identifiers import BrokerId

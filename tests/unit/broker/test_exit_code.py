@@ -9,10 +9,10 @@ from uuid import UUID
 
 import pytest
 from klamm.broker.__main__ import run
-from klamm.broker.config import BrokerConfig
 from klamm.broker.log.folder.meta_properties import MetaProperties
-from klamm.cluster.process.file_system import RealFileSystem
-from klamm.cluster.process.folder_owner import LOCK, META_PROPERTIES
+from klamm.broker.settings.config import BrokerConfig
+from klamm.node.process.file_system import RealFileSystem
+from klamm.node.process.folder_owner import LOCK, META_PROPERTIES
 from klamm.proto.identifiers import BrokerId
 
 

@@ -18,11 +18,11 @@ from uuid import UUID
 import pytest
 from harness.fake_controllers import CLUSTER_ID, FakeQuorum, until
 from harness.log_builder import append
-from klamm.broker.config import BrokerConfig
 from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.server import BrokerServer
-from klamm.cluster.process.system_clock import SystemClock
+from klamm.broker.settings.config import BrokerConfig
+from klamm.node.process.system_clock import SystemClock
 from klamm.proto.identifiers import BrokerEpoch, BrokerId
 
 LAST_EPOCH = BrokerEpoch(42)

@@ -6,12 +6,12 @@ import ssl
 from pathlib import Path
 
 import pytest
-from klamm.broker.config import BROKER_DEFINITION, BrokerConfig
 from klamm.broker.listeners import ListenerConfig
-from klamm.broker.membership.config_description import ConfigDescriber
+from klamm.broker.settings.config import BROKER_DEFINITION, BrokerConfig
+from klamm.broker.settings.config_description import ConfigDescriber
 from klamm.cluster.image import MetadataImage
-from klamm.cluster.security.authorization import STANDARD_AUTHORIZER
-from klamm.cluster.settings.node_config import parse_properties
+from klamm.node.security.authorization import STANDARD_AUTHORIZER
+from klamm.node.settings.node_config import parse_properties
 from klamm.proto.errors import KafkaConfigurationError
 from klamm.proto.identifiers import BrokerId
 from klamm.proto.metadata_pb2 import CONFIG_RESOURCE_BROKER

@@ -10,7 +10,7 @@ from klamm.broker.access.problems import hide_groups
 from klamm.broker.groups.group_request import GroupType
 from klamm.broker.monitoring.share_metrics import QueueMetrics
 from klamm.broker.shares.delivery import Progress
-from klamm.cluster.problems import Problems
+from klamm.node.problems import Problems
 from klamm.proto.problems_pb2 import ProblemKind
 
 

@@ -15,15 +15,15 @@ import pytest
 from harness.fake_controllers import CLUSTER_ID, FakeQuorum, until
 from harness.folder_state import folder_state
 from harness.log_builder import append
-from klamm.broker.config import BrokerConfig
 from klamm.broker.log.errors import LogDirectoryError
 from klamm.broker.log.folder.claim import FolderClaim
 from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.log.folder.meta_properties import write_meta_properties
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.server import BrokerServer
-from klamm.cluster.process.file_system import RealFileSystem
-from klamm.cluster.process.system_clock import SystemClock
+from klamm.broker.settings.config import BrokerConfig
+from klamm.node.process.file_system import RealFileSystem
+from klamm.node.process.system_clock import SystemClock
 from klamm.proto.errors import KafkaError
 from klamm.proto.identifiers import BrokerId
 

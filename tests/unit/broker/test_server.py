@@ -13,15 +13,15 @@ from typing import Any
 from unittest.mock import MagicMock
 
 import pytest
-from klamm.broker.config import BrokerConfig
 from klamm.broker.grpc_ports import GrpcPorts
 from klamm.broker.log.errors import LogDirectoryError
 from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.readiness import Readiness
 from klamm.broker.server import BrokerServer
-from klamm.cluster.memory_scale import MEMORY_SCALE
-from klamm.cluster.process.standard_services import Health
-from klamm.cluster.process.system_clock import SystemClock
+from klamm.broker.settings.config import BrokerConfig
+from klamm.node.process.memory_scale import MEMORY_SCALE
+from klamm.node.process.standard_services import Health
+from klamm.node.process.system_clock import SystemClock
 from klamm.proto.errors import KafkaError, KafkaStorageError
 from klamm.proto.identifiers import BrokerEpoch
 

@@ -19,13 +19,13 @@ import pytest
 import typer
 from harness.fake_broker import FakeCluster
 from harness.free_ports import free_range
+from klamm.base.build_info import VERSION_LINE
 from klamm.cli.app import main
 from klamm.cli.console import listen
 from klamm.cli.terminal import output as terminal
 from klamm.cli.terminal.output import client_errors
 from klamm.client.config import DEFAULT_BOOTSTRAP_SERVERS
 from klamm.client.network.loop_thread import loop_thread
-from klamm.client.operations.status.cluster_status import ClusterStatus, NodeStatus, TopicStatus
 from klamm.client.structs import Problem, ProblemList
 from klamm.controller.format import main as format_command
 from klamm.controller.raft.contract import WAY_OUT
@@ -33,8 +33,8 @@ from klamm.deploy.machine.cluster_processes import ClusterProcesses
 from klamm.deploy.machine.errors import DeployError
 from klamm.deploy.machine.node_process import ProcessState
 from klamm.deploy.machine.standing_cluster import ClusterPlan, StandingCluster, state_path
+from klamm.operations.status.cluster_status import ClusterStatus, NodeStatus, TopicStatus
 from klamm.proto.broker_pb2 import ProducerHeartbeat
-from klamm.proto.build_info import VERSION_LINE
 from klamm.proto.errors import KafkaTimeoutError
 from klamm.proto.severity import Severity
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 from harness.klamm_command import run_klamm
-from klamm.cluster.settings.node_network_keys import network_with_certificates
+from klamm.node.settings.node_network_keys import network_with_certificates
 from klamm.proto.errors import KafkaConfigurationError
 from klamm.transport.node_identity import NodeRole
 

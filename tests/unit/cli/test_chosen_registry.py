@@ -9,7 +9,7 @@ import pytest
 from harness.klamm_command import run_klamm
 from klamm.cli import status
 from klamm.cli.chosen_registry import registry_settings
-from klamm.client.operations.status.cluster_status import ClusterStatus, NodeStatus
+from klamm.operations.status.cluster_status import ClusterStatus, NodeStatus
 from klamm.schemas.registry_client import RegistryClient
 
 OWN, OTHER = "https://own:8081", "https://other:8081"

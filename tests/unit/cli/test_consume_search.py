@@ -10,8 +10,8 @@ from harness.klamm_command import klamm
 from klamm.cli.record_printer import Printer
 from klamm.cli.record_selection import Selection
 from klamm.client import Consumer, Producer, TopicPartition
-from klamm.client.operations.field_filter import parse_filter
-from klamm.client.operations.record_search import NOT_JSON, FilterReport, fit_conditions, is_key
+from klamm.operations.field_filter import parse_filter
+from klamm.operations.record_search import NOT_JSON, FilterReport, fit_conditions, is_key
 
 pytestmark = pytest.mark.job("operations")
 

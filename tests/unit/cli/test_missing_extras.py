@@ -9,7 +9,7 @@ import pytest
 from harness.klamm_command import run_klamm
 from harness.repository import ROOT
 from harness.samples import sample
-from klamm.proto.install_advice import IMAGE_MARKER, install_advice
+from klamm.base.install_advice import IMAGE_MARKER, install_advice
 
 
 def test_the_advice_names_the_running_python_and_an_installer_that_reaches_it(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -10,9 +10,9 @@ import pytest
 import typer
 from harness.fake_admin import MovingAdmin, connect_commands_to
 from harness.klamm_command import klamm
+from klamm.base.units import size_text
 from klamm.cli.moves import parse_rate
-from klamm.client.operations import moves
-from klamm.client.operations.units import size_text
+from klamm.operations import moves
 from klamm.proto.errors import ClusterAuthorizationFailedError, KafkaTimeoutError, NotControllerError
 
 

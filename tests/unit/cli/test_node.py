@@ -11,7 +11,7 @@ import pytest
 from harness.klamm_command import KLAMM, run_klamm
 from harness.repository import ROOT
 from klamm.cli.node import SAMPLES
-from klamm.cluster.settings.node_config import parse_properties
+from klamm.node.settings.node_config import parse_properties
 
 
 def printed(*arguments: str) -> str:

@@ -8,8 +8,8 @@ from unittest.mock import AsyncMock
 import pytest
 from klamm.cli import archive
 from klamm.cli.app import app
-from klamm.client.operations.archive import restore
-from klamm.client.operations.archive.restored import Restored
+from klamm.operations.archive import restore
+from klamm.operations.archive.restored import Restored
 from typer.testing import CliRunner
 
 

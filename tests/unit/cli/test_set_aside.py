@@ -19,7 +19,7 @@ from klamm.cli import set_aside as command_module
 from klamm.cli.terminal import output
 from klamm.client.admin import set_aside as admin_module
 from klamm.client.admin.set_aside import AsyncSetAsideAdmin
-from klamm.client.operations.set_aside import copy_to_topic, name_of
+from klamm.operations.set_aside import copy_to_topic, name_of
 from klamm.proto.errors import KafkaError
 
 

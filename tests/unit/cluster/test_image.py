@@ -8,8 +8,8 @@ from uuid import UUID
 
 import pytest
 from harness.metadata_cluster import cluster_of
+from klamm.base.invariant import InvariantError
 from klamm.cluster.image import MetadataImage
-from klamm.cluster.invariant import InvariantError
 from klamm.cluster.records import (
     broker_change_record,
     config_record,

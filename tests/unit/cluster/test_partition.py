@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from klamm.cluster.invariant import InvariantError
+from klamm.base.invariant import InvariantError
 from klamm.cluster.partition import ElectionEvidence, LeaderRecoveryState, PartitionImage
 from klamm.proto.identifiers import BrokerId, LeaderEpoch, PartitionEpoch, TopicId
 

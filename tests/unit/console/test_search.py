@@ -12,8 +12,6 @@ from collections.abc import Iterator
 import pytest
 from harness.fake_orders import cluster_with_orders
 from klamm.client import Admin, Producer, TopicPartition
-from klamm.client.operations.field_filter import parse_filter
-from klamm.client.operations.record_json import parse_json_line
 from klamm.console import merged_reader, search
 from klamm.console.position import Position
 from klamm.console.records import contents as contents_module
@@ -22,6 +20,8 @@ from klamm.console.records.masks import Mask
 from klamm.console.records.saved_files import FORMATS
 from klamm.console.records.settings import ConsoleSettings
 from klamm.console.search import Limit, Query, Scanned
+from klamm.operations.field_filter import parse_filter
+from klamm.operations.record_json import parse_json_line
 from klamm.proto.errors import OffsetOutOfRangeError
 
 

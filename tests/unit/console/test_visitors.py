@@ -14,6 +14,7 @@ import uvicorn
 from harness.console_browser import browser
 from harness.kafka_listener import soon
 from harness.klamm_command import run_klamm
+from klamm.base import login_rate_limit
 from klamm.cli import console
 from klamm.client import AsyncAdmin
 from klamm.console import site
@@ -21,7 +22,6 @@ from klamm.console import visitors as visitors_module
 from klamm.console.pages import live_records
 from klamm.console.visitors import ROOTS, VISIT_S_MAX, Visitors, Workspace
 from klamm.proto.errors import SaslAuthenticationFailedError
-from klamm.transport import login_rate_limit
 
 
 def test_a_visit_ends_when_its_browser_has_asked_for_nothing_for_long() -> None:

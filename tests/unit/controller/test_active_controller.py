@@ -12,7 +12,6 @@ from harness.fake_raft import OUTCOME_UNKNOWN
 from harness.metadata_cluster import entry_of
 from harness.one_controller import OneController, create_command, register_command
 from klamm.cluster.features import FIRST_METADATA_VERSION, METADATA_VERSION
-from klamm.cluster.security.authorization import Authorization
 from klamm.controller.active_controller import PROPOSALS_MAX, new_cluster_id
 from klamm.controller.decisions.limits import ENTRIES_PER_COMMAND_MAX
 from klamm.controller.decisions.state import ControllerState
@@ -25,6 +24,7 @@ from klamm.controller.raft.contract import (
     VoterChangeError,
 )
 from klamm.controller.state_machine import MetadataStateMachine
+from klamm.node.security.authorization import Authorization
 from klamm.proto.command_pb2 import (
     ALTER_CONFIG_SET,
     AddControllerCommand,

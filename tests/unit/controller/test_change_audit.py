@@ -61,7 +61,7 @@ def of_ann(**content: Any) -> Command:
 
 @pytest.fixture
 def lines(caplog: pytest.LogCaptureFixture) -> pytest.LogCaptureFixture:
-    caplog.set_level(logging.INFO, "klamm.cluster.security.audit_trail")
+    caplog.set_level(logging.INFO, "klamm.node.security.audit_trail")
     return caplog
 
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from klamm.cluster.settings.node_config import Address
 from klamm.controller.config import ControllerConfig
+from klamm.node.settings.node_config import Address
 from klamm.proto.errors import KafkaConfigurationError
 
 VOTERS = "controller.quorum.voters=0@127.0.0.1:9292,1@127.0.0.1:9293,2@127.0.0.1:9294\n"

@@ -7,19 +7,19 @@ from collections.abc import Mapping
 
 import pytest
 from harness.metadata_cluster import cluster_of
-from klamm.broker.config import BROKER_DEFINITION, BrokerConfig
-from klamm.broker.membership.config_description import ConfigDescriber
-from klamm.broker.published_settings import published_settings
+from klamm.broker.settings.config import BROKER_DEFINITION, BrokerConfig
+from klamm.broker.settings.config_description import ConfigDescriber
+from klamm.broker.settings.published_settings import published_settings
+from klamm.cluster.deleting_settings import DELETING_SETTINGS, OFFSETS_RETENTION
 from klamm.cluster.delta import MetadataDelta
-from klamm.cluster.problems import Problems
-from klamm.cluster.process.system_clock import SystemClock
 from klamm.cluster.records import CONFIG_RESOURCE_BROKER, CONFIG_RESOURCE_TOPIC
-from klamm.cluster.security.authorization import STANDARD_AUTHORIZER, Authorization
-from klamm.cluster.settings.compared import authorization_entries
-from klamm.cluster.settings.deleting import DELETING_SETTINGS, OFFSETS_RETENTION
 from klamm.cluster.topic_config import TopicConfig
 from klamm.controller.config import CONTROLLER_DEFINITION
 from klamm.controller.disagreements import Disagreements
+from klamm.node.problems import Problems
+from klamm.node.process.system_clock import SystemClock
+from klamm.node.security.authorization import STANDARD_AUTHORIZER, Authorization
+from klamm.node.settings.compared import authorization_entries
 from klamm.proto import command_pb2 as pb
 from klamm.proto.identifiers import BrokerId
 from klamm.proto.problems_pb2 import ProblemKind

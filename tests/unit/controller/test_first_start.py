@@ -8,12 +8,12 @@ from collections.abc import Sequence
 from contextlib import closing
 
 import pytest
-from klamm.cluster.settings.node_config import Address
 from klamm.controller import first_start
 from klamm.controller.config import ControllerConfig
 from klamm.controller.first_start import check_is_new, missing_answers, wait_until_all_have_answered, why_not_new
 from klamm.controller.raft.contract import DataFolderError
 from klamm.deploy.machine.ports import PortReservation
+from klamm.node.settings.node_config import Address
 from klamm.proto.controller_pb2 import DescribeQuorumResponse, QuorumNode
 from klamm.proto.identifiers import NodeId
 from klamm.transport.node_network import NodeNetwork

@@ -7,8 +7,8 @@ from dataclasses import replace
 import pytest
 from harness.fake_clock import FakeClock
 from harness.metadata_cluster import cluster_of
-from klamm.cluster.problems import PROBLEMS_MAX, Problems
 from klamm.controller.problems import BROKERS_PROBLEMS_MAX, check_disk, check_quorum_size, cluster_report
+from klamm.node.problems import PROBLEMS_MAX, Problems
 from klamm.proto.identifiers import BrokerId
 from klamm.proto.problems_pb2 import Problem, ProblemKind, ProblemReport
 

@@ -11,13 +11,13 @@ from harness.fake_raft import OUTCOME_UNKNOWN
 from harness.metadata_cluster import MetadataCluster, entry_of
 from harness.one_controller import create_command
 from klamm.cluster.features import METADATA_VERSION, RECORDED_DECISIONS_VERSION
-from klamm.cluster.process.system_clock import SystemClock
 from klamm.controller import proposer
 from klamm.controller.active_controller import ActiveController
 from klamm.controller.decisions import state as decisions
 from klamm.controller.metadata_log import MetadataLog
 from klamm.controller.raft.contract import RaftRole, StateError
 from klamm.controller.state_machine import MetadataStateMachine
+from klamm.node.process.system_clock import SystemClock
 from klamm.proto.command_pb2 import Command
 from klamm.proto.errors import ErrorCode
 from klamm.proto.journal_pb2 import JournalEntry

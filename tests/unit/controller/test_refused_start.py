@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 from harness.folder_state import folder_state
-from klamm.cluster.process.system_clock import SystemClock
 from klamm.controller.config import ControllerConfig
 from klamm.controller.format import main as format_command
 from klamm.controller.raft.contract import DataFolderError
 from klamm.controller.server import ControllerServer, PortError
+from klamm.node.process.system_clock import SystemClock
 
 KAFKA = "#\n#Sun Dec 20 22:10:25 UTC 2026\ncluster.id=2yzt6ZzrTWqJMcXHTbpsOg\nnode.id=1\nversion=1\n"
 

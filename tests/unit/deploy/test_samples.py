@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from harness.klamm_command import run_klamm
 from harness.repository import ROOT
-from klamm.broker.config import BrokerConfig
+from klamm.broker.settings.config import BrokerConfig
 from klamm.controller.config import QUORUM_ID, ControllerConfig
 from klamm.deploy.node.config import CombinedConfig
 

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import pytest
 from harness.registry_api import RegistryApi, User, record
 from harness.schemas_topic import TopicLog
-from klamm.cluster.security import audit_trail
+from klamm.node.security import audit_trail
 from klamm.registry.app import ROUTES
 from klamm.registry.log import LogError
 

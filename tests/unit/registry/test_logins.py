@@ -11,6 +11,13 @@ from typing import Any
 import httpx
 import pytest
 from harness.virtual_loop import VirtualLoop, run_virtual
+from klamm.base.login_rate_limit import (
+    DELAY_S_MAX,
+    FAILURES_PER_ADDRESS_MAX,
+    FAILURES_PER_USER_MAX,
+    REFUSALS_PER_USER_MAX,
+    WINDOW_S,
+)
 from klamm.proto.errors import NodeNotReadyError
 from klamm.registry.brokers import Credentials, LoginRefusedError
 from klamm.registry.errors import RegistryError
@@ -19,13 +26,6 @@ from klamm.registry.metrics import RequestMetrics
 from klamm.registry.middleware import CERTIFICATE, RequestMiddleware, with_cors
 from klamm.registry.password_file import PasswordFile
 from klamm.registry.settings import RegistrySettings
-from klamm.transport.login_rate_limit import (
-    DELAY_S_MAX,
-    FAILURES_PER_ADDRESS_MAX,
-    FAILURES_PER_USER_MAX,
-    REFUSALS_PER_USER_MAX,
-    WINDOW_S,
-)
 from starlette.responses import Response
 
 

@@ -8,8 +8,8 @@ import uuid
 import pytest
 from harness.registry_api import RegistryApi, record
 from harness.schemas_topic import SchemasTopic
-from klamm.client.operations.archive.manifest import ArchivedTopic
-from klamm.client.operations.archive.schema_log import without_lost_races
+from klamm.operations.archive.manifest import ArchivedTopic
+from klamm.operations.archive.schema_log import without_lost_races
 from klamm.registry.log import UnusableTopicError
 
 V1, V2 = record(id="int"), record(id="long")

@@ -6,7 +6,7 @@ import re
 
 import pytest
 from harness.repository import ROOT
-from klamm.cluster.settings.setting import keys_of
+from klamm.node.settings.setting import keys_of
 from klamm.proto.errors import KafkaConfigurationError
 from klamm.registry.settings import RegistrySettings
 

@@ -16,7 +16,7 @@ from google.protobuf import descriptor_pb2, text_format
 from google.protobuf.descriptor_pb2 import FileDescriptorProto, FileDescriptorSet
 from google.protobuf.message_factory import GetMessageClass
 from grpc_tools import protoc
-from klamm.proto.install_advice import install_advice
+from klamm.base.install_advice import install_advice
 from klamm.schemas.protobuf import built_in, check, render
 from klamm.schemas.protobuf.descriptors import messages_of
 from klamm.schemas.protobuf.files import load

@@ -11,7 +11,7 @@ from harness.virtual_loop import run_virtual
 from klamm.broker.detection.peer_links import PeerLinks
 from klamm.broker.replication.streams.fetcher import ReplicaFetcher
 from klamm.cluster.broker import Endpoint
-from klamm.cluster.link_table import LinkTable
+from klamm.node.links.link_table import LinkTable
 from klamm.proto.errors import NetworkError
 from klamm.proto.identifiers import BrokerEpoch, BrokerId
 from klamm.proto.links import Node

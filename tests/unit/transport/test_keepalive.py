@@ -8,7 +8,7 @@ from collections.abc import Callable
 
 import pytest
 from klamm.cli.console import listen
-from klamm.cluster.process.held_port import hold_port
+from klamm.node.process.held_port import hold_port
 from klamm.transport.keepalive import IDLE_S_MAX, enable_keepalive
 
 if sys.platform == "darwin":

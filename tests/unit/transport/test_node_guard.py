@@ -14,9 +14,9 @@ import grpc.aio
 import pytest
 from harness.fake_controllers import until
 from klamm.broker.membership.controller_client import ControllerClient
-from klamm.cluster.process.standard_services import add_standard_services
-from klamm.cluster.process.system_clock import SystemClock
-from klamm.cluster.settings.node_network_keys import network_with_certificates
+from klamm.node.process.standard_services import add_standard_services
+from klamm.node.process.system_clock import SystemClock
+from klamm.node.settings.node_network_keys import network_with_certificates
 from klamm.proto.command_pb2 import Command, CommandResponse
 from klamm.proto.controller_pb2 import (
     BrokerHeartbeat,

@@ -16,13 +16,13 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from harness.free_ports import free_range
-from klamm.cluster.security.authorization import Authorization
-from klamm.cluster.security.jaas import modules_text, plain_module
-from klamm.cluster.settings.node_config import Address
-from klamm.cluster.settings.node_network_keys import open_network_remarks
-from klamm.cluster.settings.node_protection_keys import node_protections, prefix_of
 from klamm.controller import first_start
 from klamm.controller.config import ControllerConfig
+from klamm.node.security.authorization import Authorization
+from klamm.node.security.jaas import modules_text, plain_module
+from klamm.node.settings.node_config import Address
+from klamm.node.settings.node_network_keys import open_network_remarks
+from klamm.node.settings.node_protection_keys import node_protections, prefix_of
 from klamm.proto.command_pb2 import Command, CommandResponse
 from klamm.proto.controller_pb2_grpc import ControllerServicer, ControllerStub, add_ControllerServicer_to_server
 from klamm.proto.errors import KafkaConfigurationError

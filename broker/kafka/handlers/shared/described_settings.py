@@ -12,7 +12,7 @@ from decimal import Decimal
 from typing import Final
 
 from .....cluster.topic_config import TOPIC_MARKS
-from ....membership.described_config import ConfigSource, DescribedConfig
+from ....settings.described_config import ConfigSource, DescribedConfig
 
 _PLAIN_MIN: Final = 1e-3
 _PLAIN_END: Final = 1e7

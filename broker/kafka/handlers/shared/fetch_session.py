@@ -15,11 +15,11 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from .....cluster.memory_scale import MEMORY_SCALE
+from .....base.budget import Budget
+from .....node.process.memory_scale import MEMORY_SCALE
 from .....proto.errors import ErrorCode
 from .....proto.identifiers import MAX_TOPIC_NAME_LENGTH
 from .....proto.kafka_types import ELEMENTS_FOR_ANYBODY, ELEMENTS_MAX, ClientLimit
-from .....transport.budget import Budget
 from ....replication.partition_request import FetchOutcome
 from .fetch_request import TOPIC_IDS, FetchPartition, FetchRequest
 

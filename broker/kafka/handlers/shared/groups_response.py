@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from .....cluster.process.time_slice import TimeSlice
+from .....node.process.time_slice import TimeSlice
 from .....proto.errors import ErrorCode
 from .....proto.kafka_types import NO_TAGS, WireWriter
 from ...messages import encoded

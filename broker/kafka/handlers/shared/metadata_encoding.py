@@ -12,8 +12,8 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
 from .....cluster.image import Endpoint, MetadataImage, PartitionImage, TopicImage
-from .....cluster.process.time_slice import TimeSlice
 from .....cluster.topic_names import is_internal_topic, missing_topic_error
+from .....node.process.time_slice import TimeSlice
 from .....proto.errors import ErrorCode
 from .....proto.identifiers import BrokerId, TopicId
 from .....proto.kafka_types import encoded_count, encoded_nullable_string

@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
+from .....base.budget import Budget
 from .....proto.errors import ErrorCode
 from .....proto.identifiers import TopicIdPartition
 from .....proto.kafka_types import ELEMENTS_FOR_ANYBODY, ClientLimit
-from .....transport.budget import Budget
 from .fetch_session import CACHED_PARTITIONS_MAX
 
 if TYPE_CHECKING:

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from .....cluster.config_key import parse_bool, parse_int
-from .....cluster.settings.setting import setting
+from .....node.settings.setting import setting
 from .offset_map import BYTES_PER_KEY
 
 _MEBIBYTE: Final = 1024 * 1024

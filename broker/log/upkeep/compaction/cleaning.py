@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 from threading import Event
 from typing import Final, NamedTuple
 
-from .....cluster.process.file_system import FileSystem, sync_file
+from .....node.process.file_system import FileSystem, sync_file
 from .....proto.errors import CorruptRecordError
 from .....proto.records.batch import (
     TRANSACTIONAL_FLAG,

@@ -25,15 +25,15 @@ from importlib import import_module
 from itertools import pairwise
 from typing import TYPE_CHECKING, Final
 
-from .....cluster.clock import Clock
-from .....cluster.confirmed_clock import confirmed_wall_ms
-from .....cluster.memory_scale import MEMORY_SCALE
-from .....cluster.process.file_system import FileSystem
-from .....cluster.process.time_slice import TimeSlice
+from .....base.background import keep_running, report_failure
+from .....base.clock import Clock
+from .....base.shielding import to_the_end
+from .....node.clocks.confirmed_clock import confirmed_wall_ms
+from .....node.process.file_system import FileSystem
+from .....node.process.memory_scale import MEMORY_SCALE
+from .....node.process.time_slice import TimeSlice
 from .....proto.errors import KafkaError, KafkaStorageError
 from .....proto.identifiers import Offset, TopicIdPartition
-from .....transport.background import keep_running, report_failure
-from .....transport.shielding import to_the_end
 from ...errors import CorruptFileError
 from ...formats.epoch_cache import EpochCache
 from ...log_table import LogTable

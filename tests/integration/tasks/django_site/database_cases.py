@@ -23,8 +23,8 @@ from django.tasks import default_task_backend
 from django.test.utils import CaptureQueriesContext
 from django.utils import timezone
 from klamm.client import ConfigResource, KafkaError, KafkaTimeoutError, MessageSizeTooLargeError
-from klamm.client.operations.archive.backup import back_up
-from klamm.client.operations.archive.restore import restore
+from klamm.operations.archive.backup import back_up
+from klamm.operations.archive.restore import restore
 from klamm.tasks.connection import Connection
 from klamm.tasks.django import Cancelled, KlammBackend, WorkerLost, run_due_tasks, upkeep
 from klamm.tasks.django.errors import summary, task_error

@@ -14,11 +14,11 @@ import psutil
 import pytest
 from harness.waiting import WAIT_S, wait_for
 from klamm.client import Admin, NewTopic, Producer
-from klamm.cluster.process.file_system import RealFileSystem
 from klamm.deploy.local import LocalCluster
 from klamm.deploy.machine.errors import PortInUseError
 from klamm.deploy.machine.layout import directory_of, local_network
 from klamm.deploy.machine.ports import PortReservation
+from klamm.node.process.file_system import RealFileSystem
 from klamm.schemas.sandbox import BlockingSandbox, Decoded
 from klamm.schemas.schema import Schema, SchemaType
 from klamm.testing import Kit

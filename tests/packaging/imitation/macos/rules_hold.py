@@ -13,8 +13,8 @@ from pathlib import Path
 
 import psutil
 import pytest
+from klamm.base import operating_system
 from klamm.deploy.machine import reaper
-from klamm.proto import operating_system
 
 
 def test_there_is_no_proc() -> None:

@@ -11,11 +11,11 @@ import sys
 from pathlib import Path
 
 import pytest
+from klamm.base.operating_system import can_run_servers, lock_file
 from klamm.cli import app
 from klamm.client import Admin, Consumer, NewTopic, Producer
 from klamm.deploy.local import LocalCluster
 from klamm.deploy.machine.errors import DeployError
-from klamm.proto.operating_system import can_run_servers, lock_file
 from klamm.testing import Kit
 
 SERVERS = os.environ.get("WSL_BOOTSTRAP_SERVERS", "")

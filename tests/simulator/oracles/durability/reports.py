@@ -8,8 +8,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from klamm.broker.membership import lifecycle
-from klamm.cluster.problems import Finding, Problems
 from klamm.controller.session_driver import SessionDriver, SessionStream
+from klamm.node.problems import Finding, Problems
 from klamm.proto.controller_pb2 import BrokerHeartbeat
 from klamm.proto.identifiers import BrokerId
 from klamm.proto.problems_pb2 import ProblemKind, ProblemReport

@@ -12,7 +12,7 @@ from klamm.broker.access.client_watch import PRODUCERS_PER_MINUTE_MAX, SINGLE_CO
 from klamm.broker.groups.group_request import OffsetCommitRequest, OffsetToCommit
 from klamm.broker.replication.partition_request import ProduceOutcome
 from klamm.cluster.image import MetadataImage
-from klamm.cluster.process.bounded_log import LINES_MAX
+from klamm.node.process.bounded_log import LINES_MAX
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import Offset
 

@@ -6,10 +6,10 @@ import asyncio
 from unittest.mock import AsyncMock, Mock
 
 import pytest
+from klamm.base.background import watch_failures
 from klamm.broker.access.groups import ClientGroups
-from klamm.cluster.process.failed_tasks import FailedTasks
+from klamm.node.process.failed_tasks import FailedTasks
 from klamm.proto.errors import NotCoordinatorError
-from klamm.transport.background import watch_failures
 
 
 @pytest.mark.parametrize(

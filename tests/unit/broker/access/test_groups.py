@@ -23,7 +23,7 @@ from klamm.broker.security.identity import ClientIdentity
 from klamm.cluster.image import MetadataImage
 from klamm.cluster.records import access_control_record
 from klamm.cluster.security.acls import AccessControlEntry, Operation, PatternType, Permission, ResourceType
-from klamm.cluster.security.authorization import Authorization
+from klamm.node.security.authorization import Authorization
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import MetadataOffset, Offset
 

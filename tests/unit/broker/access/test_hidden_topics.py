@@ -33,7 +33,7 @@ from klamm.cluster.security.acls import (
     Operation,
     ResourceType,
 )
-from klamm.cluster.security.authorization import Authorization
+from klamm.node.security.authorization import Authorization
 from klamm.proto import broker_pb2
 
 pytestmark = pytest.mark.job("security")

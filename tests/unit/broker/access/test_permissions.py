@@ -15,7 +15,7 @@ from harness.kafka_listener import OneBroker, Serving, one_broker, run_as_a_brok
 from harness.kafka_produce import batch, produce
 from kio.schema.errors import ErrorCode
 from klamm.cluster.security.acls import Operation, Permission, ResourceType
-from klamm.cluster.security.authorization import Authorization
+from klamm.node.security.authorization import Authorization
 
 WRITE = entry(Operation.WRITE, ResourceType.TOPIC, "t")
 READ = entry(Operation.READ, ResourceType.TOPIC, "t")

@@ -15,10 +15,10 @@ from klamm.broker.access.problems import hide_groups, hide_topics
 from klamm.broker.groups.epoch_floor import EpochFloor
 from klamm.broker.rpc.admin import _hidden_topics
 from klamm.client.network.problems import hidden_topics
-from klamm.client.operations.status.cluster_status import ClusterStatus
-from klamm.cluster.problems import GROUP_ID_LENGTH_MAX, Finding, Problems
 from klamm.cluster.security.acls import AccessControlEntry, Operation, PatternType, Permission, ResourceType
-from klamm.cluster.security.authorization import Authorization
+from klamm.node.problems import GROUP_ID_LENGTH_MAX, Finding, Problems
+from klamm.node.security.authorization import Authorization
+from klamm.operations.status.cluster_status import ClusterStatus
 from klamm.proto.broker_pb2 import DescribeClusterRequest, DescribeClusterResponse
 from klamm.proto.command_pb2 import CreateAclsCommand
 from klamm.proto.controller_pb2 import DescribeQuorumResponse

@@ -26,7 +26,7 @@ from klamm.broker.rpc.entry_count import has_lists, has_more_entries
 from klamm.broker.rpc.entry_guard import EntryGuard
 from klamm.broker.security.identity import NOBODY
 from klamm.cluster.security.acls import Operation, ResourceType
-from klamm.cluster.security.authorization import Authorization
+from klamm.node.security.authorization import Authorization
 from klamm.proto import broker_pb2
 from klamm.proto.broker_pb2_grpc import BrokerStub, add_BrokerServicer_to_server
 from klamm.proto.command_pb2 import Command

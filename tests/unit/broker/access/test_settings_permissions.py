@@ -29,8 +29,8 @@ from klamm.cluster.security.acls import (
     Permission,
     ResourceType,
 )
-from klamm.cluster.security.authorization import Authorization
-from klamm.cluster.security.command_permissions import missing_permission
+from klamm.node.security.authorization import Authorization
+from klamm.node.security.command_permissions import missing_permission
 from klamm.proto.command_pb2 import ALTER_CONFIG_DELETE, ALTER_CONFIG_SET, Command, CommandResponse
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import MetadataOffset
@@ -97,7 +97,7 @@ def test_replacing_all_settings_needs_alter_if_that_removes_logins() -> None:
 @pytest.mark.hole("40-audit-level")
 @pytest.mark.parametrize("level", ["OFF", None])
 def test_the_level_of_the_audit_trail_needs_alter(level: str | None) -> None:
-    changes = {"klamm.cluster.security.audit_trail": level}
+    changes = {"klamm.node.security.audit_trail": level}
     assert error_of(CONFIG_RESOURCE_BROKER_LOGGER, "1", changes) == REFUSED
     assert not error_of(CONFIG_RESOURCE_BROKER_LOGGER, "1", changes, ALTER)
     assert not error_of(CONFIG_RESOURCE_BROKER_LOGGER, "1", {"klamm.broker": level})

@@ -15,7 +15,7 @@ from harness.kafka_listener import one_broker, run_as_a_broker_does, soon
 from klamm.broker.access.unsent_responses import UnsentResponses
 from klamm.broker.rpc import client_memory
 from klamm.broker.rpc.client_memory import GrpcMemory
-from klamm.cluster.memory_scale import MEMORY_SCALE
+from klamm.node.process.memory_scale import MEMORY_SCALE
 
 MIB = 1 << 20
 

@@ -16,10 +16,10 @@ from typing import Any
 import pytest
 from harness.fake_file_system import FakeFileSystem
 from harness.s3_servers import store_with
+from klamm.base.bucket_url import BucketUrl
 from klamm.broker.bucket.folder_store import FolderStore
 from klamm.broker.bucket.store import BucketError, MissingObjectError, Store
-from klamm.broker.config import BrokerConfig
-from klamm.proto.bucket_url import BucketUrl
+from klamm.broker.settings.config import BrokerConfig
 from klamm.proto.errors import KafkaConfigurationError
 
 MINIMAL = {"node.id": "1", "log.dirs": "/data", "controller.quorum.bootstrap.servers": "127.0.0.1:9292"}

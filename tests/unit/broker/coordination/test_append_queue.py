@@ -13,7 +13,7 @@ from klamm.broker.coordination.batches import Producer
 from klamm.broker.coordination.effects import StateRecord
 from klamm.broker.coordination.ledger import Ledger, StateBudget
 from klamm.broker.coordination.state_log import Appended, StateLog
-from klamm.cluster.process.scheduler import TIME_SLICE_SECONDS, running_scheduler
+from klamm.node.process.scheduler import TIME_SLICE_SECONDS, running_scheduler
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import Offset
 

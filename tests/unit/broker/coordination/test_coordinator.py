@@ -23,7 +23,7 @@ from klamm.broker.coordination.batches import Producer, encode_batch
 from klamm.broker.coordination.keys import partition_of
 from klamm.broker.coordination.replica_log import ReplicaStateLogs
 from klamm.cluster.image import MetadataImage
-from klamm.cluster.process.system_clock import SystemClock
+from klamm.node.process.system_clock import SystemClock
 from klamm.proto.command_pb2 import Command, CommandResponse
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import BrokerId, LeaderEpoch, Offset, ProducerEpoch, ProducerId

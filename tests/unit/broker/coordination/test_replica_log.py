@@ -9,12 +9,12 @@ from typing import Any
 import pytest
 from harness.kafka_listener import OneBroker
 from harness.three_replicas import cut_off, manager, simulated, topic
+from klamm.base.clock import Clock
 from klamm.broker.coordination.effects import StateRecord
 from klamm.broker.coordination.replica_log import ReplicaStateLog, ReplicaStateLogs
-from klamm.cluster.clock import Clock
-from klamm.cluster.process.scheduler import Scheduler
-from klamm.cluster.process.system_clock import SystemClock
 from klamm.cluster.topic_names import OFFSETS_TOPIC
+from klamm.node.process.scheduler import Scheduler
+from klamm.node.process.system_clock import SystemClock
 from klamm.proto.errors import ErrorCode, KafkaStorageError
 from klamm.proto.identifiers import BrokerId, TopicPartition
 from klamm.proto.records.batch import COMPRESSION_NAMES, check_batch

@@ -14,7 +14,7 @@ from klamm.broker.detection import cut_off
 from klamm.broker.detection.contact import ASKED_MAX, Contact, brokers_to_ask, contact_of
 from klamm.broker.detection.cut_off import CutOffWatch
 from klamm.cluster.image import MetadataImage
-from klamm.cluster.link import Size
+from klamm.node.links.link import Size
 
 WELL, SILENT = "hears a controller", "hears none"
 DEAD, UNREACHABLE, SLOW, LOSES_LARGE = "refuses", "does not reply", "has just missed", "loses large probes"

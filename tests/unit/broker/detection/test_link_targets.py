@@ -6,7 +6,7 @@ import pytest
 from harness.metadata_cluster import cluster_of
 from klamm.broker.detection.link_targets import link_targets
 from klamm.cluster.image import MetadataImage
-from klamm.cluster.link import Target
+from klamm.node.links.link import Target
 from klamm.proto.links import Node
 
 VOTERS = {4: "four:9292", 5: "five:9292"}

@@ -8,8 +8,8 @@ import pytest
 from harness.link_tables import CONTROLLER, ScriptedTable
 from harness.metadata_cluster import cluster_of
 from klamm.broker.detection.peer_links import PeerLinks, Reach
-from klamm.cluster.link import MISSES_BEFORE_CUT, PATIENCE_MS, Size
-from klamm.cluster.link_table import SLOW_INTERVAL_MS
+from klamm.node.links.link import MISSES_BEFORE_CUT, PATIENCE_MS, Size
+from klamm.node.links.link_table import SLOW_INTERVAL_MS
 from klamm.proto.controller_pb2 import BrokerHeartbeat
 from klamm.proto.identifiers import BrokerId
 from klamm.proto.links_pb2 import LinkReport

@@ -7,10 +7,10 @@ from unittest.mock import Mock
 
 import pytest
 from harness.kafka_listener import soon
+from klamm.base.background import watch_failures
 from klamm.broker.detection import stall_watch
 from klamm.broker.detection.stall_watch import StallWatch
 from klamm.proto.identifiers import BrokerId
-from klamm.transport.background import watch_failures
 
 
 def test_the_watch_is_reported_and_begins_again_after_an_error(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -19,9 +19,9 @@ from harness.record_batches import record_batch
 from klamm.broker.listeners import KafkaConfig, ListenerConfig, ListenerSecurity
 from klamm.broker.security.sasl.config import SaslConfig
 from klamm.cluster.security.scram_credential import ScramCredential, ScramMechanism
-from klamm.cluster.settings.node_config import Address
 from klamm.deploy.machine.errors import ClusterStateError, NodeStateError
 from klamm.faults.fault_rule import Action
+from klamm.node.settings.node_config import Address
 from klamm.proto.command_pb2 import AlterScramCredentialsCommand
 from klamm.proto.errors import ErrorCode, KafkaError
 

@@ -13,8 +13,8 @@ from klamm.broker.groups.share_config import ShareGroupConfig
 from klamm.client.queue_settings import COPY_RECORD, DEFAULTS
 from klamm.cluster.group_settings import AUTHOR_KEYS, GROUP_CONFIG_KEYS, LIMITS, SMALL_GROUP_MEMBERS_MAX, GroupSettings
 from klamm.cluster.records import CONFIG_RESOURCE_GROUP, config_record
-from klamm.cluster.settings.kafka_names import KAFKA_BROKER_SETTINGS
-from klamm.cluster.settings.setting import values_of
+from klamm.node.settings.kafka_names import KAFKA_BROKER_SETTINGS
+from klamm.node.settings.setting import values_of
 
 
 def configure(tested: GroupUnderTest, **values: int) -> None:

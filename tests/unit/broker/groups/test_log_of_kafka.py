@@ -14,8 +14,8 @@ from klamm.broker.groups.coordinator import GroupCoordinator
 from klamm.broker.groups.group_config import GroupConfig
 from klamm.broker.groups.records import OffsetKey, offset_record
 from klamm.cluster.image import MetadataImage
-from klamm.cluster.process.system_clock import SystemClock
 from klamm.cluster.topic_names import OFFSETS_TOPIC
+from klamm.node.process.system_clock import SystemClock
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import BrokerId
 from klamm.proto.records.batch import CONTROL_FLAG, DELETE_HORIZON_FLAG, TRANSACTIONAL_FLAG, set_offset_and_epoch

@@ -21,8 +21,8 @@ from klamm.broker.groups.share.group import ShareGroup
 from klamm.broker.groups.share_request import ShareHeartbeatRequest
 from klamm.broker.groups.streams.group import StreamsGroup
 from klamm.broker.groups.streams.topology import Subtopology, Topology
-from klamm.cluster.process.time_slice import next_turn
 from klamm.cluster.security.access_rules import AccessRules
+from klamm.node.process.time_slice import next_turn
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import TopicId
 
@@ -185,7 +185,7 @@ def test_idle_share_groups_forget_a_deleted_topic_in_several_time_slices() -> No
         for group_id in "ab":
             await world.beat("share", group_id, 0, "t", "u")
             await world.beat("share", group_id, -1)
-        with patch("klamm.cluster.process.scheduler.TIME_SLICE_SECONDS", 0):
+        with patch("klamm.node.process.scheduler.TIME_SLICE_SECONDS", 0):
             await world.metadata({"t": 2})
         assert [world.stored_partitions(group_id) for group_id in "ab"] == [2, 3]
         await next_turn()

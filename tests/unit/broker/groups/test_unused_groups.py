@@ -11,7 +11,7 @@ from klamm.broker.groups.group_request import LeaveRequest, LeavingMember
 from klamm.broker.groups.share.unfinished_jobs import unfinished_jobs
 from klamm.broker.groups.share_request import ShareHeartbeatRequest
 from klamm.broker.monitoring.group_metrics import group_families
-from klamm.cluster.process.time_slice import TimeSlice
+from klamm.node.process.time_slice import TimeSlice
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import TopicIdPartition
 

@@ -27,8 +27,8 @@ from klamm.broker.kafka.typed.heartbeat import HeartbeatResponse
 from klamm.broker.kafka.typed.sync_group import SyncGroupResponse
 from klamm.broker.listeners import KafkaConfig, ListenerConfig
 from klamm.broker.replication.large_responses import UNREAD_MS_MAX, LargeResponses
-from klamm.cluster.process import scheduler
-from klamm.cluster.settings.node_config import Address
+from klamm.node.process import scheduler
+from klamm.node.settings.node_config import Address
 from klamm.proto.errors import ErrorCode, KafkaError
 from klamm.proto.identifiers import USUAL_BATCH_BYTES_MAX
 

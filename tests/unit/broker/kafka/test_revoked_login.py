@@ -21,7 +21,7 @@ from klamm.broker.kafka.typed.heartbeat import HeartbeatResponse
 from klamm.broker.listeners import KafkaConfig, ListenerConfig, ListenerSecurity
 from klamm.broker.security.sasl.config import SaslConfig
 from klamm.cluster.security.scram_credential import ScramCredential, ScramMechanism
-from klamm.cluster.settings.node_config import Address
+from klamm.node.settings.node_config import Address
 from klamm.proto.command_pb2 import AlterScramCredentialsCommand
 from klamm.proto.errors import ErrorCode
 

@@ -28,11 +28,11 @@ from klamm.broker.kafka.typed.heartbeat import HeartbeatResponse
 from klamm.broker.listeners import KafkaConfig, ListenerConfig, ListenerSecurity
 from klamm.broker.replication.large_responses import BYTES_MAX, LargeResponses
 from klamm.broker.security.sasl.config import SaslConfig
-from klamm.cluster.security.principal_rules import parse_principal_rules
-from klamm.cluster.settings import cipher_suites
-from klamm.cluster.settings.cipher_suites import CipherSuites
-from klamm.cluster.settings.node_config import Address
-from klamm.cluster.settings.tls_keys import TlsConfig
+from klamm.node.security.principal_rules import parse_principal_rules
+from klamm.node.settings import cipher_suites
+from klamm.node.settings.cipher_suites import CipherSuites
+from klamm.node.settings.node_config import Address
+from klamm.node.settings.tls_keys import TlsConfig
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import USUAL_BATCH_BYTES_MAX
 from klamm.transport.tls import certificates

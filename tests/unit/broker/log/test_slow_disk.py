@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 from klamm.broker.log.storage.disk_calls import DiskCalls
-from klamm.cluster.process.stalls import Stalls
+from klamm.node.process.stalls import Stalls
 
 
 @pytest.mark.parametrize(("seconds", "count", "are_slow"), [(5, 3, True), (5, 2, False), (0.5, 100, False)])

@@ -12,7 +12,7 @@ from harness.fake_controllers import CLUSTER_ID, FakeQuorum, until
 from klamm.broker.detection import controller_tracker
 from klamm.broker.membership import controller_client
 from klamm.broker.membership.controller_client import ControllerClient
-from klamm.cluster.process.system_clock import SystemClock
+from klamm.node.process.system_clock import SystemClock
 from klamm.proto.command_pb2 import Command, CommandResponse, UnregisterBrokerCommand
 from klamm.proto.errors import ErrorCode, NodeNotReadyError
 

@@ -12,13 +12,13 @@ import pytest
 from harness.fake_clock import FakeClock
 from harness.fake_controllers import CLUSTER_ID, FakeQuorum, until
 from harness.loop_problems import noted_in
+from klamm.base.clock import Clock
 from klamm.broker.membership.controller_client import ControllerClient
 from klamm.broker.membership.lifecycle import BrokerLifecycle, BrokerState
 from klamm.broker.membership.metadata_follower import MetadataFollower
 from klamm.broker.membership.registration import Registration
-from klamm.cluster.clock import Clock
 from klamm.cluster.image import Endpoint, MetadataImage
-from klamm.cluster.process.system_clock import SystemClock
+from klamm.node.process.system_clock import SystemClock
 from klamm.proto.command_pb2 import Command, CommandResponse
 from klamm.proto.controller_pb2 import BrokerHeartbeat, BrokerHeartbeatResponse
 from klamm.proto.errors import (

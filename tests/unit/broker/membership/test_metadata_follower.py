@@ -14,8 +14,8 @@ from klamm.broker.membership.controller_client import ControllerClient
 from klamm.broker.membership.metadata_follower import MetadataFollower
 from klamm.cluster.delta import MetadataDelta
 from klamm.cluster.image import MetadataImage
-from klamm.cluster.process.system_clock import SystemClock
 from klamm.cluster.records import cluster_record, config_record
+from klamm.node.process.system_clock import SystemClock
 from klamm.proto.errors import InconsistentClusterIdError
 from klamm.proto.identifiers import BrokerId
 from klamm.proto.metadata_pb2 import MetadataBatch, MetadataRecord, PartitionRecord, TopicRecord

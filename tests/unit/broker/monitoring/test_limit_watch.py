@@ -6,10 +6,10 @@ from typing import Any
 
 import pytest
 from harness.fake_clock import FakeClock
+from klamm.base.budget import Budget
 from klamm.broker.coordination.ledger import StateBudget, account_of
 from klamm.broker.monitoring.limit_watch import check_limits
-from klamm.cluster.problems import Problems
-from klamm.transport.budget import Budget
+from klamm.node.problems import Problems
 
 
 def messages(*budgets: Budget[Any]) -> list[str]:

@@ -23,7 +23,7 @@ from klamm.broker.transactions.marker_writer import EndedTransaction, MarkerWrit
 from klamm.broker.transactions.requests import TransactionPartition
 from klamm.cluster.group_settings import GroupSettings
 from klamm.cluster.image import MetadataImage
-from klamm.cluster.problems import Problems
+from klamm.node.problems import Problems
 from klamm.proto.copies import COPY_OF
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import LeaderEpoch, ProducerEpoch, ProducerId, TopicPartition

@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from klamm.broker.config import BrokerConfig
 from klamm.broker.monitoring.sync_check import check_syncs
+from klamm.broker.settings.config import BrokerConfig
 from klamm.cluster.image import MetadataImage
 from klamm.cluster.records import CONFIG_RESOURCE_BROKER, CONFIG_RESOURCE_TOPIC
 from klamm.proto.problems import INFO, URGENCIES, is_fault

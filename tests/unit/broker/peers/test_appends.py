@@ -11,12 +11,12 @@ from uuid import uuid4
 import pytest
 from harness.record_batches import record_batch
 from harness.virtual_loop import run_virtual
+from klamm.base.timeouts import GrowingTimeouts
 from klamm.broker.peers.appends import Appends
 from klamm.proto.errors import ErrorCode, KafkaError
 from klamm.proto.forwarding_pb2 import ForwardedRequest, ForwardedResponse
 from klamm.proto.identifiers import TopicIdPartition
 from klamm.proto.records.batch import check_batch
-from klamm.transport.timeouts import GrowingTimeouts
 
 PARTITION = TopicIdPartition(uuid4(), 0)
 NONE, LOST = ErrorCode.NONE, ErrorCode.NETWORK_EXCEPTION

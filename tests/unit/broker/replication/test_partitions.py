@@ -9,8 +9,8 @@ import logging
 import pytest
 from harness.three_replicas import fetch, led, manager, partition, produce, replica, simulated, topic
 from klamm.broker.replication import assignment
-from klamm.cluster.process import scheduler
 from klamm.cluster.records import CONFIG_RESOURCE_BROKER
+from klamm.node.process import scheduler
 from klamm.proto.command_pb2 import (
     ALTER_CONFIG_SET,
     AlterableConfig,

@@ -9,7 +9,7 @@ from harness.keyed_logs import keyed_batch
 from harness.three_replicas import delete, manager, partition, produce, simulated, topic
 from klamm.broker.replication.partition_request import PartitionProduce
 from klamm.broker.replication.record_deletion import RecordDeletion, RecordDeletionOutcome
-from klamm.cluster.process import scheduler
+from klamm.node.process import scheduler
 from klamm.proto.command_pb2 import Command, DeleteTopicsCommand, TopicReference
 from klamm.proto.delays import BINDING, DELIVER_AFTER, LADDER_SUFFIX, REQUIRED_SETTINGS
 from klamm.proto.errors import ErrorCode

@@ -7,7 +7,7 @@ from unittest.mock import Mock
 
 from harness.fake_clock import FakeClock
 from klamm.broker.replication.unstable_followers import DROPOUTS_MIN, WINDOW_MS, UnstableFollowers
-from klamm.cluster.problems import Problems
+from klamm.node.problems import Problems
 
 ALL = (1, 2, 3)
 WITHOUT_3 = (1, 2)

@@ -24,7 +24,7 @@ from klamm.broker.rpc.client_memory import UNREAD_BYTES_MAX, GrpcMemory
 from klamm.broker.rpc.connection_watch import UNEXPLAINED_BYTES_MAX, ConnectionWatch, local_addresses
 from klamm.broker.rpc.memory_guard import MemoryGuard
 from klamm.broker.rpc.produce_stream import ProduceStream
-from klamm.cluster.process.scheduler import running_scheduler
+from klamm.node.process.scheduler import running_scheduler
 from klamm.proto import broker_pb2, records_pb2
 from klamm.proto.broker_pb2 import ProduceRequest, ProduceResponse
 from klamm.transport.channels import broker_server, client_channel, open_port

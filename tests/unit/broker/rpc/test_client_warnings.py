@@ -12,7 +12,7 @@ from klamm.client.admin.client_warnings import joined
 from klamm.cluster.image import MetadataImage
 from klamm.cluster.records import access_control_record
 from klamm.cluster.security.acls import AccessControlEntry, Operation, ResourceType
-from klamm.cluster.security.authorization import Authorization
+from klamm.node.security.authorization import Authorization
 from klamm.proto.broker_pb2 import ListClientWarningsRequest, ListClientWarningsResponse
 from klamm.proto.client_warnings.catalog import WarningKind
 from klamm.proto.errors import NodeNotReadyError

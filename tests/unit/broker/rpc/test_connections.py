@@ -12,9 +12,9 @@ from harness.virtual_loop import run_virtual
 from klamm.broker.access.connections import OpenConnection
 from klamm.broker.rpc import client_listing, clients
 from klamm.client.admin.connections import joined
-from klamm.client.operations.clients import connected_clients
 from klamm.cluster.image import MetadataImage
-from klamm.cluster.security.authorization import Authorization
+from klamm.node.security.authorization import Authorization
+from klamm.operations.clients import connected_clients
 from klamm.proto.broker_pb2 import ListConnectionsRequest, ListConnectionsResponse
 from klamm.proto.errors import NodeNotReadyError
 

@@ -10,8 +10,8 @@ from harness.metadata_cluster import cluster_of
 from klamm.broker.membership.reassignments import list_reassignments
 from klamm.broker.rpc.description import leader_hint
 from klamm.broker.rpc.metadata_description import MetadataDescriptions
-from klamm.client.operations.status.cluster_status import cluster_status
 from klamm.cluster.image import MetadataImage
+from klamm.operations.status.cluster_status import cluster_status
 from klamm.proto.broker_pb2 import MetadataResponse
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import BrokerId

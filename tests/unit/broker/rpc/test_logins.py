@@ -45,10 +45,10 @@ from klamm.client.network.scram import ScramLogin
 from klamm.client.network.transport import translate
 from klamm.client.producer import Producer
 from klamm.cluster.image import MetadataImage
-from klamm.cluster.process.standard_services import add_standard_services
-from klamm.cluster.security.principal_rules import parse_principal_rules
 from klamm.cluster.security.scram_credential import ScramCredential
-from klamm.cluster.settings.tls_keys import TlsConfig
+from klamm.node.process.standard_services import add_standard_services
+from klamm.node.security.principal_rules import parse_principal_rules
+from klamm.node.settings.tls_keys import TlsConfig
 from klamm.proto.broker_pb2 import (
     DescribeClusterRequest,
     ProduceRequest,

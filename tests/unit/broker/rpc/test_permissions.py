@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from harness.grpc_service import Call, Refused, grpc_service
 from klamm.cluster.image import MetadataImage
-from klamm.cluster.security.authorization import Authorization
+from klamm.node.security.authorization import Authorization
 from klamm.proto.access_control import ANONYMOUS, Operation, ResourceType
 from klamm.proto.broker_pb2 import DescribeRightsRequest, DescribeRightsResponse
 from klamm.proto.identifiers import PERMISSIONS_PER_REQUEST_MAX

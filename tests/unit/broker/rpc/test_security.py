@@ -11,8 +11,8 @@ import pytest
 from harness.grpc_service import Call, Refused, grpc_service
 from harness.metadata_cluster import cluster_of
 from klamm.broker.rpc.service import BrokerService
-from klamm.cluster.security.authorization import Authorization
 from klamm.cluster.security.scram_credential import ScramCredential, ScramMechanism
+from klamm.node.security.authorization import Authorization
 from klamm.proto import broker_pb2
 from klamm.proto.command_pb2 import AlterScramCredentialsCommand
 

@@ -10,13 +10,13 @@ from typing import Any
 import pytest
 from harness.grpc_service import Call, Refused, grpc_service
 from klamm.broker.groups.group_request import OffsetCommitResult, TransactionOffsetCommitRequest
-from klamm.broker.membership.config_description import ConfigSource, DescribedConfig, DescribedResource
 from klamm.broker.replication.partition_request import ProduceOutcome
 from klamm.broker.replication.transactions.verification import ProducerTransaction
 from klamm.broker.rpc import admin as grpc_admin
 from klamm.broker.rpc import service as broker_service
-from klamm.cluster.process import scheduler
+from klamm.broker.settings.config_description import ConfigSource, DescribedConfig, DescribedResource
 from klamm.cluster.topic_names import OFFSETS_TOPIC
+from klamm.node.process import scheduler
 from klamm.proto import broker_pb2
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import Offset

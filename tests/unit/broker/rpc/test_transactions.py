@@ -12,7 +12,7 @@ from harness.kafka_listener import OneBroker
 from harness.record_batches import record_batch
 from klamm.broker.rpc.service import BrokerService
 from klamm.cluster.security.acls import ANONYMOUS
-from klamm.cluster.security.authorization import Authorization
+from klamm.node.security.authorization import Authorization
 from klamm.proto import broker_pb2
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import LeaderEpoch, ProducerEpoch, ProducerId, TopicPartition

@@ -11,8 +11,8 @@ from klamm.broker.security.identity import ClientIdentity
 from klamm.cluster.image import MetadataImage
 from klamm.cluster.records import access_control_record
 from klamm.cluster.security.acls import AccessControlEntry, Operation, PatternType, Permission, ResourceType
-from klamm.cluster.security.audit_trail import QUIET_MS
-from klamm.cluster.security.authorization import Authorization
+from klamm.node.security.audit_trail import QUIET_MS
+from klamm.node.security.authorization import Authorization
 from klamm.proto.identifiers import MetadataOffset
 
 ANN = ClientIdentity("User:ann", "10.0.0.1")

@@ -12,7 +12,7 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from cryptography.x509.oid import ExtensionOID, NameOID
 from klamm.broker.security.identity import identify
 from klamm.broker.security.sasl.exchange import LoginError
-from klamm.cluster.security.principal_rules import DEFAULT_RULES
+from klamm.node.security.principal_rules import DEFAULT_RULES
 
 
 def certificate(alternative_names: bytes) -> bytes:

@@ -22,7 +22,7 @@ from klamm.broker.shares.led_partition import LedPartition
 from klamm.broker.shares.share_member import ShareMember
 from klamm.broker.shares.snapshot_codec import check_snapshot, decode_snapshot, encode_snapshot
 from klamm.broker.shares.stored_state import LEASE_MS, Snapshot
-from klamm.cluster.process.eager_start import start_eagerly
+from klamm.node.process.eager_start import start_eagerly
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import USUAL_BATCH_BYTES_MAX, LeaderEpoch, Offset, ProducerEpoch, ProducerId
 from klamm.proto.records.batch import batches
@@ -591,7 +591,7 @@ async def test_new_settings_reach_all_share_partitions_in_several_time_slices(it
     taking = take(it.member("worker", it.partition(0), it.partition(1)))
     await waits(taking)
 
-    with patch("klamm.cluster.process.scheduler.TIME_SLICE_SECONDS", 0):
+    with patch("klamm.node.process.scheduler.TIME_SLICE_SECONDS", 0):
         it.configure(share_delivery_count_limit=9)
     assert sorted(led.settings.share_delivery_count_limit for led in it.share_manager.partitions) == [5, 9]
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from harness.klamm_command import run_klamm
 from harness.metadata_cluster import cluster_of
-from klamm.broker.config import BrokerConfig
+from klamm.broker.settings.config import BrokerConfig
 from klamm.broker.workers.readiness import why_workers_are_missing
 from klamm.deploy.local import LocalCluster
 from klamm.deploy.machine.errors import ClusterStateError

@@ -11,13 +11,13 @@ from pathlib import Path
 
 import pytest
 import typer
+from klamm.base.escaping import listed
+from klamm.base.suggested_command import klamm_command
 from klamm.cli.terminal import output
 from klamm.cli.terminal.output import client_errors, confirm, print_heading, print_json, print_table, say
 from klamm.cli.terminal.streams import escaped_output
 from klamm.cli.terminal.suggestions import naming_cluster, with_cluster
 from klamm.proto.errors import KafkaError
-from klamm.proto.escaping import listed
-from klamm.proto.suggested_command import klamm_command
 from klamm.tables.progress import progress_bar
 
 CONTROLS = "a\x1b[2J\x9b\r\x7f\u202eé"

@@ -5,9 +5,9 @@ from __future__ import annotations
 import io
 
 import pytest
+from klamm.base.escaping import Lines
 from klamm.cli.terminal.output import _with_advice, say
 from klamm.client.network.cluster_client import _advice
-from klamm.proto.escaping import Lines
 
 ADDRESSES = "127.0.0.1:9192,127.0.0.1:9193"
 

@@ -8,7 +8,7 @@ import pytest
 from harness.statuses import broker_status, controller_status, status_with
 from klamm.cli.terminal import output
 from klamm.cli.terminal.tables import print_nodes, print_status
-from klamm.client.operations.status.cluster_status import ClusterStatus, TopicStatus
+from klamm.operations.status.cluster_status import ClusterStatus, TopicStatus
 
 
 def test_a_disk_that_fills_up_is_named(capsys: pytest.CaptureFixture[str]) -> None:

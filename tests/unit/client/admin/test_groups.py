@@ -13,7 +13,7 @@ from harness.fake_group_coordinator import GroupFault
 from harness.fake_orders import cluster_with_orders, fill
 from harness.klamm_command import klamm
 from klamm.client import Admin, Consumer, ConsumerRebalanceListener, KafkaError, OffsetAndMetadata, TopicPartition
-from klamm.client.operations.lag import group_lags
+from klamm.operations.lag import group_lags
 from klamm.proto.errors import (
     CommitFailedError,
     ErrorCode,

@@ -15,7 +15,7 @@ from klamm.cluster.security.acls import (
     ResourceType,
     normal_host,
 )
-from klamm.cluster.security.authorization import Authorization
+from klamm.node.security.authorization import Authorization
 
 HOST = "10.0.0.1"
 

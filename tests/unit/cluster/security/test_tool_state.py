@@ -22,10 +22,10 @@ from klamm.cluster.security.acls import (
     Permission,
     ResourceType,
 )
-from klamm.cluster.security.authorization import Authorization
-from klamm.cluster.security.command_permissions import missing_permission
 from klamm.cluster.security.tool_state import ADMINISTRATOR_SETTINGS, TOOL_STATE, Guard, Kind, ToolState
 from klamm.cluster.topic_config import TOPIC_CONFIG_KEYS
+from klamm.node.security.authorization import Authorization
+from klamm.node.security.command_permissions import missing_permission
 from klamm.proto import command_pb2 as pb
 from klamm.proto.copies import COPY_OF, TOPIC_IDS
 from klamm.proto.delays import BINDING

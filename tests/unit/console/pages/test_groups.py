@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 from klamm.client import OffsetAndMetadata, TopicPartition
-from klamm.client.operations.lag import GroupProgress, partition_lags
 from klamm.client.structs import EARLIEST, LATEST
 from klamm.console.pages.groups import is_chosen, new_offsets, parse_reset
+from klamm.operations.lag import GroupProgress, partition_lags
 
 PARTITION = TopicPartition("orders", 0)
 LOG = {EARLIEST: 2, LATEST: 9}

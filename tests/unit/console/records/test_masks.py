@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from klamm.client.operations.dead_letters import origin_of
 from klamm.console.records.masks import ALL, HIDDEN, Mask, TopicMask, hide, mask_of, mask_of_record
+from klamm.operations.dead_letters import origin_of
 from klamm.proto.dead_letter_headers import dead_letter_headers
 
 

@@ -9,11 +9,11 @@ import pytest
 from harness.old_journals import digest_of, read
 from klamm.cluster import dynamic_keys, topic_config
 from klamm.cluster.config_key import long
+from klamm.cluster.deleting_settings import DELETING_SETTINGS
 from klamm.cluster.group_settings import GROUP_CONFIG_KEYS
-from klamm.cluster.settings.cluster_wide import OF_A_BROKER, OF_A_CONTROLLER
-from klamm.cluster.settings.deleting import DELETING_SETTINGS
 from klamm.cluster.topic_config import CLUSTER_CONFIG_KEYS, TOPIC_CONFIG_KEYS
 from klamm.controller.decisions.state import ControllerState, apply
+from klamm.node.settings.cluster_wide import OF_A_BROKER, OF_A_CONTROLLER
 from klamm.proto.command_pb2 import Command
 
 pytestmark = pytest.mark.job("slow")

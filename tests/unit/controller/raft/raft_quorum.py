@@ -8,11 +8,11 @@ from collections.abc import Callable
 from pathlib import Path
 
 from grpc import aio
-from klamm.cluster.process.system_clock import SystemClock
 from klamm.controller.raft.durable_files import DurableFiles
 from klamm.controller.raft.node import RaftConfig, RaftNode, RaftRole
 from klamm.controller.raft.quorum_folder import format_new
 from klamm.controller.raft.transport import GrpcRaftTransport
+from klamm.node.process.system_clock import SystemClock
 from klamm.proto.identifiers import NodeId
 from klamm.proto.raft_pb2_grpc import add_RaftServicer_to_server
 from klamm.transport.channels import controller_server

@@ -9,9 +9,9 @@ import tempfile
 from pathlib import Path
 
 import pytest
-from klamm.cluster.process.file_system import DiskSpace, RealFileSystem
 from klamm.controller.raft import durable_files
 from klamm.controller.raft.durable_files import DiskFiles, SpareSpace
+from klamm.node.process.file_system import DiskSpace, RealFileSystem
 from klamm.proto.records.batch import Buffer
 
 NOBODY = 65534

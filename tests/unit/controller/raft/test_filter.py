@@ -7,7 +7,7 @@ from __future__ import annotations
 from random import Random
 
 import pytest
-from klamm.cluster.invariant import InvariantError
+from klamm.base.invariant import InvariantError
 from klamm.controller.raft.codec import MalformedRaftMessageError, decode_append, decode_part
 from klamm.controller.raft.contract import Entry
 from klamm.controller.raft.filter import Append, Deliver, Response, covers_snapshot, filter_append

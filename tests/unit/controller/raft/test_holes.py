@@ -19,11 +19,11 @@ import pysyncobj.serializer
 import pysyncobj.tcp_connection
 import pytest
 from harness.memory_disk import DiskDiedError
-from klamm.cluster.process.file_system import RealFileSystem
 from klamm.controller.raft.contract import NO_OP, DataFolderError, OutcomeUnknownError, RaftConfig, RaftRole
 from klamm.controller.raft.journal import Journal
 from klamm.controller.raft.quorum_folder import QuorumFolder, format_new
 from klamm.controller.raft.vote_store import VoteStore
+from klamm.node.process.file_system import RealFileSystem
 from klamm.proto.identifiers import NodeId
 from klamm.proto.raft_pb2 import (
     AppendEntries,

@@ -8,7 +8,7 @@ from random import Random
 
 import pytest
 from harness.memory_disk import DiskDiedError, MemoryDisk
-from klamm.cluster.invariant import InvariantError
+from klamm.base.invariant import InvariantError
 from klamm.controller.raft.contract import NO_OP, DataFolderError, Entry
 from klamm.controller.raft.durable_files import DiskFiles, JournalFile
 from klamm.controller.raft.journal import Journal

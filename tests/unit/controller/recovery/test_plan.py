@@ -12,11 +12,11 @@ from klamm.cluster.history import position_of
 from klamm.cluster.image import MetadataImage
 from klamm.cluster.recovery import KEEP_EVERYTHING
 from klamm.cluster.security.acls import Operation, ResourceType
-from klamm.cluster.security.authorization import Authorization
 from klamm.cluster.security.scram_credential import ScramCredential, ScramMechanism
 from klamm.controller.decisions.state import ControllerState
 from klamm.controller.recovery.plan import RecoveryError, RecoveryPlan, plan_recovery
 from klamm.controller.recovery.wording import describe_plan
+from klamm.node.security.authorization import Authorization
 from klamm.proto.command_pb2 import AlterableConfig, AlterConfigsResource, IncrementalAlterConfigsCommand
 from klamm.proto.metadata_pb2 import CONFIG_RESOURCE_GROUP
 from klamm.proto.recovery_pb2 import BrokerSurvey, ControllerSurvey, InternalTopic, LogSurvey, MetadataCopy, Survey

@@ -9,10 +9,10 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 from harness.free_ports import free_range
-from klamm.cluster.process.monitoring.http_listener import HttpListener
-from klamm.cluster.process.monitoring.metrics import Family, gauge
-from klamm.cluster.settings.node_config import Address
 from klamm.deploy.image import before_stop
+from klamm.node.monitoring.http_listener import HttpListener
+from klamm.node.monitoring.metrics import Family, gauge
+from klamm.node.settings.node_config import Address
 
 OWN_ADDRESS = "127.0.0.1"
 NEEDED_POLLS = 3

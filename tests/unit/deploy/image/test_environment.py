@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 import pytest
-from klamm.broker.config import BrokerConfig
-from klamm.cluster.security.authorization import STANDARD_AUTHORIZER
-from klamm.cluster.settings.node_config import parse_properties
+from klamm.broker.settings.config import BrokerConfig
 from klamm.controller.config import ControllerConfig
 from klamm.deploy.image.environment import NodeSettings, node_settings
 from klamm.deploy.node.config import CombinedConfig
+from klamm.node.security.authorization import STANDARD_AUTHORIZER
+from klamm.node.settings.node_config import parse_properties
 from klamm.proto.errors import KafkaConfigurationError
 
 HOST = {"HOSTNAME": "3f2a1b"}

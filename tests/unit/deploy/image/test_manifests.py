@@ -20,12 +20,12 @@ from harness.manifests import (
 )
 from harness.samples import sample
 from harness.stored_object import StoredObject
-from klamm.broker.config import BrokerConfig
-from klamm.cluster.security.authorization import STANDARD_AUTHORIZER
-from klamm.cluster.settings.node_config import parse_properties
+from klamm.broker.settings.config import BrokerConfig
 from klamm.deploy.image import certificates
 from klamm.deploy.image.environment import node_settings
 from klamm.deploy.node.config import CombinedConfig
+from klamm.node.security.authorization import STANDARD_AUTHORIZER
+from klamm.node.settings.node_config import parse_properties
 
 pytestmark = pytest.mark.job("operations")
 

@@ -7,10 +7,10 @@ from itertools import combinations
 from pathlib import Path
 
 import pytest
-from klamm.cluster.settings.node_config import parse_properties
 from klamm.controller.raft.quorum_folder import format_new
 from klamm.deploy.image.environment import NodeSettings, node_settings
 from klamm.deploy.image.neighbours import Network, find_voters
+from klamm.node.settings.node_config import parse_properties
 
 TWO_REPLICAS = {"KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR": "2"}
 

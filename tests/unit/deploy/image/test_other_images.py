@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import pytest
-from klamm.cluster.settings.node_config import parse_properties
 from klamm.deploy.image.environment import DATA_FOLDER, NodeSettings, node_settings
 from klamm.deploy.image.first_topics import FirstTopic
 from klamm.deploy.image.other_images import folder_on_volume, with_apaches_names
 from klamm.deploy.node.config import CombinedConfig
+from klamm.node.settings.node_config import parse_properties
 from klamm.proto.errors import KafkaConfigurationError
 
 OF_BITNAMI = {

@@ -9,13 +9,13 @@ from pathlib import Path
 
 import pytest
 from harness.java_stores import as_jks
-from klamm.broker.config import BrokerConfig
 from klamm.broker.listeners import ListenerSecurity
-from klamm.cluster.security.jaas import PLAIN_MODULE, SCRAM_MODULE
-from klamm.cluster.settings.node_config import parse_properties
+from klamm.broker.settings.config import BrokerConfig
 from klamm.controller.config import ControllerConfig
 from klamm.deploy.image.environment import node_settings
 from klamm.deploy.node.config import CombinedConfig
+from klamm.node.security.jaas import PLAIN_MODULE, SCRAM_MODULE
+from klamm.node.settings.node_config import parse_properties
 from klamm.proto.errors import KafkaConfigurationError
 from klamm.proto.problems_pb2 import ProblemKind
 from klamm.transport.node_identity import NodeRole

@@ -5,12 +5,12 @@ from __future__ import annotations
 import signal
 
 import pytest
-from klamm.broker.config import BrokerConfig
-from klamm.cluster.settings.setting import keys_of
+from klamm.broker.settings.config import BrokerConfig
 from klamm.controller.config import ControllerConfig
 from klamm.deploy.image.__main__ import main
 from klamm.deploy.image.environment import node_settings
 from klamm.deploy.image.shown_settings import without_secrets
+from klamm.node.settings.setting import keys_of
 
 
 @pytest.mark.hole("29-printed-password")

@@ -8,12 +8,12 @@ from pathlib import Path
 
 import pytest
 from harness.manifests import DEPLOY
-from klamm.cluster.settings.node_config import parse_properties
 from klamm.deploy.image import run_folder
 from klamm.deploy.image.__main__ import read_arguments
 from klamm.deploy.image.environment import node_settings
 from klamm.deploy.image.tools.__main__ import run
 from klamm.deploy.image.tools.options import settings_from
+from klamm.node.settings.node_config import parse_properties
 from klamm.proto.errors import KafkaConfigurationError
 
 

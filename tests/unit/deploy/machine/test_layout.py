@@ -6,11 +6,11 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from klamm.cluster.security.authorization import STANDARD_AUTHORIZER
-from klamm.cluster.settings.node_config import parse_properties
 from klamm.controller.config import ControllerConfig
 from klamm.deploy.machine.layout import ClusterLayout, directory_of, lay_out, local_network
 from klamm.deploy.node.config import CombinedConfig
+from klamm.node.security.authorization import STANDARD_AUTHORIZER
+from klamm.node.settings.node_config import parse_properties
 
 
 def _layout(**options: object) -> ClusterLayout:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from klamm.broker.config import BROKER_DEFINITION
+from klamm.broker.settings.config import BROKER_DEFINITION
 from klamm.cluster.topic_config import CLUSTER_ONLY_KEYS, THROTTLE_KEYS, TOPIC_CONFIG_KEYS
 from klamm.controller.config import CONTROLLER_DEFINITION
 from klamm.deploy.local import LocalCluster

@@ -16,6 +16,7 @@ import pytest
 from harness.fake_cluster import fake_command
 from harness.folder_state import folder_state
 from harness.free_ports import free_range
+from klamm.base.log_rotation import ROTATED_LOG_VARIABLE
 from klamm.deploy.local import LocalCluster
 from klamm.deploy.machine.errors import ClusterStateError, NodeStartError, NodeStateError, PortInUseError
 from klamm.deploy.machine.node_process import ProcessState
@@ -23,7 +24,6 @@ from klamm.deploy.machine.quorum_formation import is_formed
 from klamm.deploy.machine.reaper import process_start_time
 from klamm.deploy.machine.removal import remove
 from klamm.deploy.machine.standing_cluster import ClusterPlan, StandingCluster, lock, state_path
-from klamm.transport.log_rotation import ROTATED_LOG_VARIABLE
 
 
 class Clusters:

@@ -14,11 +14,11 @@ from unittest.mock import AsyncMock, Mock
 import freezegun
 import pytest
 import time_machine
+from klamm.base.real_time import wall_time
 from klamm.deploy.machine.errors import WaitTimeoutError
 from klamm.deploy.machine.polling import monotonic
 from klamm.deploy.machine.waiting import eventually, wait_until
 from klamm.testing import async_eventually, async_wait_until
-from klamm.transport.real_time import wall_time
 
 
 def in_a_task(condition: Callable[[], Any], **options: Any) -> Any:

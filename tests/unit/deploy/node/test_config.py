@@ -5,8 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from klamm.cluster.settings.node_config import Address
 from klamm.deploy.node.config import CombinedConfig
+from klamm.node.settings.node_config import Address
 from klamm.proto.errors import KafkaConfigurationError
 
 FILE = (

@@ -6,9 +6,9 @@ import asyncio
 from pathlib import Path
 
 from harness.folder_state import folder_state
-from klamm.cluster.process.folder_owner import META_PROPERTIES
 from klamm.deploy.node.__main__ import run_node
 from klamm.deploy.node.config import CombinedConfig
+from klamm.node.process.folder_owner import META_PROPERTIES
 
 
 def test_a_damaged_log_folder_waits_for_a_human(tmp_path: Path) -> None:

@@ -10,13 +10,13 @@ from uuid import uuid4
 import pytest
 from klamm.broker.log.folder.meta_properties import MetaProperties, write_meta_properties
 from klamm.broker.log.formats.text_files import write_topic_id
-from klamm.cluster.process.file_system import RealFileSystem
-from klamm.cluster.process.system_clock import SystemClock
 from klamm.cluster.records import cluster_record
 from klamm.controller.decisions.state import SNAPSHOT_FORMAT, ControllerState
 from klamm.controller.recovery.plan import RecoveryError
 from klamm.deploy.node import recover
 from klamm.deploy.node.survey import encode_report, load_roles, read_report
+from klamm.node.process.file_system import RealFileSystem
+from klamm.node.process.system_clock import SystemClock
 from klamm.proto.identifiers import BrokerId
 from klamm.proto.metadata_pb2 import ControllerSnapshot
 from klamm.proto.recovery_pb2 import Survey

@@ -15,7 +15,7 @@ from harness.metadata_cluster import cluster_of
 from klamm.broker.kafka import messages
 from klamm.broker.transactions.requests import InitProducerIdRequest, ProducerResult
 from klamm.cluster.security.acls import ANONYMOUS
-from klamm.cluster.security.authorization import Authorization
+from klamm.node.security.authorization import Authorization
 from klamm.proto.errors import ErrorCode
 
 CALLS = (

@@ -10,7 +10,7 @@ from harness.metadata_cluster import cluster_of
 from kio.schema.errors import ErrorCode
 from klamm.broker.kafka.handlers import describe_configs
 from klamm.broker.kafka.handlers.describe_configs import _TYPES
-from klamm.broker.membership.config_description import ConfigDescriber
+from klamm.broker.settings.config_description import ConfigDescriber
 from klamm.cluster.topic_config import CLUSTER_CONFIG_KEYS, THROTTLE_RATES, TOPIC_CONFIG_KEYS
 
 TOPIC, BROKER, LOGGER, METRICS, GROUP = 2, 4, 8, 16, 32

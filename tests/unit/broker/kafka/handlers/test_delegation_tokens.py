@@ -7,7 +7,7 @@ from harness.kafka_handlers import Handlers, versions_of
 from harness.metadata_cluster import cluster_of
 from kio.schema.errors import ErrorCode
 from klamm.broker.security.identity import ClientIdentity
-from klamm.cluster.security.authorization import Authorization
+from klamm.node.security.authorization import Authorization
 
 ANN = ClientIdentity("User:ann", "127.0.0.1")
 

@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 from harness.kafka_handlers import PROPERTIES, Handlers
 from harness.metadata_cluster import check_round_trips, cluster_of
-from klamm.cluster.security import audit_trail
 from klamm.controller.decisions import configs
+from klamm.node.security import audit_trail
 
 TOPIC, BROKER, LOGGER, METRICS, GROUP = 2, 4, 8, 16, 32
 SET, DELETE, APPEND = range(3)

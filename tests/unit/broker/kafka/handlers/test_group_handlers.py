@@ -34,8 +34,8 @@ from klamm.broker.kafka.handlers.shared import authorized_operations
 from klamm.broker.kafka.messages import class_name, request_schema, response_class
 from klamm.broker.kafka.table import APIS
 from klamm.broker.security.identity import NOBODY
-from klamm.cluster.process import scheduler
 from klamm.cluster.security.acls import ResourceType
+from klamm.node.process import scheduler
 from klamm.proto.errors import ErrorCode
 
 ROWS = {row.name: row for row in APIS.values()}

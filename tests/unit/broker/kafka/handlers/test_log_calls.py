@@ -13,7 +13,7 @@ from harness.record_batches import record_batch
 from harness.virtual_loop import VirtualLoop, run_virtual
 from kio.schema.errors import ErrorCode
 from klamm.broker.replication.partition_request import PartitionProduce
-from klamm.cluster.process import scheduler
+from klamm.node.process import scheduler
 from klamm.proto.identifiers import BrokerId
 from simulator.worlds.replicas import ReplicaWorld
 

@@ -26,8 +26,8 @@ from klamm.broker.groups.group_request import (
 )
 from klamm.broker.kafka.client_library import ClientLibrary
 from klamm.broker.replication.streams.lost_leaders import LostLeaders
-from klamm.cluster.process import scheduler
-from klamm.cluster.security.authorization import Authorization
+from klamm.node.process import scheduler
+from klamm.node.security.authorization import Authorization
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import BrokerId, LeaderEpoch, Offset
 from klamm.proto.kafka_types import ReconnectError

@@ -11,8 +11,8 @@ from harness.metadata_cluster import MetadataCluster, cluster_of
 from kio.schema.errors import ErrorCode
 from klamm.broker.security.identity import ClientIdentity
 from klamm.cluster.security.acls import PatternType
-from klamm.cluster.security.authorization import Authorization
 from klamm.cluster.security.scram_credential import ScramCredential, ScramMechanism
+from klamm.node.security.authorization import Authorization
 
 ADMIN, ANN = ClientIdentity("User:admin", "127.0.0.1"), ClientIdentity("User:ann", "127.0.0.1")
 

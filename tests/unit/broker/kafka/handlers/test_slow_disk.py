@@ -15,7 +15,7 @@ from harness.kafka_fetch import fetch, fill, partitions_of
 from harness.kafka_listener import OneBroker, Serving, one_broker, run_as_a_broker_does
 from harness.kafka_produce import batch
 from klamm.broker.log.reading.deferred_reads import LOOP_BYTES_MAX
-from klamm.cluster.process.file_system import RealFileSystem
+from klamm.node.process.file_system import RealFileSystem
 from klamm.proto import broker_pb2
 
 _GIVE_UP_SECONDS = 30

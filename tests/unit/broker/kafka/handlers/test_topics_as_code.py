@@ -9,10 +9,10 @@ from harness.access_permissions import entry
 from harness.kafka_handlers import Handlers
 from harness.metadata_cluster import cluster_of
 from kio.schema.errors import ErrorCode
-from klamm.broker.membership.described_config import ConfigSource
+from klamm.broker.settings.described_config import ConfigSource
 from klamm.cluster.security.acls import Operation, ResourceType
-from klamm.cluster.security.authorization import Authorization
 from klamm.cluster.topic_config import TOPIC_CONFIG_KEYS, TOPIC_MARKS
+from klamm.node.security.authorization import Authorization
 from klamm.proto.copies import COPY_OF, TOPIC_IDS
 from klamm.proto.delays import BINDING, PAUSED, REQUIRED_SETTINGS
 from klamm.proto.queues import KEEPS_JOBS

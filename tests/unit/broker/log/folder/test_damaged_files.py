@@ -30,7 +30,7 @@ from klamm.broker.log.upkeep.log_retention import delete_expired_segments
 from klamm.broker.log.upkeep.scrub import check_small_files, scrub_log
 from klamm.broker.log.views.integrity import missing_up_to
 from klamm.broker.log.views.timestamps import offset_for_timestamp
-from klamm.cluster.process.file_system import RealFileSystem
+from klamm.node.process.file_system import RealFileSystem
 from klamm.proto.identifiers import BrokerEpoch, BrokerId, Offset, TopicIdPartition, TopicPartition
 from klamm.proto.records.batch import HEADER_SIZE, batches
 

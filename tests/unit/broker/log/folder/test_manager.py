@@ -18,16 +18,16 @@ import pytest
 from harness.fake_clock import FakeClock
 from harness.fake_file_system import FakeFileSystem, Killed
 from harness.log_builder import append, content, offsets
+from klamm.base.background import watch_failures
+from klamm.base.invariant import InvariantError, invariant
 from klamm.broker.log.errors import LogDirectoryError
 from klamm.broker.log.folder.config import LogManagerConfig
 from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.upkeep import log_retention
-from klamm.cluster.invariant import InvariantError, invariant
-from klamm.cluster.process.file_system import FileStatus
+from klamm.node.process.file_system import FileStatus
 from klamm.proto.errors import KafkaStorageError
 from klamm.proto.identifiers import BrokerEpoch, BrokerId, Offset, TopicId, TopicIdPartition
-from klamm.transport.background import watch_failures
 
 TOPIC_ID = UUID(int=1)
 KEY = TopicIdPartition(TOPIC_ID, 0)
@@ -233,7 +233,7 @@ def test_a_second_process_is_kept_out(tmp_path: Path) -> None:
     code = f"""
 from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.log.errors import LogDirectoryError
-from klamm.cluster.process.system_clock import SystemClock
+from klamm.node.process.system_clock import SystemClock
 try:
     LogManager.open({str(tmp_path)!r}, node_id=1, clock=SystemClock())
 except LogDirectoryError as error:

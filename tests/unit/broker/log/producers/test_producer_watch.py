@@ -9,7 +9,7 @@ from harness.fake_clock import FakeClock
 from harness.record_batches import record_batch
 from klamm.broker.log.producers.producer_state import ProducerStates
 from klamm.broker.monitoring.producer_watch import PRODUCER_BYTES, ProducerWatch
-from klamm.cluster.problems import Problems
+from klamm.node.problems import Problems
 from klamm.proto.identifiers import TopicPartition
 from klamm.proto.problems import is_fault
 from klamm.proto.records.batch import batches

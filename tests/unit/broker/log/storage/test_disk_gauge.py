@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from klamm.broker.log.errors import DiskFullError
 from klamm.broker.log.storage.disk_gauge import RESERVE_BYTES_MAX, DiskGauge
-from klamm.cluster.process.file_system import DiskSpace
+from klamm.node.process.file_system import DiskSpace
 from klamm.proto.controller_pb2 import DISK_FULL, DISK_NEARLY_FULL, DISK_OK, DISK_UNKNOWN
 
 TOTAL = 1_000_000

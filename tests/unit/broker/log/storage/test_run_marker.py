@@ -19,7 +19,7 @@ from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.log.formats.text_files import RECOVERY_POINT_CHECKPOINT
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.storage.run_marker import RUN_MARKER
-from klamm.cluster.process.file_system import RealFileSystem
+from klamm.node.process.file_system import RealFileSystem
 from klamm.proto.errors import KafkaStorageError
 from klamm.proto.identifiers import BrokerEpoch, BrokerId, TopicIdPartition
 

@@ -23,7 +23,7 @@ from klamm.broker.log.upkeep.log_retention import pass_expired_segments
 from klamm.broker.log.upkeep.repair_piece import PeerLog, checked_piece, empty_piece, epochs_with
 from klamm.broker.log.upkeep.scrub import scrub_log
 from klamm.broker.log.views.timestamps import offset_for_timestamp
-from klamm.cluster.process.file_system import write_file_atomically
+from klamm.node.process.file_system import write_file_atomically
 from klamm.proto.errors import CorruptRecordError, KafkaStorageError
 from klamm.proto.identifiers import LeaderEpoch, Offset
 from klamm.proto.records.batch import filler, parse_header

@@ -23,7 +23,7 @@ from klamm.broker.log.producers.producer_snapshots import _WITHIN_MAX
 from klamm.broker.log.upkeep import producer_expiry
 from klamm.broker.log.upkeep.log_retention import delete_expired_segments
 from klamm.broker.log.upkeep.producer_expiry import expire_producers
-from klamm.cluster.process.time_slice import TimeSlice
+from klamm.node.process.time_slice import TimeSlice
 from klamm.proto.identifiers import BrokerEpoch, BrokerId, Offset, TopicIdPartition
 
 KEY = TopicIdPartition(UUID(int=1), 0)

@@ -23,7 +23,7 @@ from klamm.broker.log.recovery.open_log import create_log
 from klamm.broker.log.segments.descriptor_pool import DescriptorPool
 from klamm.broker.log.storage.rolling import Rolling, UnpreparedAppend
 from klamm.broker.log.views.producers import open_transaction
-from klamm.cluster.process.file_system import RealFileSystem
+from klamm.node.process.file_system import RealFileSystem
 from klamm.proto.errors import KafkaStorageError
 from klamm.proto.identifiers import LeaderEpoch, ProducerEpoch, ProducerId
 from klamm.proto.records.batch import set_offset_and_epoch

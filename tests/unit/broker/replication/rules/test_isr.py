@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import pytest
+from klamm.base.invariant import InvariantError
 from klamm.broker.replication.rules.isr import IsrProposal, IsrResult, IsrState, Verdict
-from klamm.cluster.invariant import InvariantError
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import BrokerId, LeaderEpoch, PartitionEpoch
 

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import pytest
+from klamm.base.invariant import InvariantError
 from klamm.broker.replication.rules.offsets import check_order, follower_high_watermark
-from klamm.cluster.invariant import InvariantError
 from klamm.proto.identifiers import Offset
 
 

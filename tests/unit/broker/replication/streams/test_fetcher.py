@@ -15,7 +15,7 @@ from klamm.broker.replication.streams.fetcher import REQUEST_PARTITIONS_MAX, Rep
 from klamm.broker.replication.streams.follower_session import CREDIT_BYTES
 from klamm.broker.replication.streams.lost_leaders import LostLeaders
 from klamm.cluster.broker import Endpoint
-from klamm.cluster.link_table import LinkTable
+from klamm.node.links.link_table import LinkTable
 from klamm.proto.errors import NetworkError
 from klamm.proto.identifiers import BrokerEpoch, BrokerId
 from klamm.proto.links import Node

@@ -22,8 +22,8 @@ from klamm.broker.replication.replica_manager import ReplicaManager
 from klamm.broker.replication.streams.leader_session import AHEAD_POSITIONS_MAX
 from klamm.broker.replication.streams.service import ReplicationServicer, _OpenStream
 from klamm.cluster.image import MetadataImage
-from klamm.cluster.process.log_format import should_log
-from klamm.cluster.process.system_clock import SystemClock
+from klamm.node.process.log_format import should_log
+from klamm.node.process.system_clock import SystemClock
 from klamm.proto.command_pb2 import Command, CommandResponse
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import BrokerEpoch, BrokerId

@@ -11,7 +11,7 @@ import grpc.aio
 import pytest
 from klamm.broker.replication.streams.transport import GrpcReplicaTransport
 from klamm.cluster.broker import Endpoint
-from klamm.cluster.memory_scale import MEMORY_SCALE
+from klamm.node.process.memory_scale import MEMORY_SCALE
 from klamm.proto.errors import NetworkError
 from klamm.proto.replication_pb2 import ReplicaFetchRequest, ReplicaFetchResponse
 from klamm.proto.replication_pb2_grpc import ReplicationServicer, add_ReplicationServicer_to_server

@@ -8,7 +8,7 @@ from unittest.mock import patch
 
 from harness.keyed_logs import COMPACTED, CleanedDisk, fill
 from klamm.broker.monitoring.compaction_watch import DELAY_SECONDS_MAX, CompactionWatch
-from klamm.cluster.problems import Problems
+from klamm.node.problems import Problems
 from klamm.proto.problems_pb2 import ProblemKind
 
 LONG_S = 2 * DELAY_SECONDS_MAX

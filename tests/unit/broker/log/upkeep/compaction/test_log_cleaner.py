@@ -34,8 +34,8 @@ from klamm.broker.log.upkeep.compaction.cleanable import Cleanable
 from klamm.broker.log.upkeep.compaction.offset_map import BYTES_PER_KEY
 from klamm.broker.log.upkeep.log_retention import delete_expired_segments
 from klamm.broker.log.views.timestamps import max_timestamp
-from klamm.cluster.confirmed_clock import SETTLE_MS_MIN, ConfirmedClock
 from klamm.cluster.topic_config import TopicConfig
+from klamm.node.clocks.confirmed_clock import SETTLE_MS_MIN, ConfirmedClock
 from klamm.proto.errors import KafkaStorageError, OutOfOrderSequenceNumberError
 from klamm.proto.identifiers import LeaderEpoch, Offset, TopicIdPartition, TopicPartition
 from klamm.proto.records.batch import HEADER_SIZE, batches, check_batch, parse_header, set_max_timestamp

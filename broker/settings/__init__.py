@@ -1,0 +1,1 @@
+"""A broker's settings: how it reads, describes, publishes and changes them."""

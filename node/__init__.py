@@ -1,0 +1,1 @@
+"""What it takes to be a server: its process, its settings, its links and its problems."""

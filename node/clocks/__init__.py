@@ -1,0 +1,1 @@
+"""The comparison of the nodes' wall clocks, which keeps a wrong clock from deleting data."""

@@ -1,0 +1,1 @@
+"""The probes between nodes, and what a node concludes from them."""

@@ -1,0 +1,1 @@
+"""How a node checks and records what its clients do, with the ACLs that the cluster has."""
