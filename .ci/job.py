@@ -3,8 +3,6 @@
 nox selects the jobs, and continues after one has failed. The Makefile creates the environment that they share.
 """
 
-from __future__ import annotations
-
 import atexit
 import functools
 import os

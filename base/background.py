@@ -8,8 +8,6 @@ The first two log an error with its traceback, and pass it to `watch_failures`, 
 problem. "A broker's tasks and threads" in docs/internals/architecture.md lists what becomes of each task.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Coroutine, Iterator

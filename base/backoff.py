@@ -1,7 +1,5 @@
 """Pauses between retries that double up to a limit. The servers and the SDK both use them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from random import Random, uniform

@@ -1,7 +1,5 @@
 """What brokers and commands both know of a bucket, above all its URL. Pure."""
 
-from __future__ import annotations
-
 import re
 from typing import Final, NamedTuple, Self
 from urllib.parse import unquote

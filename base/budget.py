@@ -8,8 +8,6 @@ thresholds", 1998). docs/security/memory.md lists the budgets.
 Do not refuse or pause a client because of a budget's total without asking the budget: one user could then stop all.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import Counter
 from collections.abc import Callable, Mapping

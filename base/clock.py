@@ -1,7 +1,5 @@
 """The clock as an argument: code that needs the time gets one of these, so that a test can control it. Pure."""
 
-from __future__ import annotations
-
 from typing import Protocol
 
 

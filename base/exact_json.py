@@ -1,7 +1,5 @@
 """Reads and writes the JSON in records without changing a digit. A float would turn 90071992547409.93 into ...94."""
 
-from __future__ import annotations
-
 import json
 from decimal import Decimal
 from functools import cache

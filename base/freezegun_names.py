@@ -1,7 +1,5 @@
 """The private names of freezegun that Klamm uses. tests/unit/base/test_freezegun_names.py fails if one is gone."""
 
-from __future__ import annotations
-
 import sys
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Checks for bugs: if an invariant does not hold, no later state can be trusted, and the process must stop. Pure."""
 
-from __future__ import annotations
-
 
 class InvariantError(AssertionError):
     """The program contradicts itself. Handle it only by stopping the process, or by dropping the whole change."""

@@ -4,8 +4,6 @@ The file is the node's stderr, so it also gets crashes and the messages of libra
 share it. `logging.handlers.RotatingFileHandler` handles neither.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import sys

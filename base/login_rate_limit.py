@@ -7,8 +7,6 @@ a user out. A password that has worked at an address is neither refused nor dela
 the address. That would tell the guesser which guess is right, so it holds only up to `REFUSALS_PER_USER_MAX`.
 """
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """Hides the differences between operating systems. On Windows, clients run and servers do not."""
 
-from __future__ import annotations
-
 import errno
 import functools
 import os

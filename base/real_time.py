@@ -1,7 +1,5 @@
 """Clocks that go on while a test has stopped or moved those of the module `time`, with freezegun or time-machine."""
 
-from __future__ import annotations
-
 import sys
 import time
 from types import BuiltinFunctionType

@@ -4,8 +4,6 @@
 cancelled, even if others handle the error. Here, such errors are usual: a search for a broker finds none.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable
 from typing import Any

@@ -4,8 +4,6 @@ Each caller names the exception by which it reports bad input, and gets that wit
 Java's properties, which have escapes and continued lines, are in `node/settings/node_config.py`.
 """
 
-from __future__ import annotations
-
 import io
 import os
 from typing import BinaryIO, Final, NamedTuple

@@ -5,8 +5,6 @@ gets done. So a timeout doubles while it keeps expiring, and then follows the ti
 TCP's retransmission timeout (RFC 6298). One quick response makes it short again.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Hashable
 from typing import Final, NamedTuple, Self

@@ -1,7 +1,5 @@
 """Times as users write them, in options and in the console's fields: "-1h", "2026-01-31T12:00Z", "1769860800"."""
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta

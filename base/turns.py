@@ -1,7 +1,5 @@
 """Orders the entries of a list that will be cut, so that many entries of one sort do not push out the others. Pure."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable
 from operator import attrgetter, itemgetter

@@ -4,8 +4,6 @@ Nodes take only plain numbers, as Kafka's do. So the `klamm` command and the con
 setting. The name of a setting says what its number counts. kB, MB and GB are powers of 1000; KiB, MiB and GiB of 1024.
 """
 
-from __future__ import annotations
-
 import re
 from datetime import UTC, datetime
 from fractions import Fraction

@@ -1,7 +1,5 @@
 """Phrases that several messages share. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """`python -m klamm.broker --config F`: one broker (node/process/node_main.py describes the process)."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 from collections.abc import Awaitable, Callable

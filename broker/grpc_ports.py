@@ -1,7 +1,5 @@
 """The gRPC servers of a broker: one per listener for clients, and one for other brokers if they have their own."""
 
-from __future__ import annotations
-
 import errno
 import socket
 import ssl

@@ -1,7 +1,5 @@
 """Reads `max.connections.per.ip.overrides`: the connection limits for individual hosts."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Mapping
 from typing import Final

@@ -1,7 +1,5 @@
 """Warnings for the log and the status about listeners that work, but are less secure than an operator may expect."""
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Iterator, Mapping, Sequence
 

@@ -8,8 +8,6 @@ Settings for TLS and SASL apply to all listeners, or to one, which takes precede
 `listener.name.<name in lower case>.<setting>`.
 """
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import KW_ONLY, dataclass, field, replace

@@ -5,8 +5,6 @@ restart only has to wait until each broker is ready. Lag or damage that appears 
 broker still serves all its other records.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from ..base.clock import Clock

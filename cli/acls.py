@@ -1,7 +1,5 @@
 """`klamm acls ...`, whose options are those of `kafka-acls`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import Annotated

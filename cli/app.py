@@ -4,8 +4,6 @@ The exit code is 0 for success, 1 for a failure, and 2 for wrong usage. The modu
 the command is called, so that `klamm --help` is quick.
 """
 
-from __future__ import annotations
-
 import atexit
 import gc
 import io

@@ -1,7 +1,5 @@
 """`klamm backup` and `klamm restore`."""
 
-from __future__ import annotations
-
 import shlex
 from pathlib import Path
 from typing import Annotated, Any

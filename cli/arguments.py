@@ -1,7 +1,5 @@
 """Arguments that several commands take, and their parsers. Invalid values raise `typer.BadParameter`."""
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence

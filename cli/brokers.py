@@ -1,7 +1,5 @@
 """`klamm brokers` and `klamm broker ...`: the processes of brokers on this machine, and the brokers of any cluster."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import TYPE_CHECKING, Annotated, Final
 

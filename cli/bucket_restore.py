@@ -1,7 +1,5 @@
 """Restores a bucket into a local cluster, as `klamm restore URL` does if no --config is given."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import replace

@@ -3,8 +3,6 @@
 A key is never overwritten, and only its owner can read it.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from datetime import UTC, datetime

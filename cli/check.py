@@ -1,7 +1,5 @@
 """`klamm check -- COMMAND`: runs the fault explorer on a test in any language, with a cluster of its own."""
 
-from __future__ import annotations
-
 import sys
 from dataclasses import replace
 from typing import TYPE_CHECKING, Annotated, Any

@@ -7,8 +7,6 @@ who has forgotten one of them would change the wrong cluster. If none names one,
 Commands that start, stop or delete nodes do not use this rule. They act only on their folder.
 """
 
-from __future__ import annotations
-
 import os
 import shlex
 from itertools import combinations

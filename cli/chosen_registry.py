@@ -4,8 +4,6 @@
 KLAMM_REGISTRY_URL; if these differ, the command is refused. `schemas/registry_login.py` chooses the login.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Iterator, Mapping

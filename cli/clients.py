@@ -1,7 +1,5 @@
 """`klamm clients`: who is connected to the brokers."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import typer

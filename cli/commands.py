@@ -7,8 +7,6 @@
 For an unknown command or option, they suggest the likely one (hints.py).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import partial
 from importlib import import_module

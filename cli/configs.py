@@ -1,7 +1,5 @@
 """`klamm configs ...`: settings that change while the cluster runs, apart from those of single topics."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Annotated, Final, NamedTuple
 

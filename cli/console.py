@@ -1,7 +1,5 @@
 """`klamm console`: serves web pages for a cluster."""
 
-from __future__ import annotations
-
 import errno
 import socket
 import sys

@@ -1,7 +1,5 @@
 """Shared by the commands for a cluster of `klamm up --testing`: how they reach it, and how they select requests."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import fields

@@ -1,7 +1,5 @@
 """`klamm controller ...`: the processes of controllers on this machine, and the quorum of any cluster."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import typer

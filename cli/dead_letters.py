@@ -1,7 +1,5 @@
 """`klamm queues dead-letters` and `klamm queues send-back`."""
 
-from __future__ import annotations
-
 import json
 import sys
 from collections import deque

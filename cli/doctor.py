@@ -1,7 +1,5 @@
 """`klamm doctor`: the mistakes of clients that the brokers have noticed."""
 
-from __future__ import annotations
-
 import time
 from dataclasses import asdict
 from typing import TYPE_CHECKING, Annotated

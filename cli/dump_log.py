@@ -1,7 +1,5 @@
 """`klamm dump-log`, which prints and checks a segment file batch by batch."""
 
-from __future__ import annotations
-
 import json
 import mmap
 import re

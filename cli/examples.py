@@ -3,8 +3,6 @@
 tests/docs/test_reference_examples.py runs them all. A line has at most 76 characters, to fit in a terminal.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 EXAMPLES: Final = {

@@ -1,7 +1,5 @@
 """`klamm fault ...`: injects faults into the requests of a cluster of `klamm up --testing`."""
 
-from __future__ import annotations
-
 import shlex
 import sys
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """`klamm features ...`: the version of the metadata."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import typer

@@ -1,7 +1,5 @@
 """The folder of the cluster that `klamm up` starts on this machine, and the option that names it."""
 
-from __future__ import annotations
-
 import errno
 import os
 from pathlib import Path

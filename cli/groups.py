@@ -1,7 +1,5 @@
 """`klamm groups ...`: consumer groups, their lag and their committed offsets."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Callable

@@ -4,8 +4,6 @@ Besides typos, it knows the words of Kafka's scripts, rpk, kcat and similar tool
 and it never names a command that could delete more than the user asked for.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from difflib import SequenceMatcher, get_close_matches
 from typing import Final

@@ -4,8 +4,6 @@ Newer versions of typer check values with pydantic and show its messages, such a
 These do not even show the value. Older versions have messages of their own, which stay as they are.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 _REQUIREMENTS: Final = {

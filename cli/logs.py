@@ -1,7 +1,5 @@
 """`klamm logs`: prints the log files of the cluster in a folder of this machine, merged by time."""
 
-from __future__ import annotations
-
 import os
 import re
 import sys

@@ -1,7 +1,5 @@
 """`klamm migrate ...`: copies Apache Kafka, or another Klamm, with every record at its offset."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress

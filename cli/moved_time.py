@@ -1,7 +1,5 @@
 """`klamm time ...`: moves the time of a cluster of `klamm up --testing`."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 from typing import Annotated
 

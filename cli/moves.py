@@ -1,7 +1,5 @@
 """What the commands that move partitions share: the option --throttle, and how they print plans and progress."""
 
-from __future__ import annotations
-
 import sys
 from collections import Counter
 from collections.abc import Sequence

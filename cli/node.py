@@ -4,8 +4,6 @@ The command line must not import the servers. So `start` and `format` replace th
 the node keeps the process id, gets the signals, sets the exit code, and holds nothing of the command line in memory.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import sys

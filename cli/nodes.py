@@ -1,7 +1,5 @@
 """What `klamm broker` and `klamm controller` share: kill, pause, resume and cut off a node on this machine."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Annotated

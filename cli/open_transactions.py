@@ -1,7 +1,5 @@
 """Tells the user of `klamm consume` when an open transaction holds back records, which would otherwise look lost."""
 
-from __future__ import annotations
-
 import sys
 import time
 from contextlib import suppress

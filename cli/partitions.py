@@ -1,7 +1,5 @@
 """`klamm partitions ...`: moves partitions to other brokers and disks, and elects their leaders."""
 
-from __future__ import annotations
-
 import json
 from enum import StrEnum
 from pathlib import Path

@@ -4,8 +4,6 @@ Each is a file that KLAMM_CLIENT_CONFIG could name, with `bootstrap.servers` and
 owner can read it.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """`klamm profile ...`: names for clusters, each with its address, TLS and login."""
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`klamm queues ...`: share groups as queues of jobs. Their dead letters are in `dead_letters.py`."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """`klamm quotas ...`: limits for users, client ids and addresses."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Sequence
 from enum import StrEnum

@@ -1,7 +1,5 @@
 """`klamm rebalance`: spreads replicas over the whole cluster."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import typer

@@ -1,7 +1,5 @@
 """What `klamm consume` does with a schema registry."""
 
-from __future__ import annotations
-
 import sys
 from collections import defaultdict
 from collections.abc import Sequence

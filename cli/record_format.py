@@ -1,7 +1,5 @@
 """The option --format of `klamm consume`. It formats the records of a poll together, one field after the other."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Sequence
 from functools import partial

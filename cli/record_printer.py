@@ -1,7 +1,5 @@
 """Reads the records that `klamm consume` was asked for, and writes them to its output."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from itertools import islice

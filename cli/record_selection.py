@@ -1,7 +1,5 @@
 """The options --key, --where and --latest of `klamm consume`."""
 
-from __future__ import annotations
-
 import sys
 from collections import Counter
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """`klamm recover`. deploy/node/recover.py does the work."""
 
-from __future__ import annotations
-
 import contextlib
 from pathlib import Path
 from typing import Annotated

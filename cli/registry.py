@@ -1,7 +1,5 @@
 """`klamm registry`: runs the schema registry. Like `klamm node start`, it replaces this process with the server."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Annotated, Final
 

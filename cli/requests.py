@@ -1,7 +1,5 @@
 """`klamm requests`: what the clients of a cluster of `klamm up --testing` have sent, and their mistakes."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import sys

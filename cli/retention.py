@@ -1,7 +1,5 @@
 """The question that commands ask before they shorten a retention or turn compaction on."""
 
-from __future__ import annotations
-
 import time
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """`klamm run -- COMMAND` and `klamm reset`: a test cluster for a suite in any language."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

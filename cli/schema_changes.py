@@ -1,7 +1,5 @@
 """`klamm schemas register`, `check` and `diff`: the commands that take a schema from a file or a Python type."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from dataclasses import asdict

@@ -1,7 +1,5 @@
 """`klamm schemas ...`: the subjects of a schema registry. `schema_changes.py` has the commands that take a schema."""
 
-from __future__ import annotations
-
 import json
 import sys
 from pathlib import Path

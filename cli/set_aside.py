@@ -1,7 +1,5 @@
 """`klamm set-aside ...`: lists, exports and drops the records that brokers have kept instead of deleting them."""
 
-from __future__ import annotations
-
 import sys
 from datetime import datetime
 from typing import Annotated, Final

@@ -1,7 +1,5 @@
 """`klamm sink`, which copies a topic into an Iceberg table."""
 
-from __future__ import annotations
-
 import logging
 import signal
 import threading

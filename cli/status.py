@@ -1,7 +1,5 @@
 """`klamm status`: the state of the cluster in this folder, or of any other one, as tables and as an exit code."""
 
-from __future__ import annotations
-
 import json
 import sys
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """`klamm topics ...`."""
 
-from __future__ import annotations
-
 import sys
 from dataclasses import asdict
 from typing import TYPE_CHECKING, Annotated, Any, Final

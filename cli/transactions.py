@@ -1,7 +1,5 @@
 """`klamm transactions ...`: finds and ends open transactions."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager

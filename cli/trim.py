@@ -1,7 +1,5 @@
 """`klamm topics trim`, which deletes the oldest records of a topic."""
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """`klamm up`, `down` and `clean`: start, stop and delete the cluster in a folder of this machine."""
 
-from __future__ import annotations
-
 import shlex
 import sys
 from collections.abc import Mapping

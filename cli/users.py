@@ -1,7 +1,5 @@
 """`klamm users ...`: the users that log in with a password."""
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`klamm verify`: compares the replicas of topics."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Annotated, Any
 
 import typer

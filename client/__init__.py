@@ -1,7 +1,5 @@
 """The SDK, with which programs produce and consume records and administer a cluster over gRPC."""
 
-from __future__ import annotations
-
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 

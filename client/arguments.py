@@ -4,8 +4,6 @@ Each is declared here with its type, its default and its check. Editors and type
 applies defaults and checks when a client is created, and has the rules that concern several arguments.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass
 from functools import cache

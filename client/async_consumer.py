@@ -1,7 +1,5 @@
 """AsyncConsumer, the consumer for asyncio."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import sys

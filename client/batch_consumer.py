@@ -1,7 +1,5 @@
 """The consumer of `klamm.tables`, which reads batches without an object for each record. It is not public."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TypeVar
 

@@ -4,8 +4,6 @@ They are checked when a client is created. For an invalid value, KafkaConfigurat
 and what is allowed.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from dataclasses import dataclass, field

@@ -9,8 +9,6 @@ in memory.
             print(record.partition, record.offset, record.value)
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import sys

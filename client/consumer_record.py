@@ -1,7 +1,5 @@
 """The record that consumers return. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any, ClassVar, Final, Generic, TypeVar
 

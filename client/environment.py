@@ -1,7 +1,5 @@
 """Which cluster and which schema registry the environment names. The command and `klamm.tables` share these rules."""
 
-from __future__ import annotations
-
 import os
 import re
 from pathlib import Path

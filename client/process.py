@@ -7,8 +7,6 @@
 * While a read creates many records, it pauses the garbage collector.
 """
 
-from __future__ import annotations
-
 import atexit
 import gc
 import os

@@ -1,7 +1,5 @@
 """Producer, for threads, and AsyncProducer, for an event loop. Both use the same core."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import time

@@ -1,7 +1,5 @@
 """`read` and `async_read`, which return a range of a topic, and then end or raise."""
 
-from __future__ import annotations
-
 import logging
 import time
 from collections.abc import AsyncGenerator, Collection, Generator, Iterator

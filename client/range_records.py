@@ -1,7 +1,5 @@
 """The iterators of `read` and `async_read`. A generator would end in silence at the step after an error."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Generator
 from typing import Generic, Self
 

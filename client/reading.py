@@ -4,8 +4,6 @@ The end is reached when the consumer's position is there, not when a certain rec
 range may belong to transaction markers or aborted records, or compaction may have removed them.
 """
 
-from __future__ import annotations
-
 import re
 from bisect import bisect_left
 from collections import deque

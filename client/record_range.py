@@ -4,8 +4,6 @@ The forms are those of `rpk topic consume --offset`. A range includes its start,
 every record whose timestamp lies in it, although timestamps need not be in the order of the offsets.
 """
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from datetime import datetime

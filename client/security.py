@@ -1,7 +1,5 @@
 """The arguments that say how a client protects its connections and who it is, with kafka-python's names."""
 
-from __future__ import annotations
-
 import os
 from dataclasses import dataclass, field, fields
 from pathlib import Path

@@ -5,8 +5,6 @@ lists the dead letters before it that were skipped, and single ones that were se
 transaction stores all that, together with the jobs.
 """
 
-from __future__ import annotations
-
 import base64
 import zlib
 from dataclasses import dataclass, field

@@ -9,8 +9,6 @@ delivered again, so every job is done at least once, in no particular order.
                 make_thumbnail(job.value)
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import threading

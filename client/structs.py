@@ -1,7 +1,5 @@
 """The plain values that the client takes and returns, with kafka-python's names and fields. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import IntEnum

@@ -1,7 +1,5 @@
 """TableView and AsyncTableView, which hold the newest value of each key of a topic, as in Pulsar."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import weakref

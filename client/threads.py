@@ -4,8 +4,6 @@ Python's executors take no more work once the main thread has returned, but a cl
 on, and at exit. The work is rare or long, so a new thread for each call costs little.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """A producer's check, before its first tombstone for a compacted topic, that it places keys as the topic has them."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from itertools import islice

@@ -4,7 +4,7 @@
 aborted transaction they read again what was not committed, and after a committed one they continue.
 """
 
-from __future__ import annotations
+from __future__ import annotations  # noqa: TID251 - `inspect.signature` would miss the types that are imported late
 
 import asyncio
 import logging

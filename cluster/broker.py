@@ -1,7 +1,5 @@
 """A broker as the metadata describe it: its id, its addresses, and whether it may lead (KIP-631). Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 

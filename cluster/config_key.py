@@ -3,8 +3,6 @@
 The types and their messages also decide the commands of old journals, so a change must ask for the level (features.py).
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 Kafka accepts any name as a setting, and drops the records if the topic is unfit. Klamm refuses such a setting.
 """
 
-from __future__ import annotations
-
 from .group_settings import (
     DEAD_LETTER_AUTO_CREATE,
     DEAD_LETTER_PREFIX,

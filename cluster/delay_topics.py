@@ -4,8 +4,6 @@ The name says which topic that is, and the setting has its id. So records never 
 unless an operator asks for that.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import NamedTuple
 

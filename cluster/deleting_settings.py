@@ -5,8 +5,6 @@ its own value, the shortest one would in time apply to all data. So every broker
 settings, even if that is the default, and all brokers act on the one that keeps the most.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace

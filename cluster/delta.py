@@ -3,8 +3,6 @@
 Both images share the objects of unchanged topics (`image.py`), so only changed topics are examined.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import NamedTuple

@@ -7,8 +7,6 @@ can take their file, their listeners, or a key store on their disk.
 Old journals are decided by these lists too. Removing a key or changing its scope must ask for the level (features.py).
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -19,8 +19,6 @@ tests/unit/controller/decisions/test_old_journals.py replays commands that were 
 Kafka's tools derive the cluster's release from the level, so they are always told `KAFKA_METADATA_VERSION`.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 METADATA_VERSION_FEATURE: Final = "metadata.version"

@@ -5,8 +5,6 @@ Never edit this table. The journals of those levels hold commands, and each cont
 those levels no longer have to open.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any, Final

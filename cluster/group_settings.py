@@ -12,8 +12,6 @@ The parsers and their messages also decide the commands of old journals, so a ch
 (features.py).
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, fields

@@ -5,8 +5,6 @@ again, for other records. So each time a controller becomes active, it begins a 
 have the same tenure at an offset are equal up to there, as two Raft logs with the same term are.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from dataclasses import dataclass
 from typing import Final, NamedTuple

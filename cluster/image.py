@@ -5,8 +5,6 @@ so that finding changes (`delta.py`) only compares identities. Mappings keep the
 all controllers iterate over them in the same order, even after a snapshot.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Final

@@ -5,8 +5,6 @@ subset of the replicas, the eligible leader replicas (ELR, KIP-966) are replicas
 falls (rule 1) and the partition epoch grows with each record.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import IntEnum

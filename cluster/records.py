@@ -3,8 +3,6 @@
 Brokers and partitions make their own records (`to_record`); the smaller ones are here.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

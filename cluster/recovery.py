@@ -1,7 +1,5 @@
 """The record of the last `klamm recover` in the metadata (rule 43). Pure."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from typing import Final
 

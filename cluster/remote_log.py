@@ -6,8 +6,6 @@ topic, the record also decides where the partition starts for clients, and the d
 The settings follow Kafka's rules, and its messages where tools look for them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Final
 

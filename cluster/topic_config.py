@@ -9,8 +9,6 @@ The checks and their messages also decide the commands of old journals, so a cha
 (features.py).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, fields, replace
 from difflib import get_close_matches

@@ -3,8 +3,6 @@
 The rules and their messages also decide the commands of old journals, so a change must ask for the level (features.py).
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -3,8 +3,6 @@
 They are checked and stored as in Kafka, so that tools which keep topics as code find what they have set.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """The console as an ASGI application: its addresses, and what happens before a request reaches a page."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager

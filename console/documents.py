@@ -1,7 +1,5 @@
 """Turns a page of the manual into HTML."""
 
-from __future__ import annotations
-
 import posixpath
 import re
 from collections.abc import Collection

@@ -3,8 +3,6 @@
 The macro `table` in templates/macros.html draws one. All its state is in the address, so a link shows the same rows.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass

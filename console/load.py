@@ -1,7 +1,5 @@
 """A producer and a consumer to watch while nodes fail."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

@@ -1,7 +1,5 @@
 """The nodes of a cluster that `klamm up` has started on this machine: the console can look at them, and break them."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Mapping

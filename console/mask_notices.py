@@ -1,7 +1,5 @@
 """Tells those who run the console of masks that hide nothing."""
 
-from __future__ import annotations
-
 from starlette.requests import Request
 
 from .records.masks import idle_mask_notices

@@ -1,7 +1,5 @@
 """Reads the partitions of a topic as one sequence, merged by time, from the oldest record or from the newest."""
 
-from __future__ import annotations
-
 import time
 from collections import deque
 from collections.abc import Mapping, Sequence

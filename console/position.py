@@ -1,7 +1,5 @@
 """A place between the records of a topic. A page of results lies between two, and Live goes on from one."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, replace

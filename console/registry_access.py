@@ -1,7 +1,5 @@
 """A schema registry as one visitor may see it. Nothing is cached for more than one login."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping
 from dataclasses import replace

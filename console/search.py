@@ -1,7 +1,5 @@
 """Finds records in a topic: from where, with which text, and how much may be read for it."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping

@@ -1,7 +1,5 @@
 """The console's web server."""
 
-from __future__ import annotations
-
 import socket
 from typing import override
 

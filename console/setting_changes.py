@@ -1,7 +1,5 @@
 """Changes a setting of a topic or of brokers, and asks first if that deletes records."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 

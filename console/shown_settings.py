@@ -1,7 +1,5 @@
 """Settings as people read them: with units, and sorted by how much they matter. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple

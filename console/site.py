@@ -1,7 +1,5 @@
 """What all pages of the console share: templates, the visit behind a request, forms and errors."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Iterator, Sequence

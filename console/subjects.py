@@ -1,7 +1,5 @@
 """What the console asks a registry about its subjects. These functions block: `RegistryAccess.ask` calls them."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass

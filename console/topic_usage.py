@@ -3,8 +3,6 @@
 A page must not wait for a broker that hangs. So each figure has a time limit, and is None if it is not known by then.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """Compares the replicas of a topic in the background, so that a page can show the progress and then the result."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from typing import Any, Final

@@ -11,8 +11,6 @@ Browsers send a cookie to every port of its host. So the addresses of each visit
 cookie is for that path alone. Another server on the host would have to know the path to get the cookie.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import hmac

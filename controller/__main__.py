@@ -1,7 +1,5 @@
 """`python -m klamm.controller --config F`: one controller (node/process/node_main.py describes the process)."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import Callable, Iterable, Sequence

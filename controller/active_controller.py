@@ -7,8 +7,6 @@ Deciding is a pure function, so the active controller first *stamps* each comman
 epoch, random values, topic ids, and which brokers are alive. proposer.py then decides and commits it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import hashlib

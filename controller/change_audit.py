@@ -5,8 +5,6 @@ waited for its response. And they are made from the records' own fields, so a ne
 code here: it is logged unless somebody adds it to `_ROUTINE`. Bytes are never shown, because keys and salts are bytes.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from enum import IntEnum

@@ -4,8 +4,6 @@ Some run periodically, and the others whenever the metadata, the controller's ro
 Events, and what elections find out about partitions and unreachable leaders, are reported where they happen.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable, Iterator
 from typing import Final

@@ -1,7 +1,5 @@
 """The settings in a controller's configuration file. They have Kafka's names where Kafka has them."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass

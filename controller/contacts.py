@@ -7,8 +7,6 @@ that they hear to their Raft messages, so the active one can compare itself with
 hand_over.py carries out the change. Whether a broker is dead is a separate question, which liveness.py answers.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable
 from typing import Final, NamedTuple
 

@@ -4,8 +4,6 @@ The active controller compares what the registered brokers have published, so it
 Only the active controller's file is in the metadata, so each controller compares its own file with what is there.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final

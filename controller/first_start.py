@@ -18,8 +18,6 @@ That last case rests on the operator's word that the quorum is new. Without this
 other voter has answered, and until then tells them that it is empty (`wait_until_all_have_answered`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping

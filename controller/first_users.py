@@ -4,8 +4,6 @@ They are given when the controllers' folders are formatted, and wait there in a 
 cluster adds them in the same command with which it names the cluster. After that, the file has no effect.
 """
 
-from __future__ import annotations
-
 import base64
 import getpass
 import re

@@ -15,8 +15,6 @@ then starts empty, learns everything from the leader, and becomes a voter again 
 Exit code: 0 done, 1 refused (the message says why and what to do), 2 wrong usage or configuration.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import secrets

@@ -7,8 +7,6 @@
   are healthy. contacts.py finds a standby that hears more of them (rule 52).
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from typing import Final

@@ -8,8 +8,6 @@ The verdict lasts until the process ends. Otherwise a broker that was away, and 
 the others are stopped.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable

@@ -4,8 +4,6 @@ Without a setting, the replication factor is the number of registered brokers, u
 is meant to have that many brokers too. One that has been at work goes on with the brokers that it has.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from ..cluster.image import MetadataImage

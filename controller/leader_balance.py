@@ -5,8 +5,6 @@ controllers, this checks every `leader.imbalance.check.interval.seconds`, and el
 is possible. It does so in steps, because writes to a partition wait while its leader changes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import uuid

@@ -6,8 +6,6 @@ image. Readers keep their own offset and read when they are ready, so a slow one
 moved past its offset, it gets a snapshot.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator, Sequence
 from typing import Final

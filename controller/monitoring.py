@@ -3,8 +3,6 @@
 Only the active controller reports cluster-wide metrics, because dashboards add up all nodes.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from typing import Final

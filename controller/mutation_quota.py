@@ -3,8 +3,6 @@
 It is kept by the active controller, so it holds for the whole cluster. A new one begins with full buckets.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 

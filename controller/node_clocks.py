@@ -6,8 +6,6 @@ of all controllers that vote and all brokers that are alive, also of those that 
 active controller would at first be a majority by itself.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Collection
 from typing import Final, Literal, NamedTuple

@@ -1,7 +1,5 @@
 """Joins the problems of a controller and those that brokers have sent into one report of bounded size. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Final
 

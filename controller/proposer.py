@@ -6,8 +6,6 @@ A caller that stops waiting is no such failure: its entry is still in the journa
 Entries that were decided against a state which never came about are skipped (decisions/journal_entry.py).
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable
 from typing import Protocol

@@ -1,7 +1,5 @@
 """One controller put together: the Raft node, the state machine and the services, on one event loop and one port."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import replace

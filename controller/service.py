@@ -1,7 +1,5 @@
 """The gRPC service `Controller`. It passes calls on to the active controller, the sessions and the metadata log."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Callable, Mapping

@@ -8,8 +8,6 @@ When something changes that a broker should know, for example that it is unfence
 a response at once, without waiting for its next heartbeat.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

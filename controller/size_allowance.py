@@ -8,8 +8,6 @@ The added time, the "allowance", delays only the replacement of a node that hang
 quickly as before, because it breaks the node's connections.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

@@ -4,8 +4,6 @@ Everything here happens in the order of the Raft log, in the same way on every c
 the same state as the active controller, and any of them can take over or stream metadata at once.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Sequence
 from typing import Final

@@ -12,7 +12,7 @@ small reaper process ends them (`reaper.py`). For the cluster of `klamm up`, whi
 A test can afford a cluster of its own, because the next one starts while it runs (`spare_cluster.py`).
 """
 
-from __future__ import annotations
+from __future__ import annotations  # noqa: TID251 - `inspect.signature` would miss the types that are imported late
 
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path

@@ -3,8 +3,6 @@
 It is separate from LocalCluster so that it can be started before the LocalCluster exists (`spare_cluster.py`).
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import subprocess

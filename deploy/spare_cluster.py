@@ -8,8 +8,6 @@ Nothing here runs beside the program's own code, except the timer that ends an u
 and nobody looks at them until they are needed.
 """
 
-from __future__ import annotations
-
 import atexit
 import contextlib
 import os

@@ -4,8 +4,6 @@ The picture plays at the speed of the run. `make pictures` runs this. It needs t
 (`apt install fonts-dejavu-core`).
 """
 
-from __future__ import annotations
-
 import os
 import pty
 import select

@@ -5,8 +5,6 @@ The list of APIs comes from broker/kafka/table.py, which brokers also use to ans
 Kafka 4.4 are those of its message schemas, which the kio package has.
 """
 
-from __future__ import annotations
-
 import re
 import tomllib
 from collections import Counter

@@ -3,8 +3,6 @@
 `make docs` runs it. A test checks that the pages are up to date.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from pathlib import Path

@@ -4,8 +4,6 @@ It takes their meanings from proto/problems.proto, and everything else from prot
 `make docs` runs it. A test checks that the page is up to date.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from pathlib import Path

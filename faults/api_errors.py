@@ -4,8 +4,6 @@ The lists follow the documentation of Kafka's response classes and the code of i
 error that is not in them, so a test that injects one would prove nothing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

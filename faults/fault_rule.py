@@ -1,7 +1,5 @@
 """A fault as a value: which requests it is aimed at, and what happens to them. Pure."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, fields
 from typing import Final, Literal, TypedDict, get_args
 

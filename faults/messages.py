@@ -13,8 +13,6 @@ when the fault takes effect. Each fault in `hits` is a pair of its id and, for a
 Both ends come from one installation, so the format has no version.
 """
 
-from __future__ import annotations
-
 import json
 from dataclasses import asdict, fields
 from operator import attrgetter

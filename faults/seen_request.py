@@ -1,7 +1,5 @@
 """A request that a broker of a test cluster has seen, and what became of it. It holds no records or passwords. Pure."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Final, Literal
 

@@ -1,7 +1,5 @@
 """Gets a token for OAUTHBEARER as Kafka's Java client does: from a file, or with client credentials (KIP-768)."""
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """The addresses, the TLS settings and the login of a client, read from the properties of Kafka's Java client."""
 
-from __future__ import annotations
-
 import os
 import re
 import ssl

@@ -1,7 +1,5 @@
 """A connection to a listener for Kafka clients, with TLS and login. Any broker forwards admin commands."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 import time

@@ -1,7 +1,5 @@
 """Compares the records of a partition on both sides, while both may be written, compacted and trimmed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from hashlib import blake2b

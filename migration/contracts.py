@@ -1,7 +1,5 @@
 """Says what a move means for the source's data contracts. Their rules are copied, but their encryption keys are not."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from ..schemas.export import Export

@@ -4,8 +4,6 @@ The calling thread schedules the fetches, and looks at the topics. Groups, permi
 date in the background, so that many groups do not slow the records down.
 """
 
-from __future__ import annotations
-
 import random
 import time
 from collections.abc import Callable, Collection, Mapping

@@ -9,8 +9,6 @@ operator. Only the groups that are known to use it wait. The same goes for a top
 with one on Klamm.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """Finds the dead-letter topics that belong with a selection of topics. Klamm refuses a queue's settings without one."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping
 from functools import partial
 from typing import NamedTuple

@@ -4,8 +4,6 @@ The pause has no time limit. If it ended after a promotion that was killed betwe
 would move records to a topic that is no longer copied. Instead, the source reports paused records as a problem.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager

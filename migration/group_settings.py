@@ -1,7 +1,5 @@
 """Follows the settings of groups, with their authors. A group that uses a promoted topic keeps its settings."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Mapping
 

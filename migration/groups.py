@@ -4,8 +4,6 @@ An offset moves forward only with a cut (`cuts.py`). It moves back or is deleted
 unless its group has gone further on Klamm.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager

@@ -5,8 +5,6 @@ refuses a name that the user may not describe, even if no topic has it. So a few
 for each chosen pattern, and one for each pattern of an ACL.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final, NamedTuple
 

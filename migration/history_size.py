@@ -3,8 +3,6 @@
 Kafka's protocol tells the offsets of these records, but not their size. So a few of them are read.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from functools import partial

@@ -8,8 +8,6 @@ Committed offsets are deleted with their topic. So what belongs to no partition,
 cluster's own topic for offsets, which exists as long as any offset does.
 """
 
-from __future__ import annotations
-
 import json
 from base64 import b64encode
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """`klamm migrate plan` and `klamm migrate status`. Neither changes anything."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 

@@ -5,8 +5,6 @@ copied batch again and compares it. From then on, the leader epochs of the sourc
 Nothing is deleted here: the start of the copy moves with the cuts (`cuts.py`).
 """
 
-from __future__ import annotations
-
 import time
 from collections import deque
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 After a promotion, operators lock the programs out of the source. That must not lock them out of Klamm too.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Set
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """`klamm migrate promote`: turns copies into ordinary topics. Each step can be repeated after a crash."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass, field, replace

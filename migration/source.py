@@ -4,8 +4,6 @@ The versions of the requests are those that Apache Kafka serves from 3.1 on. Fet
 so a topic that was created again is never mistaken for the old one.
 """
 
-from __future__ import annotations
-
 import ssl
 import threading
 import time

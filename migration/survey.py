@@ -1,7 +1,5 @@
 """Pairs the topics of the two clusters, and says what keeps a topic from being copied. Every command begins here."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace

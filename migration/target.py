@@ -3,8 +3,6 @@
 The notes are committed offsets of groups. So the commands need no files, and a deleted topic takes its notes along.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress

@@ -4,8 +4,6 @@ Each cluster has disks of its own. So the copier only turns tiering on and lower
 undoes what an operator has done to save space.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

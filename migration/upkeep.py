@@ -1,7 +1,5 @@
 """Follows everything of the source but its topics and records: permissions, schemas, groups, and the starts of logs."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from functools import partial
 from typing import Final

@@ -4,8 +4,6 @@ Both sides may be in use. So the source is looked at before and after Klamm, and
 between the two values.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field

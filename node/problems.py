@@ -7,8 +7,6 @@ The status, the console, the metrics and the alerts all read this list (rule 44)
 that outlasts a restart must be reported again.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Turns the options of `klamm acls` and of the image's `kafka-acls` into ACLs. Mistakes raise `AclOptionError`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """Finds brokers and their workers, and removes them from a cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING
 

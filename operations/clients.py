@@ -1,7 +1,5 @@
 """Connected clients: the connections that look alike, taken together."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, NamedTuple
 

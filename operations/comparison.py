@@ -4,8 +4,6 @@ Numbers, times and text each have their own order, so a value is never compared 
 record can be a time since 1970, but a number in a filter is always a number.
 """
 
-from __future__ import annotations
-
 import operator
 import re
 from collections.abc import Callable, Iterable, Sequence

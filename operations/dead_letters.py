@@ -7,8 +7,6 @@ A service writes its own dead letters and commits its own offsets, so it can for
 permissions of the operator, and its dead letter is therefore compared with the original record first.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence

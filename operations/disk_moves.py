@@ -1,7 +1,5 @@
 """Moves replicas between the disks of their brokers (KIP-113)."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Mapping
 from posixpath import normpath

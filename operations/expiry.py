@@ -1,7 +1,5 @@
 """Finds records that a topic's retention would delete at once, for `klamm produce` and `write`. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from ..base.suggested_command import klamm_command

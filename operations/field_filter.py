@@ -4,8 +4,6 @@ A filter has no patterns or loops, so the time for a record grows only with its 
 once, one step of a path after the other, so that most of its loops run in C.
 """
 
-from __future__ import annotations
-
 import operator
 import re
 from collections.abc import Iterator, Sequence

@@ -4,8 +4,6 @@ Compaction works within a partition. A value or a tombstone that goes to another
 its key replaces none of them, so they stay for good.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final

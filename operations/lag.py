@@ -1,7 +1,5 @@
 """The lag of a consumer group: how many records each partition holds that the group has not committed as read."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """Checks before a broker is stopped: what it still leads, and whether clients can keep writing without it."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, Final

@@ -3,8 +3,6 @@
 Planning changes nothing. `moves.py` carries a plan out.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Self

@@ -4,8 +4,6 @@ The controllers carry out each move, so those that have begun go on if the calle
 run plans again from what the cluster looks like then.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Final, NamedTuple

@@ -4,8 +4,6 @@ Only a leader knows the offsets of its partition, and a request for a partition 
 such partitions are never asked for.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Lists the partitions of a cluster, and selects those that an operation is about."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence, Set
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Share groups as queues of jobs (KIP-932): their backlog and their settings."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from contextlib import suppress
 from itertools import zip_longest

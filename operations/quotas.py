@@ -3,8 +3,6 @@
 Which limits an entity may have, and which values, is for the controllers to say.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Final

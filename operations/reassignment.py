@@ -8,8 +8,6 @@ brokers also get about equally many bytes.
 replicas among a broker and its workers (rule 30).
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Final

@@ -4,8 +4,6 @@ JSON Lines are exact. CSV is for spreadsheets, so it marks text that they would 
 for another number.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterable, Iterator, Mapping

@@ -6,8 +6,6 @@ Bytes that are not UTF-8 are in `key_base64` and `value_base64`, and in a header
 What bytes with a schema mean is beside them, in `key_decoded` and `value_decoded`.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import Collection, Mapping

@@ -1,7 +1,5 @@
 """The rules by which `klamm consume` and the console find records. Their callers read and decode the records."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Hashable, Iterable, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Tells an operator where restored topics end, and what to do about readers that had come further. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Final
 

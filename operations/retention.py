@@ -1,7 +1,5 @@
 """Says what a shorter retention or compaction would delete, and finds a retention that other brokers hold back."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final, NamedTuple

@@ -1,7 +1,5 @@
 """The form in which a search compares text. Pure."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 from unicodedata import normalize

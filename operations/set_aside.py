@@ -1,7 +1,5 @@
 """Finds and reads the records that brokers have set aside instead of deleting them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass

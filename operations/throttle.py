@@ -1,7 +1,5 @@
 """Limits what each broker sends and receives for the moves of a plan (KIP-73), while the plan is carried out."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Final

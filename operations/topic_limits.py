@@ -4,8 +4,6 @@ A broker refuses the whole batch of such a record, with its good records. The br
 own rules are in `broker/replication/batches/record_validation.py`. In doubt, a record passes here.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final
 

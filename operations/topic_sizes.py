@@ -1,7 +1,5 @@
 """The size of topics on disk, the same for the command line and the console."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from ..client.structs import LogDirInfo, TopicInfo

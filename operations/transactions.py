@@ -1,7 +1,5 @@
 """What operators need to know about open transactions, and which of them may be aborted in one partition. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from ..base.suggested_command import klamm_command

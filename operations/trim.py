@@ -3,8 +3,6 @@
 The plan has exact offsets. Records that are written after it was made are never deleted.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence, Set
 from typing import TYPE_CHECKING, NamedTuple
 from uuid import UUID

@@ -1,7 +1,5 @@
 """The ACLs that leave with a deleted user, so that neither a new user of that name nor a standby keeps its rights."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 

@@ -3,8 +3,6 @@
 An entry says: this principal may, or may not, do this with these resources from this host.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 from enum import IntEnum

@@ -9,8 +9,6 @@ the same in all versions. A newer version only adds fields at the end, so it is 
 the rest is ignored, as in Kafka's own client.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager

@@ -4,8 +4,6 @@ Only `Admin.append_copy` writes to a copy, and retention is off. Reading, commit
 So does tiering: the local retention applies, and the bucket keeps the rest.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 

@@ -3,8 +3,6 @@
 A note is the metadata of a committed offset. `klamm migrate status`, the brokers and the console all read it.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass, fields

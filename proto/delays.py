@@ -4,8 +4,6 @@ Clients write a delayed record for the topic T to its inbox, `T.delayed`. Broker
 append it to T when it is due. The name of the header is that of KIP-1277.
 """
 
-from __future__ import annotations
-
 from datetime import timedelta
 from typing import Final
 

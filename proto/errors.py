@@ -14,8 +14,6 @@ Each code has one exception, named as in kafka-python. Its docstring is the mess
 The numbers are Kafka's (https://kafka.apache.org/protocol#protocol_error_codes).
 """
 
-from __future__ import annotations
-
 from datetime import timedelta
 from enum import IntEnum
 from typing import Any, ClassVar, Final

@@ -3,8 +3,6 @@
 Only the wire uses -1 or "" for "none"; inside it is None, and the code that reads and writes messages translates.
 """
 
-from __future__ import annotations
-
 from functools import lru_cache
 from typing import Final, NamedTuple, NewType
 from uuid import UUID

@@ -12,8 +12,6 @@ Each version of a message is either classic or flexible (KIP-482), which decides
 wrong with them raises `WireError`. Pure.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Collection, Sequence
 from functools import lru_cache

@@ -4,8 +4,6 @@ Severity is not health. A fault makes `klamm status` fail, which forbids the nex
 person must act. A node sends both with each problem, so only the node that reports a kind has to know it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 

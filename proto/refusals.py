@@ -1,7 +1,5 @@
 """The words in which brokers and tools say which permission a user lacks."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from .access_control import Operation, ResourceType

@@ -8,8 +8,6 @@ Schema ids, epochs and generations are only compared, so they jump instead. Nobo
 restores of one backup must differ. They therefore continue at a number from the clock, which advances faster than they.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from functools import lru_cache

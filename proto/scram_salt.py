@@ -1,7 +1,5 @@
 """The salts of passwords. All are made in the same way, so that nobody can tell a user from one that does not exist."""
 
-from __future__ import annotations
-
 import secrets
 from typing import Final
 

@@ -3,8 +3,6 @@
 This is a module of its own, because commands that only print a status should not have to import protobuf.
 """
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import Final
 

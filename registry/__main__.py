@@ -4,8 +4,6 @@ It starts, logs and ends as a node does (node/process/node_main.py). When it tak
 `READY node=registry-1 pid=... url=http://host:port ...`. `settings.py` describes the file.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 from functools import partial

@@ -1,7 +1,5 @@
 """The access check that every route makes before it shows or changes anything."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from enum import StrEnum
 from typing import Any, Final, Protocol

@@ -3,8 +3,6 @@
 Starlette's router is not used: it matches the decoded path, in which the `%2F` of a subject looks like a separator.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping

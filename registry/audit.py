@@ -1,7 +1,5 @@
 """The registry's lines in the audit trail, which stays on at every log level."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from ..node.security.audit_trail import log_change

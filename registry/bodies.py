@@ -3,8 +3,6 @@
 Each key of Confluent's API takes effect or is refused. Other keys are ignored, because clients keep adding some.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Collection

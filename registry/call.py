@@ -1,7 +1,5 @@
 """One HTTP request, as the routes see it: its parameters, its body, and the caller's permissions."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Any, Final, NamedTuple, TypeVar
 from urllib.parse import parse_qsl

@@ -1,7 +1,5 @@
 """The topic `_schemas` on a cluster, through the SDK."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Which versions a new schema is compared with, and what the differences mean. Pure."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from ..schemas.schema import InvalidSchemaError, directions_of

@@ -1,7 +1,5 @@
 """Decides about `/config` and `/mode`. A scope is a subject, a context, or "" for the registry. Pure."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from .decision import Decision

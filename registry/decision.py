@@ -3,8 +3,6 @@
 Only the sandbox parses. A decision that lacks one of its answers raises `Unanswered`, and is run again with it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 

@@ -1,7 +1,5 @@
 """Runs decisions, and gets them the sandbox's answers."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable

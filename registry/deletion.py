@@ -1,7 +1,5 @@
 """Decides about soft and hard deletes. Pure."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from .configuration import check_writable

@@ -1,7 +1,5 @@
 """The errors of the registry's API, with Confluent's numbers. Pure."""
 
-from __future__ import annotations
-
 from enum import IntEnum
 
 

@@ -3,8 +3,6 @@
 Only a registry that was started with `--testing` imports this. `faults/agent/` applies the faults, as for brokers.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import contextlib

@@ -1,7 +1,5 @@
 """Applies the log to the state as it grows, and reports when the state has caught up."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import Counter

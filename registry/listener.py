@@ -4,8 +4,6 @@ uvicorn's own server would not do. It has no time limit for a request that arriv
 during their TLS handshake, cannot exchange certificates, and does not tell the application the client's certificate.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import socket

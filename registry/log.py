@@ -1,7 +1,5 @@
 """The interface that the store needs of its topic. `cluster_log.py` implements it."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple, Protocol
 

@@ -5,8 +5,6 @@ Only different guesses count as failed logins. So an application that repeats an
 at its address. The rate limit comes before the cache, which would otherwise tell a guesser which guess is right.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import hmac

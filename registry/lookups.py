@@ -1,7 +1,5 @@
 """Finds versions in the state, and all that a schema imports. Pure."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from ..schemas.schema import Import, Reference, Schema, SchemaType

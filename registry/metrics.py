@@ -1,7 +1,5 @@
 """The metrics of the registry's requests and of its store."""
 
-from __future__ import annotations
-
 import math
 import time
 from collections import Counter, defaultdict

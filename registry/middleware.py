@@ -5,8 +5,6 @@ It cannot read the responses, unless it has pointed its own name at the registry
 from a page are refused, and so are foreign names in requests without a login. The operator can allow pages (CORS).
 """
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Callable, Collection

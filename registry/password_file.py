@@ -4,8 +4,6 @@ A section of a JAAS file names the password file in Jetty's PropertyFileLoginMod
 `user: password,role,...`. As with Confluent's registry, files that cannot be used let nobody in, and do not stop it.
 """
 
-from __future__ import annotations
-
 import ctypes
 import ctypes.util
 import hashlib

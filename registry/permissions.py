@@ -7,8 +7,6 @@ producer may create one, and every producer and consumer may read it. To change 
 its name, which need not exist.
 """
 
-from __future__ import annotations
-
 import logging
 import re
 import time

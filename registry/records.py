@@ -11,8 +11,6 @@ A value can list what the change `removes`. A tombstone is never a change itself
 that no longer counts, and has the very bytes of its key.
 """
 
-from __future__ import annotations
-
 import json
 from enum import StrEnum
 from typing import Any, Final, NamedTuple

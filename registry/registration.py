@@ -1,7 +1,5 @@
 """Decides about a schema in a request: finds it, tests it, or registers it. Pure."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from itertools import dropwhile
 from typing import Final, NamedTuple

@@ -4,8 +4,6 @@ The state is the same from the whole log and from any compaction of it: only obs
 record that removes something gets its own only after all that it has removed.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import Counter
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The routes under `/schemas` and `/contexts`. A schema can be read with the permission on one of its subjects."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from operator import attrgetter
 

@@ -1,7 +1,5 @@
 """The registry as a process: waits for the cluster, loads the topic, serves the API, and says whether it can work."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import ssl

@@ -1,7 +1,5 @@
 """The routes under `/config` and `/mode`, and those that describe the registry itself."""
 
-from __future__ import annotations
-
 from .. import __version__
 from . import bodies, configuration
 from .access import Action

@@ -18,8 +18,6 @@ then asks its clients for the passwords of the cluster's users (Basic), and appl
     authentication.cache.ms=0               for tests: a change of a password or an ACL counts at once
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from ipaddress import ip_network

@@ -3,8 +3,6 @@
 The estimates depend only on the values, so all instances get the same total.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from .records import Item, KeyType

@@ -1,7 +1,5 @@
 """All that the registry knows, with its indexes. Only `replay.py` changes it. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from operator import attrgetter
 from typing import Any, Final

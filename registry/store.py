@@ -4,8 +4,6 @@ A writer reads to the end, decides, and appends one record that counts only at t
 one was faster, it decides again. Readers ask for the end first, so they see all that any instance has acknowledged.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

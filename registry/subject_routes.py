@@ -1,7 +1,5 @@
 """The routes under `/subjects` and `/compatibility`."""
 
-from __future__ import annotations
-
 import logging
 import time
 

@@ -4,8 +4,6 @@
 default context is `.`; its subjects are stored without a prefix.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -1,7 +1,5 @@
 """A registered schema, as plain values. Pure."""
 
-from __future__ import annotations
-
 import hashlib
 from typing import Any, Final, NamedTuple
 

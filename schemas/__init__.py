@@ -1,7 +1,5 @@
 """Avro, Protobuf and JSON Schema: checking, comparing, encoding and decoding, and the `Registry` of typed events."""
 
-from __future__ import annotations
-
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 

@@ -1,7 +1,5 @@
 """All that a registry has, as one JSON document. Any registry with Confluent's API can be read."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """What each format of schemas can do. Schemas and records are hostile input: a server calls this in its sandbox."""
 
-from __future__ import annotations
-
 import importlib
 import struct
 from typing import Any, Final, Protocol, cast

@@ -3,8 +3,6 @@
 A subject is in the mode IMPORT while it is changed. One that is found in this mode was left by an interrupted run.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -4,8 +4,6 @@ JSON Schema ignores unknown keywords, so any object is a valid schema that allow
 and so Klamm's clients check a schema before they send it.
 """
 
-from __future__ import annotations
-
 import json
 from typing import Final
 

@@ -4,8 +4,6 @@ The objects of a JSON Schema are closed, because an open one cannot gain a prope
 level. An open subject cannot be closed either, so its later versions stay open.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Decodes the keys and values of records with the schemas that they name, and finds those that do not fit."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 

@@ -1,7 +1,5 @@
 """Turns JSON into the key or value of a record, with the id of its schema in front."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import NamedTuple

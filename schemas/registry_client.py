@@ -4,8 +4,6 @@ A registry is not trusted. Its responses are limited in size and time, and a red
 server sees the login.
 """
 
-from __future__ import annotations
-
 import base64
 import http.client
 import ipaddress

@@ -3,8 +3,6 @@
 A password goes only to the registry that it was configured for, and never over plain HTTP to another machine.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any, Final

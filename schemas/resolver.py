@@ -1,7 +1,5 @@
 """Gets a schema and its references from a registry: by the id or GUID in a record, or by subject and version."""
 
-from __future__ import annotations
-
 import re
 import threading
 import time

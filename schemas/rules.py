@@ -5,8 +5,6 @@ Which rules a client runs, and when, follows `serde.py` in confluent-kafka 2.16.
 `defaultRuleSet` and `overrideRuleSet`: the registry merges them into each new version.
 """
 
-from __future__ import annotations
-
 import functools
 import logging
 from collections.abc import Iterable, Mapping

@@ -5,8 +5,6 @@ build billions of items, or nest them until the process fails. Here they end onl
 (`worker.py`).
 """
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import threading

@@ -1,7 +1,5 @@
 """A schema, and what can be said about one, as plain values. Pure."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Final, NamedTuple

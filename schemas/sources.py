@@ -1,7 +1,5 @@
 """Reads a schema from the user's own files or Python code. Nothing that a registry or a record says gets here."""
 
-from __future__ import annotations
-
 import base64
 import importlib
 import json

@@ -1,7 +1,5 @@
 """Registers, checks and deletes the schemas of a subject. Every function raises `RegistryError` if a request fails."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from difflib import get_close_matches

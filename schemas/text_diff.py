@@ -1,7 +1,5 @@
 """Schemas as readable text, and the lines in which two of them differ. Pure, and parses no more than JSON."""
 
-from __future__ import annotations
-
 from difflib import SequenceMatcher
 from typing import Any, Final, Literal, NamedTuple
 

@@ -4,8 +4,6 @@ Either its key or value begins with byte 0 and the schema's id in 4 bytes, or a 
 in 16 bytes. For Protobuf, the indexes of the message follow the id or the GUID.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final, Literal, NamedTuple
 from uuid import UUID

@@ -7,8 +7,6 @@ It reads and writes lines of JSON:
     response    [result, problem]: one for the request, or one for each of its records
 """
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import json

@@ -4,8 +4,6 @@ A thread cannot do that reliably, because a library written in C may never let i
 starts is only a guard, which forks the worker. Windows cannot fork, and gets the thread.
 """
 
-from __future__ import annotations
-
 import contextlib
 import glob
 import os

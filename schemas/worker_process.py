@@ -1,7 +1,5 @@
 """One worker of the sandbox, as its parent sees it: starts it, keeps its time limits, and ends it."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import math

@@ -9,8 +9,6 @@ of its versions has:
 * In a response, a handler must pass each field of the newest version for which Kafka declares no default.
 """
 
-from __future__ import annotations
-
 import argparse
 import dataclasses
 import re
@@ -194,7 +192,6 @@ def imports_text(classes: str) -> str:
             yield f"from {module} import {', '.join(used)}"
 
     groups = [
-        ["from __future__ import annotations"],
         [*imports("dataclasses", "dataclass"), *imports("datetime", "datetime", "timedelta"), *imports("uuid", "UUID")],
         [*imports("....proto.errors", "ErrorCode")],
     ]

@@ -11,8 +11,6 @@ tests/integration/recovery/test_releases.py states what an archive contains, so 
 of earlier releases stay as they are, and the test must go on expecting from each what it was written with.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import gzip

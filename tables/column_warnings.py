@@ -1,7 +1,5 @@
 """Tells the user of a scan or a sink when a column does not have all values of its field."""
 
-from __future__ import annotations
-
 import logging
 from collections import defaultdict
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """The addresses and logins of a cluster and its schema registry, in a form that can be sent to another process."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from contextlib import AbstractContextManager

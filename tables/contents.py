@@ -1,7 +1,5 @@
 """Decodes either the keys or the values of a topic into one type, however many schemas they were written with."""
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Collection, Iterator
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Turns batches of undecoded records into rows with one schema."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from typing import Any, Final, Literal, NamedTuple

@@ -1,7 +1,5 @@
 """Writes a scan to a Parquet or CSV file, for `klamm consume --output`."""
 
-from __future__ import annotations
-
 import json
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Mapping, Sequence

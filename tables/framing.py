@@ -1,7 +1,5 @@
 """Groups keys or values by the schema that they name: `schemas/wire_format.py` for whole columns."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator
 from typing import Final, NamedTuple

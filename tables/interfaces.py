@@ -4,8 +4,6 @@ Each interface has one implementation on Klamm's SDK and one on confluent-kafka,
 without a docstring are those of the SDK's `Consumer` and `Producer`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import AbstractContextManager
 from typing import Protocol

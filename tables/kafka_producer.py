@@ -1,7 +1,5 @@
 """The `RecordProducer` for any Kafka broker, on confluent-kafka."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, suppress
 from typing import Any, Final

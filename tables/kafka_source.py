@@ -4,8 +4,6 @@ The positions are kept here, and librdkafka gets them with a new assignment befo
 for a partition that it does not fetch yet.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager
 from functools import partial

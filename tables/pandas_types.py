@@ -3,8 +3,6 @@
 Source: "Storing pandas DataFrame objects in Apache Parquet format" in the documentation of pandas.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Collection
 

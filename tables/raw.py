@@ -1,7 +1,5 @@
 """The columns that all records have, whatever their schema."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Writes records straight into Arrow's buffers. It is compiled if the install can do that."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 import pyarrow as pa

@@ -1,7 +1,5 @@
 """Reads the batches of a poll into Arrow's columns, without an object for each record."""
 
-from __future__ import annotations
-
 from typing import Any, Final, NamedTuple
 
 from ..client.consume.batch_readers import CodecReader

@@ -4,8 +4,6 @@ Every scan pays for this, so each step leaves as little as it can to the next, s
 long numbers, a comparison of those with their floats in Arrow, and last Python's parser.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterator
 from contextlib import suppress

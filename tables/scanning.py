@@ -1,7 +1,5 @@
 """`scan`: a fixed range of a topic as Arrow data, for polars, pandas, DuckDB and other readers of Arrow streams."""
 
-from __future__ import annotations
-
 import copy
 import logging
 import time

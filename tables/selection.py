@@ -1,7 +1,5 @@
 """Chooses the columns that a user has named."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 import pyarrow as pa

@@ -1,7 +1,5 @@
 """The `RecordSource` on Klamm's SDK, and the loop that reads ranges of offsets from any source."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager

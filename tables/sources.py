@@ -3,8 +3,6 @@
 The note is the column's comment, so an Iceberg table keeps it, and its users can read it.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Collection, Sequence

@@ -1,7 +1,5 @@
 """What the registry knows about the keys or the values of one topic."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from ..schemas.registry_client import RegistryClient, expected_shape, path_of

@@ -4,8 +4,6 @@ An Avro record keeps its columns when it becomes a branch of a union, and a bran
 only type. So a query that was written for one version also finds the values of the others.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Hashable
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """What records were written with, and how to decode them."""
 
-from __future__ import annotations
-
 import json
 from contextlib import suppress
 from typing import Any, NamedTuple, Protocol, cast

@@ -1,7 +1,5 @@
 """Writes the rows of a DataFrame to a topic, some thousand at a time."""
 
-from __future__ import annotations
-
 import marshal
 import time
 from bisect import bisect_left

@@ -1,7 +1,5 @@
 """What the task frameworks share: one producer for each process, and queues that are set up on first use."""
 
-from __future__ import annotations
-
 import inspect
 import re
 import threading

@@ -1,7 +1,5 @@
 """A broker for Dramatiq (docs/use/dramatiq.md)."""
 
-from __future__ import annotations
-
 import logging
 import math
 import threading

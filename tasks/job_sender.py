@@ -5,8 +5,6 @@ then fails and the probe still has no response, there is an outage: all sends fa
 A failure alone would not do, because one queue can be unavailable while the others work.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import weakref

@@ -5,8 +5,6 @@ the ids of the test database to the real one. This module imports neither Django
 may have neither.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 

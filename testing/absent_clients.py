@@ -3,8 +3,6 @@
 `broker/faults/time_travel/clients.py` makes the reports.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from typing import Any, Final
 

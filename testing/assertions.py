@@ -1,7 +1,5 @@
 """Turns the topics and lists that a test names into the two sides of a check (`delivery_checks.py`)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Any, TypedDict, Unpack

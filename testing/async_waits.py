@@ -1,7 +1,5 @@
 """The async forms of `wait_until` and `eventually`, for tests that have no kit at hand."""
 
-from __future__ import annotations
-
 from ..deploy.machine.waiting import WAIT_SECONDS_MAX, AssertionWait, Check, Condition, ConditionWait
 from .unnoticed import must_await
 

@@ -1,7 +1,5 @@
 """AttachedCluster: the cluster of `klamm up --testing`, with the methods of LocalCluster. `Kit.attach` uses it."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Sequence
 from pathlib import Path

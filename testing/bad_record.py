@@ -1,7 +1,5 @@
 """Describes a record that a program does not expect. Pure."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final, Literal, get_args
 

@@ -1,6 +1,6 @@
 """`klamm.bucket`: the faults of a test cluster's bucket. The brokers apply them (`broker/faults/bucket.py`)."""
 
-from __future__ import annotations
+from __future__ import annotations  # noqa: TID251 - `inspect.signature` would miss the types that are imported late
 
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Generic

@@ -1,7 +1,5 @@
 """Removes what a test has left in a cluster: open transactions, groups, topics, and the rules that it changed."""
 
-from __future__ import annotations
-
 import contextlib
 import warnings
 from collections.abc import Collection, Mapping

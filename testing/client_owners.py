@@ -4,8 +4,6 @@ The brokers cannot do this. What they know of connections ends with them, and a 
 member from one that has yet to find it. All times are seconds of the monotonic clock that the kit shares with them.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Collection, Mapping
 from typing import Any, Final, NamedTuple

@@ -1,7 +1,5 @@
 """Reads and restores what a test can change in the cluster: settings, quotas, permissions, users and maintenance."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final

@@ -10,8 +10,6 @@ containers, too, and for those that have a `KafkaContainer` today. That works wi
 Kafka clients alone.
 """
 
-from __future__ import annotations
-
 import time
 import uuid
 from http.client import HTTPException

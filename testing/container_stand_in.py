@@ -8,8 +8,6 @@ This is the only module that uses private names of testcontainers. tests/unit/te
 and fails if one is gone.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import re

@@ -5,8 +5,6 @@ It runs the control server for a cluster that no test process owns, and lets oth
 gone, so that it does not outlive a cluster whose folder was deleted.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import os

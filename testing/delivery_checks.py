@@ -3,8 +3,6 @@
 Both sides are lists of `Item`, so a topic and the rows of a database are checked alike.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import pairwise

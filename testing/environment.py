@@ -1,7 +1,5 @@
 """The environment variables that point a program at a test's cluster, and away from every other one."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """Formats a fault as the command that adds it to a cluster started with `klamm up --testing`."""
 
-from __future__ import annotations
-
 import dataclasses
 import shlex
 

@@ -1,7 +1,5 @@
 """What `klamm.on(...)` returns: requests that are selected, and a method for each thing that can happen to them."""
 
-from __future__ import annotations
-
 from typing import Any, Protocol, TypeVar
 
 from ..deploy.control.rule_check import check_selector

@@ -1,7 +1,5 @@
 """The faults of one kit: it remembers those that a test has added, so that one that never fired can fail the test."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Generator
 from types import TracebackType

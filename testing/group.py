@@ -1,6 +1,6 @@
 """A consumer group of a test: waits until it has read everything or has settled, and disturbs it."""
 
-from __future__ import annotations
+from __future__ import annotations  # noqa: TID251 - `inspect.signature` would miss the types that are imported late
 
 from collections.abc import Collection, Iterable
 from typing import TYPE_CHECKING, Final

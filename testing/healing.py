@@ -1,7 +1,5 @@
 """Brings back the nodes that a test has killed, paused or cut off, and waits until the cluster is healthy."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from ..deploy.machine.node_process import ProcessState

@@ -11,8 +11,6 @@ The host ends with the process that started it, even if that is killed. Each of 
 reaper (`deploy/machine/reaper.py`).
 """
 
-from __future__ import annotations
-
 import atexit
 import contextlib
 import os

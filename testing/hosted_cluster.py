@@ -4,7 +4,7 @@ The real `LocalCluster` is in the host process (`host_process.py`), together wit
 forwards calls, so it works under gevent and eventlet too.
 """
 
-from __future__ import annotations
+from __future__ import annotations  # noqa: TID251 - `inspect.signature` would miss the types that are imported late
 
 import functools
 from collections.abc import Callable, Mapping

@@ -4,8 +4,6 @@ broker.
 The broker only holds the request. A thread of the test's process then does the rest, and lets the request go.
 """
 
-from __future__ import annotations
-
 import contextlib
 import threading
 from collections.abc import Callable, Iterator

@@ -1,6 +1,6 @@
 """A share group of a test: waits until its jobs are done, shows its dead letters, and disturbs it."""
 
-from __future__ import annotations
+from __future__ import annotations  # noqa: TID251 - `inspect.signature` would miss the types that are imported late
 
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass

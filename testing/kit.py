@@ -4,8 +4,6 @@ This is a facade. Each ability lives in a module of its own and has a few lines 
 The state is in `KitCore`, which the plugin and the explorer use, too.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Mapping
 from pathlib import Path

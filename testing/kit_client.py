@@ -4,8 +4,6 @@ Its client id keeps it out of faults, of the requests seen, and of warnings. Eac
 caller repeats it with `wait_for`.
 """
 
-from __future__ import annotations
-
 import threading
 import uuid
 from collections.abc import Callable, Iterator, Sequence

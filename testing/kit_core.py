@@ -3,8 +3,6 @@
 `Kit` wraps this object for users. The pytest plugin, the pool, the explorer and `klamm check` use it directly.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING
 

@@ -4,8 +4,6 @@ If the default cluster must have its addresses in advance, it lives in a host pr
 imports nothing heavy until a kit is needed.
 """
 
-from __future__ import annotations
-
 import contextlib
 import warnings
 from collections.abc import Callable, Iterator, Mapping, Sequence

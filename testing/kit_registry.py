@@ -4,7 +4,7 @@ Until then, programs get the address of a relay, whose first connection starts i
 process, so a registry that has started gives out its own address, which works while a test holds the GIL.
 """
 
-from __future__ import annotations
+from __future__ import annotations  # noqa: TID251 - `inspect.signature` would miss the types that are imported late
 
 import sys
 import threading

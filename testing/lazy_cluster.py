@@ -7,8 +7,6 @@ is replaced.
 It imports nothing heavy until the cluster is needed.
 """
 
-from __future__ import annotations
-
 import sys
 import threading
 from collections.abc import Mapping, Sequence

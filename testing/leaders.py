@@ -1,7 +1,5 @@
 """Gives the leadership of a partition to another replica, without a restart and without a lost record."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from ..proto.identifiers import TopicPartition

@@ -3,8 +3,6 @@
 No clock changes. The brokers do the work (`broker/faults/time_travel/`); this takes them through the steps together.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Mapping
 from datetime import timedelta

@@ -1,7 +1,5 @@
 """Reads the options for a session's clusters from pytest's configuration and from the mark `klamm`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace

@@ -4,8 +4,6 @@ The process leads a session of its own, so one signal reaches its children. Thos
 are found by a variable in their environment.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

@@ -1,7 +1,5 @@
 """A program under test, in any language. The kit watches it, restarts it after a crash, and always ends it."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shlex

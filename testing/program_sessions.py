@@ -7,8 +7,6 @@ One attempt is not enough. The coordinator may be down when the program dies, an
 coordinator during a rebalance gets its removed members back. So a thread repeats the work while there are programs.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import threading

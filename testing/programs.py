@@ -1,7 +1,5 @@
 """The programs that a kit runs: their environment, their end with the test, and their part of its report."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Callable, Iterator, Mapping

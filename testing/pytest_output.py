@@ -1,7 +1,5 @@
 """What pytest's options let it print, so that Klamm's summaries neither repeat a report nor leave a gap."""
 
-from __future__ import annotations
-
 import pytest
 
 

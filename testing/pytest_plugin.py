@@ -19,8 +19,6 @@ Example:
         assert [record.json for record in invoices.records()] == [{"id": 1}]
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Generator, Iterator, Mapping

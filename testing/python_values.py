@@ -3,8 +3,6 @@
 pydantic is recognized by its methods, so it need not be installed.
 """
 
-from __future__ import annotations
-
 import base64
 import dataclasses
 from collections.abc import Mapping

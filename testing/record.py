@@ -1,7 +1,5 @@
 """A record as a test reads it, and how the values that a test seeds become bytes. Pure."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field

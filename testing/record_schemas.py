@@ -3,8 +3,6 @@
 The schemas are the test's own, so the codecs run in its process and not in a sandbox.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Mapping
 from types import UnionType

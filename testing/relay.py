@@ -5,8 +5,6 @@ relays for a suite run outside its process: in `klamm run`, or in the host proce
 a registry that the test's process has yet to start has its relay there, because no other process can start it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import threading

@@ -4,8 +4,6 @@ Serializers remember ids, and may outlive a test. So ids are never reused, and a
 `RetiredSchemas`).
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field

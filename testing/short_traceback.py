@@ -1,7 +1,5 @@
 """Ends the traceback of a user's mistake at the user's line: the frames of the kit below it would only distract."""
 
-from __future__ import annotations
-
 import itertools
 import traceback
 from pathlib import Path

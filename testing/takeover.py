@@ -3,8 +3,6 @@
 All times are seconds of the monotonic clock that the kit shares with the brokers.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Mapping
 from typing import Final

@@ -1,7 +1,5 @@
 """A topic of a test: seeds records, reads them to the end, and waits for them."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable, Generator, Iterable, Mapping
 from functools import cache, partial

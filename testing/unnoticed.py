@@ -3,8 +3,6 @@
 Python only warns of these, so the test would pass although one of its checks has failed or has never run.
 """
 
-from __future__ import annotations
-
 import gc
 import inspect
 import logging

@@ -4,8 +4,6 @@ Everything that waits is written once, as blocking code. The async form runs tha
 blocks the event loop, and needs none of the loop's timers, which freezegun stops.
 """
 
-from __future__ import annotations
-
 import contextlib
 import contextvars
 import threading

@@ -1,7 +1,5 @@
 """Collects what the rules in `client_warnings/` need from a test cluster, and runs them."""
 
-from __future__ import annotations
-
 import math
 import os
 import sys

@@ -3,8 +3,6 @@
 A test's warnings are printed once: in its report if it has failed, and otherwise in the summary of the session.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING, Any, Final
 

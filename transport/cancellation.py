@@ -5,8 +5,6 @@ of grpcio 1.86.1 raises the error of the stream, and drops the CancelledError. A
 would then never end.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any, Final
 

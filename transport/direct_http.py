@@ -3,8 +3,6 @@
 `urlopen` follows `http_proxy` even for this machine. The proxy could not reach the node, and would see its token.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import cache
 from http.client import HTTPResponse

@@ -1,7 +1,5 @@
 """How a gRPC server reads and refuses calls without keeping their requests in memory."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 from collections.abc import AsyncIterator, Awaitable, Callable

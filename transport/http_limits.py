@@ -1,7 +1,5 @@
 """Limits what the clients of the registry and of the console can make them hold: connections, bodies and responses."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable

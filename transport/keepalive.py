@@ -4,8 +4,6 @@ A NAT or a firewall forgets a connection that has been idle for some minutes, an
 request then waits for its whole timeout. Most clients do not turn keepalive on, so the server has to.
 """
 
-from __future__ import annotations
-
 import socket
 import sys
 from typing import Final

@@ -5,8 +5,6 @@ up too. The remembered addresses are used only while the name servers do not ans
 not exist, as while a pod restarts, the addresses are forgotten.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 import socket

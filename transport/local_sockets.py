@@ -4,8 +4,6 @@ gRPC has no options for this and does not give its sockets away, so they are loo
 process.
 """
 
-from __future__ import annotations
-
 import os
 import select
 import socket

@@ -5,8 +5,6 @@ attackers could fill a broker's memory with large requests, or keep it waiting f
 its own, and is complete when the call begins.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any, Final, NamedTuple, Self
 

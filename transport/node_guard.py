@@ -1,7 +1,5 @@
 """Rejects calls between nodes that the caller's certificate does not permit. `node_identity.py` has the rules."""
 
-from __future__ import annotations
-
 import inspect
 import logging
 import time

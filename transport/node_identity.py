@@ -5,8 +5,6 @@ is broker and controller has two of them. `RULES` lists every call that nodes se
 whose id its messages may have. What is not in this table is refused (`node_guard.py`).
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Mapping
 from enum import StrEnum

@@ -13,8 +13,6 @@ With none of these, whoever reaches the ports of the nodes can pose as one of th
 refuses that, unless its file accepts the risk (node/settings/node_network_keys.py).
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import stat

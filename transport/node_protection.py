@@ -11,8 +11,6 @@ false server gets is bound to that server's certificate (as in RFC 5929), and no
 from the password would prove more, and would let anyone who connects guess the password offline.
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import ssl

@@ -15,8 +15,6 @@ Both sides may then send these frames besides ordinary messages. No Protobuf mes
     0x02, 4 bytes   receipt: pieces have arrived, and the next ones should have this size
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import struct

@@ -13,8 +13,6 @@ While the name servers are down, a channel between nodes connects to the last kn
 If the two sides refuse each other's certificates, the log says so: callers only see that nobody can be reached.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ipaddress
 import logging

@@ -1,7 +1,5 @@
 """A client and its permissions. Every class in this package checks its calls against them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from functools import partial

@@ -4,8 +4,6 @@ Clients choose their ids, so everything here is bounded: the length of names, th
 Warnings live in memory, and end with the process.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import Counter, OrderedDict
 from collections.abc import Callable, Hashable, Iterator

@@ -5,8 +5,6 @@ for a sample of the requests without acks=all. Mistakes that show only in a sequ
 left to the test kit.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final

@@ -4,8 +4,6 @@ A command about several topics is carried out for those that the client may chan
 command is refused as a whole.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Any, Final, NamedTuple, TypeVar
 

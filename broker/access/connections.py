@@ -1,7 +1,5 @@
 """An open connection of a client, as operators see it. Both kinds of listeners describe theirs this way."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 

@@ -1,7 +1,5 @@
 """Remembers which permissions a client has lacked during one call, so that the response can name them."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from ...cluster.security.acls import Operation, ResourceType

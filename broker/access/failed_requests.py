@@ -3,8 +3,6 @@
 The client only loses its connection or gets UNKNOWN, and tries again for ever. Nothing else shows it in the status.
 """
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Awaitable, Callable
 from functools import wraps

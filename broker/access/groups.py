@@ -4,8 +4,6 @@ Membership needs READ on the group. It is checked again after a wait, because th
 permissions on their topics as well: a group can name any topic, and its offsets tell how many records the topic has.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final

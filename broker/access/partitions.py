@@ -4,8 +4,6 @@ Permissions are checked at each append and each read, including when a fetch rea
 keep that fast, the allowed topics are cached until the access rules change.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Iterable, Mapping, Sequence
 from dataclasses import replace

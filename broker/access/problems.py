@@ -1,7 +1,5 @@
 """Filters the problems of a cluster by what one client may see. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from ...cluster.image import MetadataImage, TopicImage

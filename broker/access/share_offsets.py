@@ -1,7 +1,5 @@
 """Checks a client's permissions to see and change the offsets of share groups. They are Kafka's (KIP-932)."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 

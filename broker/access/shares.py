@@ -3,8 +3,6 @@
 Permissions are checked at each request, and again when a fetch has waited (rule 29).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import TYPE_CHECKING, Final
 

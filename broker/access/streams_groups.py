@@ -4,8 +4,6 @@ A member needs READ on the group and DESCRIBE on all topics of the topology. The
 in the name of the member whose heartbeat finds them missing, so with its permissions and within its quota.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final

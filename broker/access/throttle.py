@@ -5,8 +5,6 @@ connection (KIP-219), so that listener uses the `pause_for_` methods. gRPC has n
 in the `before_` methods before it serves the next request.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Hashable, Sequence
 from typing import Final

@@ -3,8 +3,6 @@
 Producers need WRITE on the transactional id, and permissions on the topics and groups that it is used with.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING

@@ -8,8 +8,6 @@ its share loses the connections that have read nothing for longest. Under a smal
 too, and the user keeps its connections unless other responses than fetches overfill the budget.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable
 from typing import Final, Protocol

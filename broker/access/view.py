@@ -1,7 +1,5 @@
 """One client's view of the broker's components, limited by its permissions. Both listeners create one per client."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, Protocol

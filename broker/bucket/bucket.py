@@ -1,7 +1,5 @@
 """A cluster's view of its store. It writes only below its own prefix, so a restored copy cannot harm the original."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import AsyncIterator, Iterator

@@ -3,8 +3,6 @@
 Its client is made at the first call: it starts threads, so it would not work in a process that is forked later.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

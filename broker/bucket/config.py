@@ -1,7 +1,5 @@
 """The settings of a broker's bucket. None of them holds a key, and none can change while the broker runs."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 from typing import Final

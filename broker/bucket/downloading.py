@@ -1,7 +1,5 @@
 """How a read says that it needs something from the bucket first, and for whom."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final, NamedTuple
 

@@ -6,8 +6,6 @@ readers take turns: a block that has been here for a second gives way to one tha
 A block counts against the quota and the share of the client that has caused its download. Others read it for free.
 """
 
-from __future__ import annotations
-
 import asyncio
 from array import array
 from collections import OrderedDict

@@ -4,8 +4,6 @@ An object is written in `.incoming`, synced and renamed. The folder itself is ne
 be a disk that is not mounted.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import AsyncIterator, Callable

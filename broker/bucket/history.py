@@ -4,8 +4,6 @@ Reads never block. A read that needs something which is not in memory starts the
 block that cannot be read causes an error, and is never skipped (rule 39).
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from bisect import bisect_left, bisect_right

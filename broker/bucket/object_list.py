@@ -1,7 +1,5 @@
 """The list of a partition's objects. The metadata name the last two, and each footer names 16 to 256 earlier ones."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterator, Sequence
 from itertools import islice, pairwise

@@ -9,8 +9,6 @@ also covers offsets and epochs, which the CRC of a batch does not.
 The random part makes each attempt a new object: a put without an answer may have happened.
 """
 
-from __future__ import annotations
-
 import re
 import struct
 from collections.abc import Iterable, Iterator

@@ -1,7 +1,5 @@
 """The store of a cluster that rehearses a restore. It reads the original's bucket, and never changes it."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 
 from ...proto.records.batch import Buffer

@@ -11,8 +11,6 @@ CLUSTER/markers/BROKER/RANDOM             the brokers recognize their bucket by 
 CLUSTER/replaced                          another cluster has taken over; this stays for good, in place of the marker
 """
 
-from __future__ import annotations
-
 import gzip
 import re
 import zlib

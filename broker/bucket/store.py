@@ -3,8 +3,6 @@
 It needs no conditional writes, no order in listings and no checksums, because S3 servers differ in all of these.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from typing import Final, NamedTuple, Protocol
 

@@ -1,7 +1,5 @@
 """Chooses the error for a client when its coordinator could not write a record. Pure."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from ...proto.errors import ErrorCode

@@ -9,8 +9,6 @@ these ways:
     appended(end_offset), done(error, True)      it is in the leader's log; nobody knows whether it stays (rule 16)
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass

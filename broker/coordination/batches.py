@@ -3,8 +3,6 @@
 The codec is imported on first use: a broker that coordinates nothing never needs it.
 """
 
-from __future__ import annotations
-
 import logging
 import struct
 import sys

@@ -11,8 +11,6 @@ reads the answer. No request is refused for good, whatever connections a client 
 The SDK abandons a call without closing its connection, so it numbers its attempts instead.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 SENDERS_MAX: Final = 4

@@ -8,8 +8,6 @@ To write a new coordinator, derive from `Coordinator` and `Shard`, and give it a
 shard from its records, and a `StateMachine` for each key.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from abc import ABC, abstractmethod

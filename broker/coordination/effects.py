@@ -23,8 +23,6 @@ When the leadership of the partition is lost, the shard answers NOT_COORDINATOR 
 state machines. The next coordinator builds them from the records.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Any, NewType, Protocol
 

@@ -4,8 +4,6 @@ The partition of a key is Kafka's: the hash code that Java gives the key, made p
 of the state topic.
 """
 
-from __future__ import annotations
-
 from functools import lru_cache
 from typing import Final
 

@@ -6,8 +6,6 @@ user's account in a header, so the next coordinator arrives at the same figures.
 the account "".
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterator, Sequence
 from functools import lru_cache

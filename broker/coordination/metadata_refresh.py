@@ -1,7 +1,5 @@
 """Brings this broker's metadata up to date, for decisions that must not miss what a client has just changed."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The records that a coordinator reads when it loads, and the interface that rebuilds its state from them. Pure."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Iterable
 from dataclasses import dataclass, field

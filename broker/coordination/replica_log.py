@@ -4,8 +4,6 @@ Every append is made under the coordinator's leader epoch, so it succeeds only w
 21).
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import AsyncGenerator, Sequence

@@ -10,8 +10,6 @@ to do (`effects.py`), and the shard carries out these effects in order. No chang
 checked again after each await. Each coordinator subclasses `Shard` to define its keys and their state machines.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from abc import ABC, abstractmethod

@@ -3,8 +3,6 @@
 `replica_log.py` implements it on the replicas of a broker.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, Sequence
 from dataclasses import dataclass

@@ -2,8 +2,6 @@
 asks for a coordinator.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping

@@ -1,7 +1,5 @@
 """The requests that wait for an answer of one shard. When its leadership ends, all are refused at once."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Any

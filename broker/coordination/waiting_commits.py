@@ -8,8 +8,6 @@ counts.
 That is also what a compacted log says: its cleaner keeps the last record of a key that is not aborted.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Collection, Hashable, Iterator
 from typing import Final

@@ -1,7 +1,5 @@
 """The cut for a backup in a directory. It needs no bucket, because the client copies the records afterwards."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from typing import Final

@@ -12,8 +12,6 @@ So a transaction that is open in one partition at the cut is committed in none. 
 a committed offset, a finished job, or a delayed record that was moved on, has its records before the ends.
 """
 
-from __future__ import annotations
-
 import asyncio
 from abc import ABC, abstractmethod
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Leads all leaders through the steps of a cut, which `leader.py` explains."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Callable, Iterable, Iterator, Mapping

@@ -4,8 +4,6 @@ The levels of a ladder may have different leaders. So the leader of the inbox as
 interval while producers write, and judges each batch by the latest answers. So does a broker that writes retries.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from typing import Final

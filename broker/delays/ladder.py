@@ -8,8 +8,6 @@ own header decides whether it is due, so a wait that ends too soon just costs on
 A record is handled as its *body*: the encoded key, value and headers. They are copied without being decoded.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections import defaultdict
 from collections.abc import Iterable, Sequence

@@ -8,8 +8,6 @@ If the leadership moves, the current step continues and sends its deletion to th
 waits a moment before it begins, so that it does not move the same records again.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """Runs a mover for each partition of an inbox or a ladder that this broker leads. Movers check no permissions."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Collection
 from functools import partial

@@ -4,8 +4,6 @@ Its last headers name that group and count its attempts. Users forward headers t
 batch with `RETRY_FLAG`, which Produce refuses from clients.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

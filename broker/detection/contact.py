@@ -12,8 +12,6 @@ CockroachDB's readiness check has the second rule too. A machine that refuses th
 dead, and leads nothing. An isolated broker gets no reports, so this rule reads the misses of links, and not their cuts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from enum import Enum, auto
 from typing import Final

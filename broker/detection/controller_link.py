@@ -6,8 +6,6 @@ because the controller may only be busy. So the link repeats its request on a ne
 that responds first.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

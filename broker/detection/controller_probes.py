@@ -4,8 +4,6 @@ A probe is one DescribeQuorum call. The search for the active controller reads t
 standbys ignore them, because their only purpose is that the standby hears the broker.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine, Iterable
 from typing import Any, Final

@@ -10,8 +10,6 @@ controller *claims an epoch* if it responds that it is the active controller in 
   controller may hang.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass

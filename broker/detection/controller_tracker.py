@@ -13,8 +13,6 @@ or is silent. The first report starts a search (`controller_search.py`), and all
 During a search, the metadata may come from a standby (`standby_choice.py`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Coroutine

@@ -7,8 +7,6 @@ A broker that is alone cannot tell whether it is the last one, with the last cop
 again after `ALONE_S`. By then, the clients that reach other brokers have left.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

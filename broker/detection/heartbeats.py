@@ -9,8 +9,6 @@ While a disk hangs, no heartbeat is sent, so that the controllers fence the brok
 `membership/lifecycle.py` decides what the heartbeats say, and acts on the responses.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable

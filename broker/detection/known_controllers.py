@@ -4,8 +4,6 @@ A broker starts with the addresses in `controller.quorum.bootstrap.servers`, and
 responses. It keeps one link to each address, and never forgets one. `controller_tracker.py` knows which is active.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 

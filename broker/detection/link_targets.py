@@ -1,7 +1,5 @@
 """Decides which nodes a broker probes, and at which addresses (`node/links/link_watch.py`). Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from ...cluster.image import MetadataImage

@@ -5,8 +5,6 @@ cut. Heartbeats tell the active controller whom this broker cannot reach, and wh
 partition reach each other and not their leader, the controller lets one of them lead (rule 38).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from typing import NamedTuple
 

@@ -8,8 +8,6 @@ disk hangs forever is still replaced.
 A process that is suspended, cut off or dead cannot send these reports, so they do not delay its fencing.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Callable, Sequence

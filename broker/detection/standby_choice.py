@@ -4,8 +4,6 @@ The broker thereby learns who leads its partitions now, and can send its clients
 counts as contact with the active controller, because the standby may be cut off too.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 

@@ -4,8 +4,6 @@ Heartbeats go only to the active controller, so the broker also probes each stan
 controller hands its role over to a standby that hears more brokers than it does (rule 52).
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Final

@@ -1,7 +1,5 @@
 """The faults of `klamm.bucket`, and the work behind `topic.move_to_bucket()` and moved time in tiered topics."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from typing import Any, Final

@@ -2,8 +2,6 @@
 the findings of this broker's own rules, and which connections have ended.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Any

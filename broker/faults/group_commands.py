@@ -3,8 +3,6 @@
 The kit asks all brokers. Each returns None unless it coordinates the group, and else the client ids of the members.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from ...proto.errors import ErrorCode

@@ -1,7 +1,5 @@
 """Wraps the requests of the gRPC listener, so that faults can be injected into them."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
 from typing import Any

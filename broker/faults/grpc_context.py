@@ -1,7 +1,5 @@
 """A replacement for gRPC's context, for service methods whose work may outlast the call."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, NoReturn, Self
 

@@ -4,8 +4,6 @@ A call has the name of the Kafka request that does the same. Most messages have 
 topics, groups or other resources. A response lists the same as its request, with an error for each.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import reduce

@@ -4,8 +4,6 @@ Where a fault closes a connection of Kafka's protocol, it ends the call or the s
 gRPC gives for a broken connection. The other calls on the connection go on.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable

@@ -1,7 +1,5 @@
 """Connects a broker of a test cluster to the control server, which sends it faults and commands."""
 
-from __future__ import annotations
-
 from functools import partial
 from pathlib import Path
 from typing import Final

@@ -5,8 +5,6 @@ Jobs are seen when the real service sends them, so they are locked even during a
 fault keeps them from the client, they are returned, and the delivery does not count.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict, deque
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence

@@ -1,7 +1,5 @@
 """Wraps Produce and Fetch requests for fault injection. Like their handlers, it avoids kio for speed."""
 
-from __future__ import annotations
-
 import asyncio
 import struct
 from collections.abc import Awaitable, Iterator, Sequence

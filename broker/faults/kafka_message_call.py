@@ -1,7 +1,5 @@
 """Wraps a request of any API except Produce and Fetch for fault injection. Its response is the encoded body."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """The handlers of a connection to a test cluster: each request goes through the agent on its way to the real one."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable

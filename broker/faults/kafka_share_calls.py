@@ -4,8 +4,6 @@ A request lists only the changes to its share session, and the session's epoch m
 a request of which a fault refuses some partitions is still handled, without their acknowledgements.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator
 from dataclasses import replace
 from datetime import timedelta

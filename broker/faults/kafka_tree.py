@@ -4,8 +4,6 @@ Kafka's messages are trees: a request lists groups, topics or other resources, a
 response lists the same with an error for each. The fields that carry this have a few names, all listed here.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from datetime import UTC, datetime, timedelta

@@ -4,8 +4,6 @@ Publish is "Produce", and Read is "Fetch". In a stream of TakeJobs, the subscrip
 message with jobs a "ShareFetch", and each message with acknowledgements a "ShareAcknowledge".
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace

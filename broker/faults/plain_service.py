@@ -1,7 +1,5 @@
 """The gRPC service Records of a test cluster. As in `grpc_service.py`, each request goes through the agent."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import aclosing
 from functools import partial

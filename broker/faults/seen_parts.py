@@ -1,7 +1,5 @@
 """Records the batches and errors of a request for the test kit. Both listeners use it."""
 
-from __future__ import annotations
-
 import time
 import zlib
 from collections.abc import Sequence

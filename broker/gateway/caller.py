@@ -1,7 +1,5 @@
 """A client of plain records: its login, its permissions, its quota and its memory."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 

@@ -4,8 +4,6 @@ A job belongs to its partition, and not to the leader that has delivered it. Aft
 acknowledgements go to the new leader (rule S10).
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections import OrderedDict, defaultdict

@@ -3,8 +3,6 @@
 It is not signed. A client with the permissions to take jobs gains nothing by forging one; see `shares/claims.py`.
 """
 
-from __future__ import annotations
-
 import struct
 from typing import Final
 

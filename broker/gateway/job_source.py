@@ -5,8 +5,6 @@ time are asked one after another, without a wait. At each other leader one reque
 not wanted any more, they are returned at once, and their delivery does not count. That leader then takes turns, too.
 """
 
-from __future__ import annotations
-
 import asyncio
 import uuid
 from collections.abc import Sequence

@@ -5,8 +5,6 @@ spares a Kafka client connections, but would leave a worker idle while another p
 would end the locks of jobs that are being worked on.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import uuid

@@ -1,7 +1,5 @@
 """The TakeJobs streams of one broker, and the handlers that serve the streams of other brokers."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import aclosing
 from typing import TYPE_CHECKING, Any

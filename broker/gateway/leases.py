@@ -1,7 +1,5 @@
 """Serves a member's share session at the partition leader, and delivers plain records instead of batches."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import defaultdict, deque

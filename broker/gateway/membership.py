@@ -1,7 +1,5 @@
 """Keeps a job stream in its share group: sends its heartbeats, and handles them at the coordinator."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress

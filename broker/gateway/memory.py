@@ -4,8 +4,6 @@ A stored batch says little about it: 64 KiB can be a compressed record of 64 MiB
 than `RESPONSE_BYTES` at once. It names its size, and is asked again when that much memory is free.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from typing import Final, Protocol

@@ -1,7 +1,5 @@
 """Queues the responses of one job stream, and counts how many more jobs its client has asked for."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from typing import Final

@@ -1,7 +1,5 @@
 """Publish: makes record batches of plain records, and appends them."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import defaultdict

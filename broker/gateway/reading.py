@@ -1,7 +1,5 @@
 """Read: the records of one partition, after a wait if there are none yet."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from ...proto.errors import InvalidRequestError

@@ -1,7 +1,5 @@
 """Finds or creates the group for a request of the classic protocol, as Kafka's `GroupMetadataManager` does."""
 
-from __future__ import annotations
-
 from ...proto.errors import ErrorCode
 from ..coordination.ledger import account_of
 from .classic.members import size_of, size_without_protocols

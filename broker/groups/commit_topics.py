@@ -11,8 +11,6 @@ refused only if a deleted topic can have had its epoch, and the sender was alrea
 Every other offset is stored. None is acknowledged without being stored (rule 21).
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Iterable, Sequence

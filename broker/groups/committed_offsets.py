@@ -18,8 +18,6 @@ An offset belongs to a topic id, not to a name. It is outdated if its topic was 
 name. An outdated offset is no longer shown, and the next expiry writes its tombstone.
 """
 
-from __future__ import annotations
-
 import sys
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping

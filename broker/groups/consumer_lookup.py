@@ -1,7 +1,5 @@
 """Finds or creates the group for a ConsumerGroupHeartbeat (KIP-848), as Kafka's `GroupMetadataManager` does."""
 
-from __future__ import annotations
-
 import logging
 
 from ...proto.errors import ErrorCode

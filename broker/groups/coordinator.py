@@ -5,8 +5,6 @@ and writes the state. The rules for groups are in `classic/` and `consumer/`. Th
 `offsets.py`, `transaction_offsets.py` and `offset_removal.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence

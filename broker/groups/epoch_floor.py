@@ -1,7 +1,5 @@
 """Keeps the generations and epochs of all groups above those of a history that was lost (rule 51)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from ...base.clock import Clock

@@ -5,8 +5,6 @@ A group is a state machine of its shard (`coordination/effects.py`): it decides 
 `GroupShard.find` looks up. CONTRIBUTING.md says how to add a kind.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Sequence
 from typing import NamedTuple, Protocol, runtime_checkable
 

@@ -12,8 +12,6 @@ Five defaults differ from Kafka's:
 The keys `group.coordinator.max.*` are not Kafka settings. They limit the memory that clients can make a broker use.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from enum import StrEnum

@@ -1,7 +1,5 @@
 """Declares the broker's defaults and limits for the settings of groups (cluster/group_settings.py). Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Makes groups, new ones and those found in the log."""
 
-from __future__ import annotations
-
 import uuid
 from dataclasses import dataclass, field
 

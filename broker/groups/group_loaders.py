@@ -1,7 +1,5 @@
 """One `GroupLoader` for each kind of group, and the list of them all."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterator
 from typing import Final

@@ -11,8 +11,6 @@ the last record of each offset is parsed, after the whole log is read.
 Offsets that were committed in a transaction count if its marker says so. Those without a marker still wait for it.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterator, Sequence
 

@@ -1,7 +1,5 @@
 """Looks up the settings that apply to a group (cluster/group_settings.py). Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 
 from ...cluster.group_settings import GroupSettings

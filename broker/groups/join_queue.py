@@ -4,8 +4,6 @@ Each join computes a new assignment for the whole group, which takes millisecond
 members start together, their requests would otherwise all be decided in one iteration of the event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -8,8 +8,6 @@ commits several times in one transaction.
 commit without repeating it, and then commits offsets of other partitions in a transaction with the same epoch.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from typing import Final
 

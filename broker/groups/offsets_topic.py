@@ -1,7 +1,5 @@
 """The topic __consumer_offsets, in which groups and their committed offsets are kept."""
 
-from __future__ import annotations
-
 from ...cluster.topic_names import OFFSETS_TOPIC
 from ..coordination.state_topic import StateTopicConfig
 from .group_config import GroupConfig

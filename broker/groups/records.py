@@ -13,8 +13,6 @@ versions, where their readers, and Kafka's, have stopped reading.
 Schemas: OffsetCommitKey/Value.json, GroupMetadataKey/Value.json in Kafka's group-coordinator module.
 """
 
-from __future__ import annotations
-
 import struct
 from dataclasses import dataclass
 from functools import lru_cache

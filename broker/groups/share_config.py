@@ -5,8 +5,6 @@ small one has work at once. Kafka lacks the settings of the pause between attemp
 limits for attempts and locks are narrower, and its brokers have no settings for the start and the isolation level.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

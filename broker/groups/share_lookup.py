@@ -1,7 +1,5 @@
 """Finds or creates the group for the requests of share groups (KIP-932)."""
 
-from __future__ import annotations
-
 from ...proto.errors import ErrorCode
 from ..coordination.append_errors import error_of_append
 from .join_queue import JoinQueue

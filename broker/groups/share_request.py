@@ -1,7 +1,5 @@
 """The requests of members of share groups (KIP-932) and their results, the same for Kafka's protocol and gRPC. Pure."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Final
 

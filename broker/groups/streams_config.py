@@ -4,8 +4,6 @@ Kafka delays the first assignment by 3 s, and later ones by up to 1 s. Here only
 send heartbeats often while their group changes, so tasks soon move on to instances that start a little later.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

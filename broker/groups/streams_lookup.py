@@ -1,7 +1,5 @@
 """Finds or creates the group for a request of Kafka Streams (KIP-1071), and has it decide."""
 
-from __future__ import annotations
-
 from ...proto.errors import ErrorCode
 from ..coordination.append_errors import error_of_append
 from ..coordination.effects import StateRecord

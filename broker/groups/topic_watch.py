@@ -1,7 +1,5 @@
 """Finds the groups that a change of topics concerns, so that the change costs nothing for the others. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from .modern.topics_view import NO_TOPICS, TopicKey

@@ -5,8 +5,6 @@ marker is in the same partition (`committed_offsets.py`). Before its first recor
 know that this partition belongs to the transaction: else no marker would ever come, and the offset would wait forever.
 """
 
-from __future__ import annotations
-
 import logging
 from typing import Final
 

@@ -5,8 +5,6 @@ broker takes 50 ms, so the last of 400 clients would wait for 20 seconds. Accept
 flood of connections stop the clients that have one. So the longer the last turn was, the more are accepted.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Callable, Iterator

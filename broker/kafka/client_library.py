@@ -6,8 +6,6 @@ under a comment that names its row. Its test has that name in the mark `hole`. C
 Clients name their software in ApiVersions (KIP-511).
 """
 
-from __future__ import annotations
-
 from enum import Enum, auto
 from typing import Final, NamedTuple
 

@@ -5,8 +5,6 @@ it exceeds its user's share of `queued.max.request.bytes`, the broker stops read
 is used up can still send small requests. Responses that clients do not read are counted in `UnsentResponses`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import sys

@@ -1,7 +1,5 @@
 """The dependencies of the Kafka request handlers: the broker's components, which the gRPC service shares."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Collection
 from dataclasses import dataclass, field

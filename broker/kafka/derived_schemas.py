@@ -6,8 +6,6 @@ are made in kio's form, so the decoder and the encoder treat them alike.
 The classes of requests are made here in every version, because they also inherit from the classes in `typed/`.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Callable, Mapping
 from types import ModuleType, NoneType

@@ -5,8 +5,6 @@ with a `WireError`, which closes the connection. `connection.py` decides when a 
 the responses are sent. `sasl_login.py` decides which requests are allowed before a login.
 """
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import struct

@@ -6,8 +6,6 @@ several times as long: that one makes a buffer for each structure, and writes ea
 Only a bug can put a value into a response that does not fit its field, so the exception for that is not specified.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import struct
 from collections.abc import Callable, Iterable

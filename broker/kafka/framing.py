@@ -4,8 +4,6 @@ All connections read into one shared buffer, so an idle connection needs none. A
 gets its own buffer. That buffer grows with the bytes received, never with the length claimed.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Sequence
 from typing import Final

@@ -5,8 +5,6 @@ request that would take up to five seconds, in which it could send no heartbeat,
 Klamm have hypothesis installed. So it is hidden from that one import, unless the process has already imported it.
 """
 
-from __future__ import annotations
-
 import importlib
 import sys
 from types import ModuleType

@@ -1,7 +1,5 @@
 """The listeners for Kafka clients: bind the ports, and make a `Connection` for each client."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import socket

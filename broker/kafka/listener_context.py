@@ -1,7 +1,5 @@
 """What the connections of one listener share."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any

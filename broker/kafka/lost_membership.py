@@ -8,8 +8,6 @@ Keeping the old members in a restored group would also prevent this, but only un
 backup has them. It would also make the operator wait before offsets can be reset.
 """
 
-from __future__ import annotations
-
 
 class LostMembership:
     """Remembers that the client of one connection was refused with a generation from before a restore."""

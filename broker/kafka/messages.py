@@ -8,8 +8,6 @@ Each version is imported when it is first used. Importing all of them would take
 a client uses about twenty.
 """
 
-from __future__ import annotations
-
 import importlib
 from collections.abc import Callable
 from datetime import timedelta

@@ -1,7 +1,5 @@
 """Outgoing responses: each connection writes several together."""
 
-from __future__ import annotations
-
 import asyncio
 import struct
 from collections import deque

@@ -3,8 +3,6 @@
 Importing all handlers and all of kio's messages at startup would take a second and megabytes of memory.
 """
 
-from __future__ import annotations
-
 import importlib
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass

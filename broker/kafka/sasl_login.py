@@ -4,8 +4,6 @@
 This module carries tokens between them and the client. While a token is checked, nothing is read.
 """
 
-from __future__ import annotations
-
 import asyncio
 import struct
 from collections.abc import Awaitable, Callable

@@ -9,8 +9,6 @@ arrived, so it does that only in the first transaction after a change of coordin
 that is merely slow then connects again once, and its transaction goes on.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from functools import partial

@@ -7,8 +7,6 @@ Supported are all versions that Apache Kafka 4.4 serves, and all that Kafka 4.0 
 Produce and Fetch: they carry records in the formats 0 and 1. Where a later version is missing, its row says why.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final

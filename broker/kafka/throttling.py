@@ -5,8 +5,6 @@ connection. Apache Kafka answers a fetch that exceeds its quota without records.
 pause comes after them. Other connections that share the quota get no records until they have waited for that pause too.
 """
 
-from __future__ import annotations
-
 import inspect
 import struct
 from collections.abc import Coroutine, Generator

@@ -9,8 +9,6 @@ load balancer, all clients have one address, and after a restart they all come a
 Their time on the event loop is limited by the run queue for logins (`node/process/scheduler.py`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections import Counter, OrderedDict

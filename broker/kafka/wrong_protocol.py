@@ -4,8 +4,6 @@ Their first four bytes would be the length of a request, and are beyond every li
 sees that the connection is closed, and most try again and again without reporting why.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 _ADVICE: Final = "this port is for Kafka clients; Klamm's own clients and commands need the broker's GRPC port"

@@ -1,7 +1,5 @@
 """What the logs of one directory share. None of these parts knows a `PartitionLog`."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from .checkpoints.checkpointer import Checkpointer

@@ -12,8 +12,6 @@ CorruptFileError                 a small file (checkpoint, index, snapshot) is t
 LargeBatchError                  no fault: the reader has no memory for the next batch now
 """
 
-from __future__ import annotations
-
 import errno
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The part of a topic's configuration that its logs need. Pure."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from typing import Final
 

@@ -1,7 +1,5 @@
 """What `PartitionLog` is made of, and what it says about an append."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 

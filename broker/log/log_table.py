@@ -1,7 +1,5 @@
 """The logs of one directory, and what its background work learns from their replicas and tells them."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, ItemsView, Iterable, Iterator, Mapping, ValuesView
 from typing import Final, NamedTuple
 

@@ -10,8 +10,6 @@ it; `replication/` decides who may append what. All calls come from one thread. 
 Only `broker/log` uses the log's parts. Other code has its methods, and the functions in `views/`.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Final
 

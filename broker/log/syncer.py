@@ -6,8 +6,6 @@ A log has one sync at a time. It begins in the next iteration of the event loop,
 it, and another follows for as long as one is due.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable

@@ -7,8 +7,6 @@ The recovery point advances only after the sync, and never past a truncation tha
 also covers a new log start, for which the answer to a deletion waits.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from contextlib import suppress

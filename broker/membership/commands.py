@@ -4,8 +4,6 @@ A change goes to the active controller as a command. The client gets its respons
 change, so that the next request to this broker sees it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import uuid

@@ -5,8 +5,6 @@ however often the active controller changes or a response is lost. `detection/co
 controller, and a command in progress moves to the next one as soon as that is found.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import uuid

@@ -16,8 +16,6 @@ then refuse all requests that carry the old epoch (rule 11).
 This module decides what the heartbeats say. `detection/heartbeats.py` sends them, and notices a silent controller.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable

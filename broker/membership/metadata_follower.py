@@ -14,8 +14,6 @@ are behind that offset send nothing (rule 43). If the broker has no stored offse
 leader epochs in its logs instead.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable

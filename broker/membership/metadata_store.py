@@ -8,8 +8,6 @@ then. The copy is synced, and has its own position, which counts if the other fi
 damaged one counts as missing.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import struct

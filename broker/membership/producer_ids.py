@@ -1,7 +1,5 @@
 """Producer ids for this broker's clients, from blocks that the controller allocates to one broker each (KIP-730)."""
 
-from __future__ import annotations
-
 import asyncio
 import uuid
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Lists the reassignments that are under way, from the metadata image alone. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from ...cluster.image import MetadataImage

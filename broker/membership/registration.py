@@ -1,7 +1,5 @@
 """What a broker tells the controllers about itself when it registers (KIP-631)."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 

@@ -6,8 +6,6 @@ any other group *grows* once its lag has risen twice without falling, when it is
 stall.warning.ms. A single rise may be an import. As with stalls, nothing is stored.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import dataclass
 from typing import Final, NamedTuple

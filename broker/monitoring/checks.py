@@ -4,8 +4,6 @@ Most run periodically. Events and the problems of single replicas, such as recor
 where they happen, because no check should visit all partitions.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, Any, Final

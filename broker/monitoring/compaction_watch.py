@@ -3,8 +3,6 @@
 The cleaner cannot do that itself, because one compaction may keep it busy for hours.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from typing import Final, NamedTuple
 

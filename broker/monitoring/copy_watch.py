@@ -1,7 +1,5 @@
 """Reports copies that do not follow their source, and their lag. The broker that has the copier's notes does this."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Finds the log directories that are full, nearly full or have failed."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from typing import Final

@@ -4,8 +4,6 @@ A partition's end may be known to another broker only. Then its lag is missing h
 (`remote_offsets.py`).
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator
 from typing import Final

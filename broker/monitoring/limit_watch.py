@@ -3,8 +3,6 @@
 Buffers are left out: they fill and drain in normal operation, and a client that meets their limits only waits.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Any, Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """Finds the partitions that depend on a node only because another node is away or catching up. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from ...cluster.image import MetadataImage

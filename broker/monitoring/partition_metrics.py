@@ -4,8 +4,6 @@ Dashboards add up the partition metrics of all brokers, so each comes from the p
 offsets of a log are the exception: those describe a replica.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator
 from typing import Final

@@ -3,8 +3,6 @@
 Nothing is forgotten to make room, because a retry of a forgotten producer could be stored twice (rule 17).
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from typing import Final

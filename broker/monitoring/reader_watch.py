@@ -4,8 +4,6 @@ Their coordinator does this. Groups and queues are checked by separate tasks, so
 the other's partitions. The check of a queue includes its dead-letter topic.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections import Counter, defaultdict

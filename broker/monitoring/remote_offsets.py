@@ -3,8 +3,6 @@
 A scrape must not wait for other brokers. So it gets the cached values, and starts a refresh for the next scrape.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Metrics of share groups, from their leaders and coordinators, with the names of KIP-1103 where Kafka has them."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Iterator, Mapping

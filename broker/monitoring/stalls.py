@@ -4,8 +4,6 @@ A stall is the time between two observations that show the same position and wor
 the time begins again when another broker becomes the group's coordinator.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final, NamedTuple

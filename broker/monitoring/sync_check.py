@@ -1,7 +1,5 @@
 """Says if a broker's default for topics turns syncs off, as a file that was copied from Kafka may."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Reads the keys of token issuers before the first login, and reports a broker that has none."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable
 from typing import TYPE_CHECKING

@@ -4,8 +4,6 @@ Every replica measures the time, and so it does not begin again when the leader 
 timestamps of records are of no use here, because producers choose them.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from ...base.turns import in_turns

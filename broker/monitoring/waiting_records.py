@@ -4,8 +4,6 @@ A lag alone does not show that anything waits: consumers commit the offset after
 markers and aborted records behind it remain as a lag for ever.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import defaultdict

@@ -4,8 +4,6 @@ For that the broker is an idempotent producer (KIP-98). Each append has a produc
 So it never waits for the retries of another one, and a leader that has seen the batch recognizes it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable

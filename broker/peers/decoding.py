@@ -5,8 +5,6 @@ indexed once, and a record is decoded when it is asked for. The compiled codec c
 memory.
 """
 
-from __future__ import annotations
-
 import asyncio
 from array import array
 from bisect import bisect_left

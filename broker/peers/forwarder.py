@@ -1,7 +1,5 @@
 """Appends to and reads from any partition of the cluster, wherever its leader is. It checks no permissions."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Messages on a stream between two brokers. Small ones share a frame, which saves most of gRPC's cost for each."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import AsyncGenerator, Iterable, Iterator

@@ -1,7 +1,5 @@
 """Serves forwarded appends and reads from the partitions that this broker leads. It checks no permissions."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from ...node.process.time_slice import TimeSlice

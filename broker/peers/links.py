@@ -1,7 +1,5 @@
 """The link to each broker: a stream that is opened when it is first used, or a plain call for this broker itself."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine
 from contextlib import aclosing

@@ -1,7 +1,5 @@
 """Finds the leader of a partition, and paces the attempts while leaders move."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Final

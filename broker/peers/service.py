@@ -1,7 +1,5 @@
 """The Forwarding service of proto/forwarding.proto. It passes each request of another broker to its handler."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable

@@ -13,8 +13,6 @@ A failed disk's replicas are not copied to the other disks unasked, because they
 outdated log (`log/disks/replaced_logs.py`) is absent, too, and goes on with that log in place of an empty one.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from collections.abc import Set as AbstractSet

@@ -3,8 +3,6 @@
 A share group needs this if the leader could not be reached when the group began (groups/share/state_keeper.py).
 """
 
-from __future__ import annotations
-
 from array import array
 from typing import Final
 

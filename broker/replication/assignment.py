@@ -3,8 +3,6 @@
 Start with `on_metadata`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Iterable

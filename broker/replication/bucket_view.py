@@ -4,8 +4,6 @@ In a tiered topic, the bucket counts as a replica: an offset that it has must ne
 module only answers questions. `tiering/` uploads the records, and `bucket/history.py` reads them.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from ...cluster.remote_log import NO_REMOTE_LOG

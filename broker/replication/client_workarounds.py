@@ -5,8 +5,6 @@ says which, and how. You can skip this module when you read how a produce reques
 was refused lately.
 """
 
-from __future__ import annotations
-
 import logging
 from functools import partial
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """The settings of replication on one broker."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@ It tells the controllers of conflicts, copies records before they are deleted, o
 about records that were set aside in step with the folders.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Sequence

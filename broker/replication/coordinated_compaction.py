@@ -14,8 +14,6 @@ again:
     its guard sets the log aside (rule 36), and only then it is emptied
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from enum import Enum, auto

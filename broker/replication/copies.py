@@ -5,8 +5,6 @@ from a loss. It appends empty batches for the missing offsets, and deletes the r
 are committed. So a jump is replicated like any other append and any other DeleteRecords.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Final, NamedTuple

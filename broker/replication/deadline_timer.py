@@ -1,7 +1,5 @@
 """Uses one timer of the event loop for the deadlines of all waiting requests."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Final

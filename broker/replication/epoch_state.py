@@ -4,8 +4,6 @@
 the fields, but only the replica calls the methods.
 """
 
-from __future__ import annotations
-
 
 class EpochState:
     """The state of one replica in one leader epoch."""

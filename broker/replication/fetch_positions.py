@@ -11,8 +11,6 @@ Only active partitions are read, in the order in which they became active. Parti
 therefore come first in the next.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final

@@ -4,8 +4,6 @@ The pure core (`rules/follower.py`) decides, the replica's guard and its compact
 out the result.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from ...base.backoff import Backoff

@@ -1,7 +1,5 @@
 """Decides when each follower of this broker fetches. `streams/fetchers.py` holds the streams."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final
 

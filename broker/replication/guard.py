@@ -16,8 +16,6 @@ A follower that is stopped or copying stops fetching, so it drops out of the ISR
 keeping continues to fetch, because it must be in the ISR before it can be elected with its longer log.
 """
 
-from __future__ import annotations
-
 import logging
 from functools import partial
 from typing import Final, Protocol

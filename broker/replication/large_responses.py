@@ -6,8 +6,6 @@ yet. A client that leaves its response unread must not keep the others waiting f
 Pure.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable
 from typing import Final, NamedTuple
 

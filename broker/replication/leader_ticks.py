@@ -1,7 +1,5 @@
 """Passes the time to the leaders whose state depends on it. An idle cluster has none."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from ...node.process.time_slice import one_by_one

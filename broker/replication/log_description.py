@@ -1,7 +1,5 @@
 """Describes the log of a replica to the controllers, which compare it with the others (rule 37)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from itertools import islice
 from typing import TYPE_CHECKING, Final

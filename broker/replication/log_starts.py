@@ -1,7 +1,5 @@
 """What a leader knows about the log starts of its replicas, for which deletions and joins of the ISR wait."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container, Mapping
 from typing import Final
 

@@ -8,8 +8,6 @@ missing      lost        it has copied other records with their offsets
 lost         -           it has copied them from a later leader after all; or a day has passed
 """
 
-from __future__ import annotations
-
 import logging
 from dataclasses import dataclass
 from typing import Final

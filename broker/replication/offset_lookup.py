@@ -1,7 +1,5 @@
 """Looks up offsets in one replica: by timestamp, by Kafka's special timestamps, and the end of a leader epoch."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import nullcontext

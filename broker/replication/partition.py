@@ -15,8 +15,6 @@ leader: it refuses new records, and still serves the ones that it has.
 Start with `lead` and `follow`. A leader's work is done by `LeaderReplica`, and a follower's by `FollowerReplica`.
 """
 
-from __future__ import annotations
-
 import logging
 from typing import Final, Protocol
 

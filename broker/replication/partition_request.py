@@ -4,8 +4,6 @@ In an outcome with an error, numbers without a meaning are None. The types that 
 dataclasses, because those take three times as long to create. Pure.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any, Final

@@ -1,7 +1,5 @@
 """Collects the problems of this broker's replicas. Heartbeats carry them to the active controller (rule 44)."""
 
-from __future__ import annotations
-
 from ...base.clock import Clock
 from ...cluster.image import MetadataImage
 from ...node.problems import Problems

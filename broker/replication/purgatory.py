@@ -5,8 +5,6 @@ events, and each event touches only the requests that it may complete. A request
 an entry in each partition's queue. Entries of completed requests are skipped. Pure.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from heapq import heapify, heappop, heappush
 from itertools import islice

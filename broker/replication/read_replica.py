@@ -1,7 +1,5 @@
 """Chooses the replica that a consumer should read from: one in its own rack, if it has the records (KIP-392). Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from ...cluster.image import MetadataImage

@@ -8,8 +8,6 @@ unless the topic's syncs are off.
 In a tiered topic the start is in the metadata, so the controllers commit it first.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass

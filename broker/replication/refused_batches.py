@@ -25,8 +25,6 @@ user as failed. If the partition does not know the producer, it may then continu
 from the start.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """Tells the controllers of replicas that have failed, and resumes those that have waited for disk space."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from ...proto.errors import KafkaStorageError

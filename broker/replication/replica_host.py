@@ -1,7 +1,5 @@
 """The broker as its replicas see it: the work that goes beyond one log, such as commands to the controllers."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Finds or creates the log of each replica, and gets rid of the logs that no replica has (rule 24)."""
 
-from __future__ import annotations
-
 import logging
 
 from ...cluster.delta import LocalPartition

@@ -1,7 +1,5 @@
 """A replica's log with what both of its roles change: the high watermark, and what is known of its failures."""
 
-from __future__ import annotations
-
 import logging
 from typing import Final
 

@@ -6,8 +6,6 @@ replica can no longer be elected. The same goes for a log that has a replica's t
 (rule 40).
 """
 
-from __future__ import annotations
-
 from ...cluster.delta import LocalPartition
 from ...cluster.image import MetadataImage
 from ...proto.errors import KafkaStorageError

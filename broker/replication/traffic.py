@@ -3,8 +3,6 @@
 These are plain integers on the path of every request. Metrics read them when they are asked for.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -5,8 +5,6 @@ A broker that fails leaves thousands of ISRs at once, so the changes are not cou
 neither does a replica that is moved away.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterator
 from typing import Final

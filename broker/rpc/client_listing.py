@@ -1,7 +1,5 @@
 """The gRPC calls that list the clients connected to any listener of this broker, and its warnings about clients."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable, Set
 from dataclasses import dataclass
 from heapq import nsmallest

@@ -5,8 +5,6 @@ the next one is read from the log, and so must a user. `memory_guard.py` counts 
 `connection_watch.py` what is still arriving.
 """
 
-from __future__ import annotations
-
 import asyncio
 import types
 from collections.abc import AsyncIterator, Callable, Coroutine, Generator

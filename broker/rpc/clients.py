@@ -1,7 +1,5 @@
 """Identifies the client of a gRPC call, and gives it a view of the broker that is limited by its permissions."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Iterator, Set

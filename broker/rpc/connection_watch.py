@@ -11,8 +11,6 @@ also contains the overhead of HTTP/2 and TLS, for which clients get an allowance
 not from the memory of the process: when that has grown far beyond what the budgets count, the allowance is withdrawn.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import logging

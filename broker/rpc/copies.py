@@ -3,8 +3,6 @@
 They need Alter on the cluster, because their batches pass none of the checks of Produce.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from functools import partial
 

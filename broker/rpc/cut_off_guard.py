@@ -1,7 +1,5 @@
 """An interceptor that refuses the calls of clients while the broker is cut off (`detection/cut_off.py`)."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Any, Final
 

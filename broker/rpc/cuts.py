@@ -1,7 +1,5 @@
 """The call of the gRPC service Broker with which a backup gets its cut. The rules are in `cuts/`."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Final
 

@@ -4,8 +4,6 @@ A description may be older than the controllers' state, by the records that this
 can tell by the epochs.
 """
 
-from __future__ import annotations
-
 from ...cluster.image import BrokerRegistration, MetadataImage, PartitionImage, TopicImage
 from ...cluster.topic_names import is_internal_topic, missing_topic_error
 from ...proto import broker_pb2, metadata_pb2

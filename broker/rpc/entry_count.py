@@ -3,8 +3,6 @@
 Counting after the parser would be too late: it makes an object of 60 bytes and more from an entry of two.
 """
 
-from __future__ import annotations
-
 from functools import cache
 from typing import Any, Final, NamedTuple
 

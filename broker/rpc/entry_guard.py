@@ -4,8 +4,6 @@ The limit is that of `access/view.py`. A request beyond it is not even parsed. A
 has no such guard, because there every client has all permissions.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import aclosing
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Ends gRPC calls with a Kafka error: with a status, a message, and the error code in the trailing metadata."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, NoReturn
 

@@ -4,8 +4,6 @@ The broker reads one request ahead, because a new request makes the previous one
 control holds back any further requests. `replication/fetch_positions.py` keeps track of the stream's partitions.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from typing import Final

@@ -4,8 +4,6 @@ Only classic members have a subscription in bytes. The subscriptions and assignm
 theirs, so that clients need not know the difference.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from ...cluster.image import MetadataImage

@@ -4,8 +4,6 @@ They translate between the messages of proto/broker.proto and the group coordina
 holds all the rules. They also limit how many items a request may have.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import Final

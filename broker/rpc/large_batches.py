@@ -5,8 +5,6 @@ only once it is clear that this client may write it to this partition, and only 
 the others are not read during that time, so that flow control holds their clients back.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager

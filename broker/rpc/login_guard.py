@@ -1,7 +1,5 @@
 """An interceptor that refuses gRPC calls without a login, and limits those of clients that are logging in."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 from collections import Counter

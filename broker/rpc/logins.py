@@ -4,8 +4,6 @@ A user logs in once with the call `Login`, and gets a token for all others, for 
 security settings, nothing is asked.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

@@ -6,8 +6,6 @@ Compressed requests are decompressed here, when a method reads them. So that nev
 The same goes for requests in pieces (`transport/pieces.py`): they are joined here, and counted while they grow.
 """
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import zlib

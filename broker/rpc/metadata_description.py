@@ -5,8 +5,6 @@ is the same object, the same brokers are alive, and the settings that it depends
 are described in time slices, so that other tasks can run.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 

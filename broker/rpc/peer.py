@@ -1,7 +1,5 @@
 """Reads the host and the name of a gRPC call's client. Groups and transactions show them to operators."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 from urllib.parse import unquote

@@ -5,8 +5,6 @@ would use too much memory waits in `admit`. While either limit is reached, the b
 gRPC's flow control holds the client back.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence

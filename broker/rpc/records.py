@@ -1,7 +1,5 @@
 """Service Records of proto/records.proto. The rules are in `gateway/`."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import AsyncGenerator, AsyncIterator, Iterator, Mapping
 from contextlib import aclosing, contextmanager

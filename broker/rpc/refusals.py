@@ -5,8 +5,6 @@ permissions has to be kept up to date. Methods that stream their responses outli
 themselves.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator
 from contextvars import ContextVar
 from itertools import islice

@@ -5,8 +5,6 @@ and manage records that were set aside (rule 36). Set-aside folders belong to th
 topic, so those calls need a permission on both.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from ...cluster.security.acls import Operation, ResourceType

@@ -1,7 +1,5 @@
 """The calls of the gRPC service Broker for ACLs, quotas, SCRAM users, and the permissions of a client."""
 
-from __future__ import annotations
-
 from ipaddress import ip_address
 from itertools import product
 from typing import Final

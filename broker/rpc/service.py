@@ -4,8 +4,6 @@ It decodes requests, serves them through `access/` or from the metadata image, a
 rules of its own. The administrative calls are in admin.py, those for consumer groups in groups.py.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from collections.abc import Set as AbstractSet

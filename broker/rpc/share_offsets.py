@@ -1,7 +1,5 @@
 """The calls of the gRPC service Broker for the offsets of share groups. The rules are in `groups/share/`."""
 
-from __future__ import annotations
-
 from ...proto import share_offsets_pb2 as pb
 from ...proto.command_pb2 import PartitionOutcome
 from ...proto.errors import ErrorCode

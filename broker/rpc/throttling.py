@@ -1,7 +1,5 @@
 """A gRPC client that exceeds its quota waits for its turn (`access/throttle.py`). Its login may end during the wait."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Final

@@ -3,8 +3,6 @@
 `transactions/coordinator.py` has the rules. What a transaction writes comes with Produce and CommitTransactionOffsets.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from typing import Final

@@ -4,8 +4,6 @@ Handlers ask it outside of everything that is shared between clients, such as en
 until the ACLs or the settings change, so a change counts from the next request on.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from typing import Final

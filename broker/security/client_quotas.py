@@ -5,8 +5,6 @@ A request does not wait until the quota is free, because busy clients may keep i
 excess that existed when it arrived.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Hashable
 from dataclasses import dataclass, field

@@ -5,8 +5,6 @@ The controllers create it together with the first SCRAM user. A cluster whose us
 has no such user. So the broker adds one, with keys that no password leads to, and removes it again. The secret stays.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import secrets

@@ -1,7 +1,5 @@
 """The identity of a client: its principal, and the host that it connects from."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Counts the successful, failed and expired logins of a broker, for its metrics."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import dataclass, field
 

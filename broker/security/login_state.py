@@ -11,8 +11,6 @@ Every other request ends the connection, except after the login, when all reques
 Kafka's `SaslServerAuthenticator`, but only the three APIs of the table are ever decoded before the login.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from enum import Enum
 from typing import Final

@@ -6,8 +6,6 @@ here: theirs is signed with the secret alone, and ends no later than what the pr
 secret (see `cluster_secret.py`) has no valid tokens: everybody could sign them. Pure.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 import hmac

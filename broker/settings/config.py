@@ -4,8 +4,6 @@ The file may also set defaults for topics (`log.retention.ms`, `message.max.byte
 topic nor the cluster-wide configuration sets a value.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace

@@ -5,8 +5,6 @@ dead-letter topics, and the values of its own keys. Log levels are not stored at
 itself. Everything that it has no objection to is for the controllers to decide (controller/decisions/configs.py).
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping

@@ -6,8 +6,6 @@ file, and the default. The first of them that has a value wins, and all are list
 settings that delete data, the value of another broker comes before this broker's if it keeps more.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Collection, Hashable, Iterable, Mapping
 from contextlib import suppress

@@ -5,8 +5,6 @@ Each is described with the value in force, in Kafka's terms. All are read-only, 
 that copy dynamic settings leave them alone.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """A setting as DescribeConfigs reports it: its value, its source, and the values that it overrides. Pure."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from enum import IntEnum
 

@@ -8,8 +8,6 @@ A stored setting may be unusable on this broker, for example if the file of a ke
 on without it, and reports a fault.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Mapping

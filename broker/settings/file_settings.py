@@ -1,7 +1,5 @@
 """Publishes the settings of this broker that concern the whole cluster (broker/settings/published_settings.py)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Final

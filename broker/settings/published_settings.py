@@ -1,7 +1,5 @@
 """Says what a broker publishes about its settings (membership/file_settings.py)."""
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """The parts of a running broker that take new settings, and which of them each takes (`dynamic_config.py`)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 

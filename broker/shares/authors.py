@@ -1,7 +1,5 @@
 """Applies a user's permissions and quota to what the broker writes for a share group that this user has set up."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from ...base.suggested_command import klamm_command

@@ -4,8 +4,6 @@ Kafka sends the whole batch each time, so a member that takes ten records at a t
 times. An excerpt is what compaction would leave of the batch: the same offsets and timestamps, with fewer records.
 """
 
-from __future__ import annotations
-
 from array import array
 from dataclasses import replace
 from typing import Final

@@ -8,8 +8,6 @@ A claim may be stale or forged. So it can get no more than a fetch could: the re
 delivery count must be the one that this leader has computed, and the limit of locks applies.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from itertools import islice
 from typing import TYPE_CHECKING, Protocol

@@ -1,7 +1,5 @@
 """The services and counters that all share partitions and members of one broker have in common."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import Counter

@@ -1,7 +1,5 @@
 """The `StateStore` of a broker: sends each call to the group's coordinator, and follows it when it moves."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Sequence

@@ -1,7 +1,5 @@
 """A cache of partly delivered batches, so that they are not read and scanned again. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 from typing import TYPE_CHECKING, Final
 

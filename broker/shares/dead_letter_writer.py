@@ -11,8 +11,6 @@ one who has named the topic needs Write on it. For a copy, that user and the one
 the source.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import uuid

@@ -4,8 +4,6 @@ Its headers say which record a share group could not process, and why. Unlike in
 headers, and a header says so if the record could not be copied.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from ...proto.dead_letter_headers import dead_letter_headers

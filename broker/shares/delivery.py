@@ -1,7 +1,5 @@
 """The values that a partition leader exchanges with the members and coordinators of share groups. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from enum import IntEnum
 from typing import NamedTuple

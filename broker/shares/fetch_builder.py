@@ -1,7 +1,5 @@
 """Collects the records for one response to one member, partition by partition, within the limits of its request."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 

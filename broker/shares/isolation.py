@@ -9,8 +9,6 @@ Kafka (KAFKA-17541) goes by the delivery count alone: it shrinks batches as the 
 attempt alone. With many attempts, one record would crash many members with its entire batch.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from .record_runs import Status

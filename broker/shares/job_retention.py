@@ -7,8 +7,6 @@ keeps none, so a reset or a new queue needs no notice. If one answer is missing,
 This only moves the start of a partition. The segments and objects below it are then deleted as usual.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Sequence

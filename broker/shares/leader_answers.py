@@ -1,7 +1,5 @@
 """Answers the requests that share group coordinators send to a partition leader."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 

@@ -10,8 +10,6 @@ successor reads the length from the snapshot. That is why a longer lease counts 
 one counts at once.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Coroutine

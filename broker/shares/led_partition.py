@@ -4,8 +4,6 @@ Every event ends with a call of `changed`. It schedules a write of the state, an
 of arrival before the event loop sleeps again. So no event needs to know which members it affects.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Collection, Sequence
 from typing import TYPE_CHECKING, Final, Protocol

@@ -4,8 +4,6 @@ The original job becomes final only after its copy is committed. Until then it i
 new leader delivers it again. A job that cannot be copied waits in this leader's memory instead.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import defaultdict

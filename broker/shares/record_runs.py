@@ -3,8 +3,6 @@
 It holds no rule on which state follows which; those are in `share_partition.py`.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right, insort
 from collections.abc import Callable, Iterator, Sequence
 from operator import attrgetter

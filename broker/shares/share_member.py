@@ -1,7 +1,5 @@
 """A member of a share group, as the leader of its partitions sees it. It acquires and acknowledges records."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol

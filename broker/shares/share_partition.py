@@ -23,8 +23,6 @@ After any call, the owner must do three things: store `next_write()` unless a wr
 `next_deadline_ms`, and let waiting members try again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from itertools import chain, pairwise
 from typing import Final

@@ -5,8 +5,6 @@ markers nor, under read_committed, aborted batches. Offsets that compaction has 
 because a member that does not report them as gaps would use up their attempts.
 """
 
-from __future__ import annotations
-
 import asyncio
 from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence

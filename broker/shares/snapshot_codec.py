@@ -1,7 +1,5 @@
 """Encodes snapshots. Brokers send them in the same format that the coordinator stores. Pure."""
 
-from __future__ import annotations
-
 import struct
 from itertools import starmap
 from typing import Final

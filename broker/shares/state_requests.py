@@ -1,7 +1,5 @@
 """Builds and sends the requests between leaders and coordinators of share groups (proto/share_state.proto)."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Iterable, Sequence

@@ -3,8 +3,6 @@
 An update has the form of a snapshot. Its ranges replace the stored ones at their offsets, in their order.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
 from operator import attrgetter

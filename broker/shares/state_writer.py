@@ -1,7 +1,5 @@
 """Stores the changes of share partitions. A group has one write in flight; later changes are batched into the next."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Any, Final, Protocol

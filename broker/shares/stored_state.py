@@ -4,8 +4,6 @@ The group's coordinator keeps it beside the group, so that one append resets or 
 coordinator and the topic __share_group_state for it.)
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from enum import IntEnum
 from typing import Final, NamedTuple, Protocol

@@ -4,8 +4,6 @@ A compaction asks when it meets a tombstone whose time is over. Each replica ask
 If a coordinator does not answer, all tombstones stay until the next compaction.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Final

@@ -14,8 +14,6 @@ until `klamm recover` has begun a new history. No broker claims a number in that
 It does the same if it leads a log that lacks records of the newest restore point (`older_logs.py`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

@@ -1,7 +1,5 @@
 """Copies batches from a leader's log into objects for the bucket. Other requests are served between two reads."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

@@ -6,8 +6,6 @@
     PUT_TAIL      read what the bucket lacks up to the cut's ends, and put it
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import AsyncIterator, Mapping
 from contextlib import suppress

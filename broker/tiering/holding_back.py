@@ -18,8 +18,6 @@ Groups may have consumed more of a partition than the restore point has. A resto
 (rule 51).
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace

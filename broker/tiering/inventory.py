@@ -4,8 +4,6 @@ A listing finds all objects that are missing or cut short. Only reading finds ch
 Both mark blocks as damaged, and the uploaders then copy those records again if the disk has them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping

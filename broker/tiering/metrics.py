@@ -1,7 +1,5 @@
 """What a broker tells about its bucket: metrics, with the names of KIP-405 and KIP-963, and a line for the status."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator
 from typing import Final

@@ -4,8 +4,6 @@ A restore point has only committed records, so each leader must have all of them
 judged when it has caught up or leads. Leader epochs show the loss even after other records have taken the offsets.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from ...proto.identifiers import topic_id_of

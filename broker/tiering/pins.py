@@ -5,8 +5,6 @@ whose key names the new cluster. That cluster's plan and its oldest restore poin
 ends by itself when the new cluster has deleted those records, or when its own objects are deleted.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from contextlib import suppress
 

@@ -16,8 +16,6 @@ makes them (`sweep.py`).
 If an attempt fails because of a partition, the next attempt continues without it (`holding_back.py`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Iterable, Iterator

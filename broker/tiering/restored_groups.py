@@ -4,8 +4,6 @@ Groups lose their members, so that no client of the lost cluster can commit with
 end of a partition are lowered to it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import replace

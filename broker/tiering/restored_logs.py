@@ -3,8 +3,6 @@
 Replicas on different machines get the same bytes, so nothing here depends on a clock or on chance.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable, Iterator, Mapping, Sequence

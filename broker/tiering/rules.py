@@ -1,7 +1,5 @@
 """Decides when a partition's records are uploaded, which objects are merged, and what retention deletes. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import groupby
 from typing import Final, NamedTuple

@@ -3,8 +3,6 @@
 It only reads. The uploader decides what to commit.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 

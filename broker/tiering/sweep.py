@@ -18,8 +18,6 @@ A store may refuse to delete single objects, for example while a lock holds them
 others, and fails at its end. A restore point that could not be deleted keeps all that it needs.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

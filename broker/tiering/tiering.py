@@ -3,8 +3,6 @@
 Writes and elections never wait for this work.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

@@ -15,8 +15,6 @@ response is lost, the next step sees the outcome in the metadata.
     records are due for an upload (`rules.py`)                   one more object, which may replace small ones
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

@@ -1,7 +1,5 @@
 """Delays commits for a moment, so that a backup can take the ends of all logs between two of them (rule B14)."""
 
-from __future__ import annotations
-
 import asyncio
 
 

@@ -13,8 +13,6 @@ Kafka's check intervals for timed-out transactions and for expired ids have no e
 time.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

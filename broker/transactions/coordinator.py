@@ -4,8 +4,6 @@ Each method finds the shard that holds the transactional id, and passes the requ
 decides on it. The code in `coordination/` loads the state, writes it to the log, and handles changes of leader.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Sequence

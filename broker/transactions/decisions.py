@@ -14,8 +14,6 @@ has taken over. After a timeout the producer is fenced, as in Kafka. With protoc
 transaction and then continue.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from typing import Final, NamedTuple

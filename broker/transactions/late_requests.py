@@ -15,8 +15,6 @@ No request is refused for good, whatever connections a client uses: several for 
 one in the middle of a transaction. A client with a single connection for each broker never notices any of this.
 """
 
-from __future__ import annotations
-
 from enum import Enum, auto
 
 from ...cluster.topic_names import is_internal_topic

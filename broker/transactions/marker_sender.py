@@ -22,8 +22,6 @@ protocol 1 therefore names the leader epoch that it is meant for, and only a res
 asked settles the marker.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Iterable, Sequence

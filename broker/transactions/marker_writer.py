@@ -10,8 +10,6 @@ written. If the epoch is valid but this broker's metadata do not have it yet, th
 Kafka's tools for operators send either the epoch that the log already has, or 0 (KIP-664).
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from typing import Final, NamedTuple

@@ -17,8 +17,6 @@ It also moves if the log may have lost its end, as in a power failure with syncs
 they are given out, so any of the later ones may be in use. Producer ids always are, by the controllers.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import IntEnum
 from typing import Final, NamedTuple

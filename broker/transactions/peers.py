@@ -3,8 +3,6 @@
 `service.py` is the receiving side.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Protocol

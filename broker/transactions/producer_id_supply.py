@@ -1,7 +1,5 @@
 """Keeps a few producer ids in reserve, for decisions that cannot wait for a controller."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import AsyncIterator

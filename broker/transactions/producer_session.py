@@ -10,8 +10,6 @@ only the time-out of its transaction counts. The same is true for clients withou
 after a move of the coordinator, until they have connected to the new one.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

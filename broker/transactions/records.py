@@ -14,8 +14,6 @@ and Kafka passes over them:
 * of a topic: its id, so that a topic created again under the same name is not taken for the old one.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Mapping
 from operator import itemgetter

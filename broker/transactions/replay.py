@@ -1,7 +1,5 @@
 """Reads the transactional ids in one partition of __transaction_state. Pure."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterator
 from dataclasses import replace

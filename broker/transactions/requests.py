@@ -1,7 +1,5 @@
 """Requests to the transaction coordinator, and their answers. They are the same for both protocols. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple, Protocol

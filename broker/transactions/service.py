@@ -3,8 +3,6 @@
 `peers.py` is the sending side.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
 

@@ -3,8 +3,6 @@
 The base class (`coordination/shard.py`) loads and writes them, and runs their timers. This class sends their markers.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterator
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Wires the transaction components of one broker: the coordinator, markers, and the verification of partitions."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
 

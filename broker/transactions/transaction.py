@@ -15,8 +15,6 @@ A response is sent once every in-sync replica has the record that it depends on.
 the current state is written again. When that record is replicated, so are all earlier ones.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace

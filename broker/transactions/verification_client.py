@@ -5,8 +5,6 @@ and longer while the coordinator moves or cannot be reached. A question can be r
 that belong to the transaction are not added again.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """The error that stops a broker when one of its workers fails."""
 
-from __future__ import annotations
-
 
 class WorkerError(Exception):
     """A worker has failed, or cannot start. The message says what to do."""

@@ -1,7 +1,5 @@
 """Replaces `processes.Workers` in a broker without workers, which then need not import that module."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

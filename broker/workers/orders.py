@@ -9,8 +9,6 @@ The broker waits for its workers before it ends, so the last means that it was k
 broker is there as a whole or not at all, and its next start needs the folders and the ports.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -7,8 +7,6 @@ rest stop in order, so that whatever supervises the broker starts it again as a 
 Each is a new Python process, because gRPC does not survive a fork. Their logs go to the broker's stderr.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

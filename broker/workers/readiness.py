@@ -1,7 +1,5 @@
 """Checks in the metadata that a broker's workers are serving, for /readyz. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from ...cluster.image import MetadataImage

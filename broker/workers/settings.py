@@ -7,8 +7,6 @@ k         node.id + 1000k   log.dirs/worker.k    k higher
 A worker has such a folder in each of several log directories.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Final

@@ -14,8 +14,6 @@ records of a key were sent.
     differing   two replicas have different bytes below the high watermark
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Literal, NamedTuple

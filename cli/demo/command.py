@@ -1,7 +1,5 @@
 """`klamm demo ...`: demos that start their own cluster."""
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path

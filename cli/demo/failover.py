@@ -6,8 +6,6 @@ and the active controller are killed, a follower is paused, and a bit is flipped
 end, everything is read back and compared, and the replicas must have identical bytes (`verify.py`, `check.py`).
 """
 
-from __future__ import annotations
-
 import gc
 import time
 from concurrent.futures import FIRST_EXCEPTION, Future, ThreadPoolExecutor, wait

@@ -5,8 +5,6 @@ Each step waits until the cluster has reached the necessary state. The only fixe
 follower's pause, and a short period of normal writes after each fault.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable

@@ -5,8 +5,6 @@ The records are lines of the .py files in the standard library of the running Py
 that all partitions always have records in flight. The path of a file is the key of its lines, which are sent in order.
 """
 
-from __future__ import annotations
-
 import sysconfig
 import threading
 import time

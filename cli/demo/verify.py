@@ -3,8 +3,6 @@
 This module collects the data, from a new consumer and from the segment files of all replicas. `check.py` evaluates it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The output of the failover demo: a live table on a terminal, and otherwise plain lines."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections import deque

@@ -1,7 +1,5 @@
 """The options of `klamm produce`, which writes each line as one record."""
 
-from __future__ import annotations
-
 import sys
 import time
 from contextlib import nullcontext

@@ -1,7 +1,5 @@
 """Encodes records with the schemas of a registry, and checks that copied bytes still mean the same."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Annotated, Any, Final, NamedTuple

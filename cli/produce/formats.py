@@ -1,7 +1,5 @@
 """Turns lines into records: plain lines, keys with a separator, JSON Lines, and the lines of `consume --json`."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterable
 from dataclasses import dataclass

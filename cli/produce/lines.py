@@ -1,7 +1,5 @@
 """Splits the input into lines. They stay bytes, because a record need not be text."""
 
-from __future__ import annotations
-
 import codecs
 import json
 import sys

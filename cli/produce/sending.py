@@ -1,7 +1,5 @@
 """Sends the record of each line, and reports what was written."""
 
-from __future__ import annotations
-
 import sys
 from array import array
 from collections.abc import Iterable, Iterator

@@ -4,8 +4,6 @@ They are usually the lines before one number. But each partition has its own bat
 may have written later lines.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from itertools import groupby
 from tempfile import NamedTemporaryFile

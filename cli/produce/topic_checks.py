@@ -1,7 +1,5 @@
 """Checks that the topic exists, accepts the records, and will keep them where their readers look for them."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Callable, Iterable, Iterator

@@ -1,7 +1,5 @@
 """Shared by all commands: common options, output as tables or JSON, and errors without a stack trace."""
 
-from __future__ import annotations
-
 import json
 import logging
 import os

@@ -3,8 +3,6 @@
 The bytes of records go to `sys.stdout.buffer` and stay exact. So does JSON, which has its own escapes.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, redirect_stderr, redirect_stdout

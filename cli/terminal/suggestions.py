@@ -4,8 +4,6 @@ After `klamm status --profile production`, a suggested `klamm set-aside list` mu
 user who pastes it works on another cluster. Many such messages come from the nodes, which know nothing of profiles.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Callable, Iterator, Sequence

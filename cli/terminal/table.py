@@ -9,8 +9,6 @@ If a table is wider than the terminal, the columns that do not fit continue on t
       rdkafka-7c1f7c0e-4b1c-4f64-9d0b-8a37e5f0b8c2  127.0.0.1  rdkafka
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from textwrap import wrap
 from typing import Final, NamedTuple

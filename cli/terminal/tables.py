@@ -1,7 +1,5 @@
 """Prints the state of a cluster as tables, which fit 80 columns unless names or addresses are long."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final

@@ -1,7 +1,5 @@
 """Asks about many groups or partitions with few requests, and with the retries and errors of asking about one."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from itertools import islice
 from typing import Final

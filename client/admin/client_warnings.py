@@ -1,7 +1,5 @@
 """The method of Admin and AsyncAdmin for warnings about clients. Apache Kafka has none like it."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Whether a topic is compacted, and whether more partitions would then move its keys away from their records."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Any, Protocol
 

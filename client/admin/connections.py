@@ -1,7 +1,5 @@
 """The method of Admin and AsyncAdmin that lists connected clients. Apache Kafka has none like it."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import NamedTuple
 

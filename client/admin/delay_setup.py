@@ -1,7 +1,5 @@
 """The methods of Admin and AsyncAdmin for delayed records (`proto/delays.py`)."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Collection, Iterable
 from contextlib import suppress
 from typing import Final

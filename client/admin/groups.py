@@ -4,8 +4,6 @@ Requests for a group go to its coordinator, and are repeated if the coordinator 
 the responses of all brokers.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress

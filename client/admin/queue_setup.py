@@ -1,7 +1,5 @@
 """The methods of Admin and AsyncAdmin that set up a job queue, and count its dead letters."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The methods of Admin and AsyncAdmin that describe tiers, delete old records (KIP-107), and append to copies."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable, Mapping
 from typing import Final, Literal

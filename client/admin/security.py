@@ -3,8 +3,6 @@
 Their names follow kafka-python. The cluster checks ACLs only if its nodes have an authorizer (`authorizer.class.name`).
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass

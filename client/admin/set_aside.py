@@ -1,7 +1,5 @@
 """The methods of Admin and AsyncAdmin for records that brokers have set aside. Apache Kafka has none like them."""
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple
 
 from ...proto import broker_pb2 as pb

@@ -1,7 +1,5 @@
 """The methods of Admin and AsyncAdmin for share groups (KIP-932). Requests for a group go to its coordinator."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 from typing import Final
 

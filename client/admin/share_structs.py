@@ -1,7 +1,5 @@
 """The values that the admin client takes and returns for share groups (KIP-932)."""
 
-from __future__ import annotations
-
 from enum import IntEnum
 from typing import NamedTuple
 

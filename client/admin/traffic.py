@@ -1,7 +1,5 @@
 """The method of Admin and AsyncAdmin that reads the brokers' traffic counters. Apache Kafka has them only in JMX."""
 
-from __future__ import annotations
-
 from ...proto import broker_pb2 as pb
 from ...proto.errors import KafkaError
 from ..network.cluster_client import ClusterClient

@@ -4,8 +4,6 @@ A consumer with `isolation_level="read_committed"` cannot read past the first re
 methods find the owner of such a transaction, and can end it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Sequence
 from functools import partial
 from typing import Final

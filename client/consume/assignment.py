@@ -1,7 +1,5 @@
 """The partitions that a consumer reads, their positions, and the order in which it reads them. Used by two threads."""
 
-from __future__ import annotations
-
 import logging
 import threading
 from collections import OrderedDict

@@ -4,8 +4,6 @@ Usually that is a task that reads. Two things happen in the background, as in ai
 and leaving after `unsubscribe`. Nothing in here refers to the consumer, so it is freed when the program drops it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 from collections.abc import Awaitable, Callable

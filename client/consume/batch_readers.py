@@ -1,7 +1,5 @@
 """Turns batches into `ConsumerRecord`s, with aiokafka's codec."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from ...proto.errors import KafkaError

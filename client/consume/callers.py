@@ -4,8 +4,6 @@ A record is in progress from the read that returns it until the next read of the
 one caller. An asyncio consumer has one for each task, because one task's read says nothing about another's records.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

@@ -1,7 +1,5 @@
 """The checked settings of a consumer. `client/arguments.py` declares and describes each one."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any, ClassVar, Final

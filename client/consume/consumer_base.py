@@ -1,7 +1,5 @@
 """The common part of Consumer and AsyncConsumer: everything that does not wait."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Collection, Iterable, Mapping
 from concurrent.futures import Future

@@ -1,7 +1,5 @@
 """The core of both consumers: an assignment with positions, and a fetcher on an event loop that reads ahead."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

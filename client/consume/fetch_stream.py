@@ -7,8 +7,6 @@ drops the result if that position has moved since.
 Each request asks for no more than the link carries in a few seconds, which `Pace` in transport/pieces.py measures.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

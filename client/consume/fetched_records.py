@@ -4,8 +4,6 @@ A position never passes a record that the program has not got. So records that a
 loop or a deserializer, are held by their partition until they are handed out.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Collection
 from functools import partial

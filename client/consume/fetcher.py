@@ -8,8 +8,6 @@ After a response or a poll, the fetcher looks only at the partitions that were p
 rarer events, such as a seek or new metadata, and at each tick.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Collection

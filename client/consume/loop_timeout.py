@@ -1,7 +1,5 @@
 """Ends a loop by `until_end` or `consumer_timeout_ms`: when it has read everything, and not because of an outage."""
 
-from __future__ import annotations
-
 import math
 from typing import Final
 

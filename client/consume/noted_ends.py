@@ -1,7 +1,5 @@
 """Applies `until_end`: notes where the partitions end when a consumer subscribes, and says when its group is there."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable

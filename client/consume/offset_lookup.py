@@ -1,7 +1,5 @@
 """Asks the leaders of partitions for offsets: the earliest, the latest, or the first at or after a time."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Collection, Mapping
 

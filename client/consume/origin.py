@@ -1,7 +1,5 @@
 """The log that a consumer's offset belongs to, and how much of it another cluster has kept (rule 51). Pure."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from ...proto.restores import common_end

@@ -8,8 +8,6 @@ Three kinds of batches are skipped: control batches, which have no records for u
 not new events, and with isolation level read_committed those of aborted transactions.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Sequence

@@ -4,8 +4,6 @@ Each step of a loop counts as a poll: it shows that the program is alive, commit
 real poll costs as much as dozens of records, so a step leaves it out if the last one was less than a millisecond ago.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from typing import Any, Final

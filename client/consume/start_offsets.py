@@ -5,8 +5,6 @@ assigned instead. They therefore skip what is written while a group forms, befor
 to a new topic or partition before they notice it.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterable
 from dataclasses import dataclass, field

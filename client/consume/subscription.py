@@ -1,7 +1,5 @@
 """What a program has asked its consumer to read: topics, a pattern, or certain partitions."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass

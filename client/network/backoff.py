@@ -4,8 +4,6 @@ The first pauses stay short on purpose. A failover takes a few hundred milliseco
 from the start would often outlast it.
 """
 
-from __future__ import annotations
-
 from random import Random
 from typing import Final
 

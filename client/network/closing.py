@@ -1,7 +1,5 @@
 """Lets an asyncio client close completely, although the task that closes it is being cancelled."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import Coroutine

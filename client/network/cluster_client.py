@@ -6,8 +6,6 @@ old). Metadata is therefore requested from one broker, and then from another one
 ignores responses that are older than what it has.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

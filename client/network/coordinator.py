@@ -5,8 +5,6 @@ response or an error suggests that a broker is no longer the coordinator (NOT_CO
 timeout), the next call looks for the coordinator again.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Sequence

@@ -3,8 +3,6 @@
 The coordinator gives the same retriable errors in both cases, but a retry helps only in the second.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Asks every broker of the cluster, because each knows only a part of the groups or transactions."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from typing import Any, Final

@@ -4,8 +4,6 @@ Such a client reads the environment when it is created. If that happens at impor
 the variables, it gets the cluster of the developer's shell, or that of `klamm up`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 

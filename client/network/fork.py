@@ -5,8 +5,6 @@ does not cover grpc.aio. But it ends its threads soon after its last channel is 
 channel. So a fork waits for that if no client is connected. Otherwise, clients in the child raise an error.
 """
 
-from __future__ import annotations
-
 import gc
 import os
 import sys

@@ -4,8 +4,6 @@ They turn the background threads of the SDK and of gRPC into greenlets. These ne
 freeze. The check is not made at import, because gunicorn patches its workers after `--preload`.
 """
 
-from __future__ import annotations
-
 import sys
 
 from ...proto.errors import IllegalStateError

@@ -5,8 +5,6 @@ People know a cluster by its Kafka port, and `--bootstrap-server localhost:9092`
 both ports. If the broker is not Klamm's, the user is told so.
 """
 
-from __future__ import annotations
-
 import io
 import socket
 import struct

@@ -1,7 +1,5 @@
 """Sends a request to the leader of a partition, and follows the leadership when it moves."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 

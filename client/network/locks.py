@@ -5,8 +5,6 @@ begins (https://github.com/python/cpython/issues/148874). A client could then ne
 every supported Python has the fix, as 3.15 does.
 """
 
-from __future__ import annotations
-
 import _thread
 import sys
 import threading

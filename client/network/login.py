@@ -4,8 +4,6 @@ One login serves for all brokers, but a broker that refuses its token gets a log
 each other's tokens if their clocks are far apart, or while only some have learned of a new secret.
 """
 
-from __future__ import annotations
-
 import asyncio
 import copy
 import re

@@ -4,8 +4,6 @@ It is a daemon thread, so it never keeps a program from ending. A forked child p
 it starts one of its own (see `fork.py`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

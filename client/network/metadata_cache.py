@@ -6,8 +6,6 @@ used only if its metadata offset is not lower than that of the known topic. A le
 epoch is newer and the topic is the same.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Container, Iterable
 from dataclasses import dataclass, field, replace

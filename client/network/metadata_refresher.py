@@ -1,7 +1,5 @@
 """Decides when a client requests new metadata because it does not know a leader."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress

@@ -3,8 +3,6 @@
 Whoever waits for such a call counts its timeout from the last progress, and not from the request.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress

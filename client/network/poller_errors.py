@@ -12,8 +12,6 @@ Nothing is lost. Nobody waits on a closed loop, and each event that is still que
 again. So only the report is dropped. Wrapping the function instead would mean patching gRPC's private names.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import traceback

@@ -1,7 +1,5 @@
 """Turns the problems that nodes report into the public types. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Asks a controller directly for the state of the metadata quorum. Used by `klamm status`."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 from uuid import UUID
 

@@ -4,8 +4,6 @@ The obvious place for a better text is the controller. But Kafka's tools and tes
 part of the controllers' decisions, which must not differ between versions. A text that is not listed stays as it is.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -3,8 +3,6 @@
 The server proves in turn that it knows the user, so an impostor is noticed even without TLS.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import hmac

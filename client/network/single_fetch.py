@@ -1,7 +1,5 @@
 """Fetches record batches of one partition with a single request, for readers that are no consumer."""
 
-from __future__ import annotations
-
 from typing import Final
 from uuid import UUID
 

@@ -1,7 +1,5 @@
 """The real clock. All code that needs the time gets it from such an object."""
 
-from __future__ import annotations
-
 import time
 
 from ...base.real_time import monotonic_ns

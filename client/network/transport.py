@@ -4,8 +4,6 @@ A channel is created on first use and then kept. It never waits for a connection
 once, and the caller decides where to go next.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import re

@@ -1,7 +1,5 @@
 """Logs why a client waits, once for each outage. Clients retry for minutes, and raise no error before they give up."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from dataclasses import dataclass

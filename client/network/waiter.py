@@ -5,8 +5,6 @@ wrong moment, the lock stays locked, and the thread that wants to wake the other
 this problem.
 """
 
-from __future__ import annotations
-
 import threading
 
 

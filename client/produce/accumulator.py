@@ -8,8 +8,6 @@ The threads of callers append records, and the producer's event loop takes batch
 never hold it while they wait for something.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator
 from typing import Any, Final
 from weakref import WeakSet

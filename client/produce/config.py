@@ -1,7 +1,5 @@
 """The checked settings of a producer. `client/arguments.py` declares and describes each one."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, ClassVar

@@ -3,8 +3,6 @@
 Every failure is logged, and entered into the producer's ledger (`results/`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Addresses a delayed record to its topic's inbox, where it waits to be delivered (see `proto/delays.py`)."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

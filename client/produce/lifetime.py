@@ -1,7 +1,5 @@
 """Opens and closes the cores of producers, also if the program drops a producer, ends, or forks without closing it."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import weakref

@@ -18,8 +18,6 @@ that the lost batch is fenced if it arrives late. Batches that an earlier leader
 because this leader may be elected again. They fail instead.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Final
 from uuid import UUID

@@ -4,8 +4,6 @@ Protobuf copies the data into a message, the message into the request, and the r
 times. For a megabyte this takes milliseconds, during which no other thread can run Python code.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Final
 

@@ -10,8 +10,6 @@ behind, it says so after its last response. The other requests were not carried 
 That is no retry, so it also happens with `acks=0` or `retries=0`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Coroutine, Sequence

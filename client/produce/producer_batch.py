@@ -4,8 +4,6 @@ The states of a batch: open (accepts records), closed (built, then queued or in 
 finally done (acknowledged or failed) or split (replaced by smaller batches, because it was too large for the broker).
 """
 
-from __future__ import annotations
-
 import logging
 from collections import deque
 from collections.abc import Callable

@@ -3,8 +3,6 @@
 `sender.py` sends the batches from an event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import threading

@@ -1,7 +1,5 @@
 """Requests producer ids from the cluster, one at a time, when the sender needs one."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Final

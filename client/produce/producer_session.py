@@ -5,8 +5,6 @@ notices the broken connection, and aborts the open transaction after some second
 Until then, consumers that read only committed records would be blocked. A call that breaks is repeated at once.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable

@@ -9,8 +9,6 @@ A request costs far more than a small record does. So while a broker has not ans
 then go out together. If one batch is urgent, the others go with it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Counts written and failed records batch by batch. A callback for each record would cost more than sending it."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import NamedTuple
 

@@ -16,8 +16,6 @@ abort does not have to wait for anything. The first InitProducerId has no epoch 
 have the same one, so these requests are numbered.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable

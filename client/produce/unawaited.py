@@ -3,8 +3,6 @@
 Python only warns of a coroutine that nobody awaits. To see one, we must note the call that creates it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 from collections.abc import Callable, Coroutine

@@ -1,7 +1,5 @@
 """Counts the failed records that the program does not know of. Only counts and one example are kept."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterable
 from typing import Final, NamedTuple

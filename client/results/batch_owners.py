@@ -1,7 +1,5 @@
 """Who has sent which records of a batch, and whose futures were asked. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any, NamedTuple
 

@@ -1,7 +1,5 @@
 """The failed records of one producer that the program does not know of, and who gets their errors (rule 3)."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import NamedTuple
 

@@ -4,8 +4,6 @@ An owner is found through a context variable. A web server's pooled thread gets 
 request is an owner of its own.
 """
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import threading

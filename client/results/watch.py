@@ -1,7 +1,5 @@
 """Keeps a consumer from committing a record whose results are not stored (rules 2 and 4)."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

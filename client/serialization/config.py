@@ -1,7 +1,5 @@
 """Builds the serializer or the deserializer of a client from its arguments."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -3,8 +3,6 @@
 This module does not import confluent-kafka: a caller that passes one of its objects has already imported it.
 """
 
-from __future__ import annotations
-
 import inspect
 import sys
 import traceback

@@ -1,7 +1,5 @@
 """The one form that every kind of serializer and deserializer is given, whatever its own signature is."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import Any, Literal

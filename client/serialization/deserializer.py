@@ -1,7 +1,5 @@
 """Deserializes whole records, and decides whether a failure is the fault of the record."""
 
-from __future__ import annotations
-
 from typing import Any, NoReturn
 
 from ...proto.errors import BadRecordError, KafkaConfigurationError, RetriableError, SchemaRegistryError

@@ -1,7 +1,5 @@
 """Adapts the serializers and deserializers that users pass: functions, and the objects of other Kafka clients."""
 
-from __future__ import annotations
-
 import inspect
 from annotationlib import Format
 from collections.abc import Callable

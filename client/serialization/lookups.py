@@ -1,7 +1,5 @@
 """Keeps what a client has looked up in a schema registry."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Final, TypeVar

@@ -1,7 +1,5 @@
 """What the SDK needs from a schema registry. `klamm.schemas.Registry` provides it."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Mapping
 from typing import Any, Protocol, runtime_checkable

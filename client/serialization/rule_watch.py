@@ -4,8 +4,6 @@ A busy producer asks in the background, so that no record waits. One that was id
 the registry is away, the last answer holds, because a producer that knows its schemas does not need a registry.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 import threading

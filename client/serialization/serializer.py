@@ -1,7 +1,5 @@
 """Serializes whole records."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from ...proto.errors import ArgumentTypeError

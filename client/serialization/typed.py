@@ -1,7 +1,5 @@
 """The conversions for `key_type` and `value_type`: the rules that hold with a schema registry and without one."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from functools import partial

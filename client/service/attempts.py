@@ -6,8 +6,6 @@ commits before a suspect, so this halves the records until the guilty one is alo
 The log names only the class of an error, because its message often quotes the record.
 """
 
-from __future__ import annotations
-
 import logging
 import traceback
 from collections.abc import Callable, Generator, Sequence

@@ -1,7 +1,5 @@
 """The records of one poll while a serial service works through them, and the offsets that it may commit."""
 
-from __future__ import annotations
-
 from itertools import chain
 from typing import Any
 

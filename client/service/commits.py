@@ -1,7 +1,5 @@
 """The two ways in which a service commits: after its results are stored, or in one transaction with them."""
 
-from __future__ import annotations
-
 import asyncio
 
 from ...proto.errors import CommitFailedError, KafkaError, TransactionAbortableError, UnknownTopicOrPartitionError

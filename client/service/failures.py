@@ -1,7 +1,5 @@
 """Decides whose fault an error is, and remembers which records have failed."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Container, Sequence
 from contextlib import suppress

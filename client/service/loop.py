@@ -9,8 +9,6 @@ are generators of steps (see `rebalance.py`), and keep these rules:
 * Only a record's own fault uses up its attempts (see `failures.py`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import threading

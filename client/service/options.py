@@ -1,7 +1,5 @@
 """The checked arguments of `run`."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable
 from dataclasses import dataclass

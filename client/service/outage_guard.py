@@ -12,8 +12,6 @@ Nothing else tells an outage from bad records, because users could not predict a
 `BadRecordError` say what has happened, so they count neither as failures nor as successes.
 """
 
-from __future__ import annotations
-
 from .window import Entry, Window
 
 

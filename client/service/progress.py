@@ -1,7 +1,5 @@
 """Measures how long a service has been unable to commit what it has read, for health checks."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import NamedTuple
 

@@ -4,8 +4,6 @@ With a transaction, a result is only checked and held, and is written when its r
 is sent at once, and its call ends when it is stored. Either way, a result that fails is known to belong to its record.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable
 from contextvars import ContextVar

@@ -8,8 +8,6 @@ rules in `loop.py`:
   records before the failed one are then handled again, and committed without it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial

@@ -1,7 +1,5 @@
 """Lets SIGTERM and Ctrl-C stop the services that run in the main thread."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import sys

@@ -1,7 +1,5 @@
 """A timer on the event loop of a service. It limits the waits after a stop, and notices if the loop is blocked."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Final

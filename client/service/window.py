@@ -18,8 +18,6 @@ limit, so a stuck partition cannot crowd out the others. The window therefore ho
 at most.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence

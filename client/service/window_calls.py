@@ -1,7 +1,5 @@
 """Runs the calls of a concurrent service, each in its own task, and decides what a failure means for its record."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Iterable

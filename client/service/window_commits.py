@@ -4,8 +4,6 @@ With a transaction, this is where the held results are written. If the transacti
 handler is called for that. But first its outcome must be settled, because a commit that timed out may have succeeded.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from typing import Final

@@ -6,8 +6,6 @@ repeat them. So before a stop or a rebalance, the service *drains*: it starts on
 After `drain_timeout_ms`, it cancels the calls that still run.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Awaitable, Callable, Sequence

@@ -7,8 +7,6 @@ log. An eager rebalance replaces all positions. The records stay then too, if th
 generation with the same committed offset, because no other member can have had it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from enum import Enum, auto

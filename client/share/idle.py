@@ -1,7 +1,5 @@
 """Counts `consumer_timeout_ms` for a share consumer. An outage must not look like an empty queue."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Final

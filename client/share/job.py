@@ -1,7 +1,5 @@
 """A job as the user of a share consumer sees it, and the receipt for its outcome."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

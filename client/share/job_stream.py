@@ -1,7 +1,5 @@
 """One TakeJobs call, which makes a share consumer a member of its group for as long as it lasts."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Callable

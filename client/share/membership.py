@@ -3,8 +3,6 @@
 Any broker can hold the stream, but one that leads a partition of the topics saves a hop between brokers.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

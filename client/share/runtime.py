@@ -4,8 +4,6 @@
 Callers wake the background loop only if something is due earlier than its timer.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

@@ -7,8 +7,6 @@ The broker renews the locks, so they last even while this process cannot run Pyt
 if the broker reports the end of its lock, its stream cannot be resumed, or its outcome is not stored.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from dataclasses import dataclass, field

@@ -6,8 +6,6 @@ has prefetched jobs, outcomes are sent together with the next request for jobs: 
 For the same reason, accepts wait for each other while jobs arrive in quick succession.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Callable

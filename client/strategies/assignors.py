@@ -7,8 +7,6 @@ partition that moves is revoked in one generation and assigned in the next. It a
 group can change from one to the other while it is running.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import ClassVar

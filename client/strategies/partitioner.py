@@ -7,8 +7,6 @@ Records without a key go to one partition until it got `batch_size` bytes, and t
 full batches and an even distribution. Unlike with KIP-480, a slow broker does not get more records because it is slow.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from random import Random
 from typing import Final, Literal

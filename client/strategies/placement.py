@@ -1,7 +1,5 @@
 """Judges from a few records of a compacted topic whether the default partitioner finds its keys."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Final, NamedTuple
 

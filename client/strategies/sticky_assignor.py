@@ -12,8 +12,6 @@ of user data contain it. If two members claim the same partition, the one with t
 generation, neither does.
 """
 
-from __future__ import annotations
-
 import struct
 from collections import deque
 from collections.abc import Collection, Sequence

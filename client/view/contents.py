@@ -1,7 +1,5 @@
 """The newest value of each key of a topic. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Turns raw records into the changes of a view. A bad record concerns only its own key."""
 
-from __future__ import annotations
-
 import logging
 import sys
 from collections.abc import Iterable, Sequence

@@ -6,8 +6,6 @@ following   the new contents have all that the topic had when the load began, an
 ended       it was closed, or has met an error that does not pass, and every access raises
 """
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import logging

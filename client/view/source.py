@@ -1,7 +1,5 @@
 """Reads the topic of a view from its start, and notices when that has left out a record."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection
 from typing import Any, Final

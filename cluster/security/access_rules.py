@@ -4,8 +4,6 @@ The order is that of Kafka's StandardAuthorizer: any entry that denies wins, the
 resource at all, the default decides. Super users are not looked at here (`authorization.py`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
 from functools import cached_property

@@ -1,7 +1,5 @@
 """Access control entries, as the SDK has them too, and how addresses are compared."""
 
-from __future__ import annotations
-
 import ipaddress
 from functools import lru_cache
 

@@ -3,8 +3,6 @@
 KIP-13, KIP-55, KIP-124, KIP-546 and KIP-612.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Final
 

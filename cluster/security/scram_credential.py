@@ -5,8 +5,6 @@ client key      = HMAC(salted password, "Client Key");  stored key = H(client ke
 server key      = HMAC(salted password, "Server Key")
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 from dataclasses import dataclass

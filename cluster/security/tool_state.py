@@ -7,8 +7,6 @@ state can steer the tool. So a tool that keeps anything new in the cluster needs
 compare the table with docs/reference/permissions.md.
 """
 
-from __future__ import annotations
-
 from enum import Enum
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """Who may do what: access control lists (ACLs), users with passwords, and quotas."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Mapping, Sequence

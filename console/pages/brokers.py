@@ -1,7 +1,5 @@
 """Brokers and controllers: addresses, disks, settings, and partitions that are being moved."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The page "Charts", and the data of all charts, which `static/charts.js` draws."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from heapq import nlargest
 from math import isnan

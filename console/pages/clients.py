@@ -1,7 +1,5 @@
 """Connected clients and warnings about clients: the same that `klamm clients` and `klamm doctor` show."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import Counter

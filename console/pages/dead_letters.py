@@ -3,8 +3,6 @@
 For a service, the address has its group in place of a queue, and `?topic=` names its dead-letter topic.
 """
 
-from __future__ import annotations
-
 import re
 import threading
 import time

@@ -1,7 +1,5 @@
 """Consumer groups: their lag, members and dead letters, and how to set their offsets."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable, Mapping
 from urllib.parse import quote

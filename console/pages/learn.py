@@ -1,7 +1,5 @@
 """The page "Learn", which explains the terms of the live page, and links to the documentation."""
 
-from __future__ import annotations
-
 from importlib import metadata
 from pathlib import Path
 from typing import Final

@@ -1,7 +1,5 @@
 """The live page: leaders, followers and recent events, with buttons to break a local cluster."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import asdict
 from typing import Any, Final

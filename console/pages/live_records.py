@@ -3,8 +3,6 @@
 The browser asks again and again, and holds no connection in between. It has only six for all tabs of the console.
 """
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 from typing import Final

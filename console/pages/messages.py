@@ -1,7 +1,5 @@
 """The records of a topic: search and export."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncIterator, Iterable, Mapping

@@ -1,7 +1,5 @@
 """Share groups as queues: their jobs, their members, and their newest dead letters."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """One record: its own page, on which nothing is shortened, and its key or value as a file."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final
 

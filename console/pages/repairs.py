@@ -1,7 +1,5 @@
 """Buttons for the last resorts that nodes suggest when they report a fault. Each of them can lose records."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from typing import Final

@@ -1,7 +1,5 @@
 """The forms of the schema pages: try a new version, register it, delete, and set the compatibility level."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any
 from urllib.parse import urlencode

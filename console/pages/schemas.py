@@ -1,7 +1,5 @@
 """The subjects of a schema registry: their versions, what has changed between two, and the forms that change them."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Reads the search form of the page "Messages", for the page itself, its saved files and its live view."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Mapping
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The pages for the settings of groups and the log levels of brokers."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 from urllib.parse import quote

@@ -1,7 +1,5 @@
 """Topics: their partitions and settings, and how to change them."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Mapping

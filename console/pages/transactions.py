@@ -1,7 +1,5 @@
 """Transactions: which are open, which consumers wait for them, and how to abort them. As `klamm transactions`."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from contextlib import suppress

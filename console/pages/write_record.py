@@ -1,7 +1,5 @@
 """The form that writes one record by hand."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from contextlib import suppress

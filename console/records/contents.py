@@ -1,7 +1,5 @@
 """Turns records into what visitors may see, and typed text into records. Other modules use no unmasked bytes."""
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Sequence
 from contextlib import suppress

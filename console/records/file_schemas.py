@@ -1,7 +1,5 @@
 """Schemas in files, for topics whose records name none."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Sequence
 from pathlib import Path

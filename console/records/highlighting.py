@@ -3,8 +3,6 @@
 Every function that returns `Markup` has escaped its text.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from array import array

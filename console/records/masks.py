@@ -5,8 +5,6 @@ a field of this name at any depth, `card.number` one that is directly in a field
 same. A step that only the decoder adds to a path, such as the branch of an Avro union, may be named or left out.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace

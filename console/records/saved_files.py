@@ -1,7 +1,5 @@
 """The lines of the files in which the console saves records. They have only what the masks leave visible."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from ...base.exact_json import dump_json

@@ -16,8 +16,6 @@
 Paths are relative to the file.
 """
 
-from __future__ import annotations
-
 import re
 import tomllib
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 If many partitions change in the same way, they are one event: the failure of a broker is one thing, not fifty.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator
 from typing import Final

@@ -1,7 +1,5 @@
 """Asks for the lag of many groups and queues within a time limit, for the list of groups and for the charts."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence

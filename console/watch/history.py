@@ -4,8 +4,6 @@ Rates come from the brokers' counters, not from offsets or log sizes, so retenti
 A value that is not known is a gap, never a zero.
 """
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_right
 from collections.abc import Iterable, Mapping, Sequence

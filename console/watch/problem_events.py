@@ -3,8 +3,6 @@
 Each event has the node's own message, which says what to do, after some sentences that explain the matter to a learner.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from dataclasses import replace

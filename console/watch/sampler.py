@@ -1,7 +1,5 @@
 """Asks a cluster for its traffic and its lags every few seconds, whether or not somebody looks at the charts."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Mapping

@@ -1,7 +1,5 @@
 """The state of a cluster at one moment, as the page "Live" shows it, and the events that lead there. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field, replace
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Asks a cluster for its state several times a second, and keeps what it saw, so that people can go back in time."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

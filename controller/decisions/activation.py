@@ -1,7 +1,5 @@
 """The first command of a controller that becomes active, and the assignment of producer id blocks (KIP-730)."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

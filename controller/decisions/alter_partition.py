@@ -7,8 +7,6 @@ reassignment (KIP-455). If a leader is in controlled shutdown and no other repli
 that joins the ISR becomes leader at once, and the old leader leaves the ISR.
 """
 
-from __future__ import annotations
-
 from ...cluster.image import LeaderRecoveryState, MetadataImage, PartitionImage
 from ...proto import command_pb2
 from ...proto.command_pb2 import CommandResponse

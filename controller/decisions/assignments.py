@@ -1,7 +1,5 @@
 """Checks replica assignments that users specify, and makes new partitions from replicas."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from ...cluster.image import MetadataImage, PartitionImage

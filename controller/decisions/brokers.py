@@ -16,8 +16,6 @@ a reader that has seen only some of them never sees a broker in an ISR where it 
 controlled shutdown still replicates, and leaves its ISRs over several commands.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from collections.abc import Set as AbstractSet
 from dataclasses import replace

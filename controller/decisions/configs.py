@@ -7,8 +7,6 @@ afterwards. A new entry in klamm.restores raises the leader epochs (rule 51). Wh
 an ISR of that topic, the command changes nothing (rule 7), and the active controller proposes it again.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from dataclasses import replace

@@ -17,8 +17,6 @@ partition stays without a leader until the active controller has compared the lo
 Start with `PartitionChange.build`. "Elections" in docs/internals/glossary.md explains the terms.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field, replace

@@ -4,8 +4,6 @@ The active controller writes that level into each entry as its `decision_version
 the level stops before it applies the entry, so controllers of different releases never disagree about the state.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from ...cluster.features import METADATA_VERSION

@@ -5,8 +5,6 @@ A change of that affects partitions in the same way as one of the dynamic defaul
 protections every broker is expected to have (node/settings/compared.py).
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from ...cluster.config_key import ConfigKey

@@ -5,8 +5,6 @@ no rule, so an upgrade cannot change what has happened. Below that level an entr
 controller decides it.
 """
 
-from __future__ import annotations
-
 import zlib
 from typing import Final, NamedTuple
 

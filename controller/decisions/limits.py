@@ -1,7 +1,5 @@
 """Limits of what one command may ask for, so that no Raft entry, record batch or response outgrows a message."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from ...proto import identifiers

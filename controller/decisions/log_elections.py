@@ -4,8 +4,6 @@ The active controller decides by what the brokers told it (controller/elections/
 left as it is, and is decided again.
 """
 
-from __future__ import annotations
-
 from ...cluster.image import MetadataImage
 from ...proto import command_pb2
 from ...proto.command_pb2 import CommandResponse

@@ -1,7 +1,5 @@
 """Adds partitions to topics. It never removes any, because their records would be lost."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from ...cluster.image import MetadataImage, TopicImage

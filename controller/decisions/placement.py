@@ -13,8 +13,6 @@ the second worker of one shares its partitions with the second workers of the ot
 messages to them stay large.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final

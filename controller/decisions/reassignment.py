@@ -14,8 +14,6 @@ that its log is intact (rule 39, broker/replication/repair/move_checks.py). A ca
 if damage is known, and the replicas that it removes set their logs aside.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container
 
 from ...cluster.image import MetadataImage, PartitionImage

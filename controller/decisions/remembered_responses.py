@@ -6,8 +6,6 @@ the pieces have no effect on the content, which depends only on the sequence of 
 restored from a snapshot forgets the same responses at the same time as the others.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from typing import Final

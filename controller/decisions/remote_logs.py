@@ -5,8 +5,6 @@ object's name contains the generation that was meant to list it. So if that gene
 is not listed, it never will be. Any broker may then delete it, without relying on a clock.
 """
 
-from __future__ import annotations
-
 from ...cluster.image import MetadataImage
 from ...cluster.records import BUCKET_MARKER, config_record
 from ...cluster.remote_log import following

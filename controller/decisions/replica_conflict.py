@@ -10,8 +10,6 @@ replica was presumed complete, or if they disprove that presumption: the replica
 leader, and has not lost power before it could sync them.
 """
 
-from __future__ import annotations
-
 from ...cluster.image import MetadataImage, PartitionImage
 from ...cluster.topic_config import TopicConfig
 from ...proto import command_pb2

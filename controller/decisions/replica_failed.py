@@ -16,8 +16,6 @@ A replica whose disk is gone is treated like those of a broker that comes back w
 broker creates the empty log only when it has seen that.
 """
 
-from __future__ import annotations
-
 from ...cluster.image import MetadataImage
 from ...proto import command_pb2
 from ...proto.command_pb2 import CommandResponse

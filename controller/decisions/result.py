@@ -1,7 +1,5 @@
 """The result of deciding a command: records to commit and a response. An error is a response without records."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import NamedTuple
 

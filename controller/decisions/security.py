@@ -3,8 +3,6 @@
 Each entry of a command is decided separately, as in Apache Kafka: one that is refused does not affect the others.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Iterable

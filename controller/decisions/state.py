@@ -6,8 +6,6 @@ reads no clock and uses no randomness of its own; each command brings its time a
 a whole or not at all, because no state is changed in place.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace

@@ -3,8 +3,6 @@
 Each topic of a command is decided separately: if one is rejected, it produces no records, and the others go on.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from uuid import uuid5
 

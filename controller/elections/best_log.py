@@ -13,8 +13,6 @@ replica holds a record of an epoch in between. So each side is judged by all the
 If these contradict each other, or prove too little, there is no best log.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import NamedTuple
 

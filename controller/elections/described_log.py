@@ -4,8 +4,6 @@ Two logs that both have records of a leader epoch are the same up to the nearer 
 So no record has to be read.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from typing import Final, NamedTuple
 

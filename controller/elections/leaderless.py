@@ -18,8 +18,6 @@ The time counts from the last replica that answered. All replicas with the elect
 partition whose leader was deposed has been going on without the brokers that are down, and does not wait for them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass

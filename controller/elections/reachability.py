@@ -3,8 +3,6 @@
 Each broker's heartbeats name the brokers to which its links are cut, and the other replicas that it can still reach.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from ...cluster.partition import PartitionImage

@@ -8,8 +8,6 @@ these epochs.
 A leader that its followers cannot reach is deposed, and the comparison then passes it over.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The status messages about partitions that wait for an election, and about its result."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from ...base.suggested_command import klamm_command

@@ -1,7 +1,5 @@
 """Small text files of "key=value" lines. The last line is a CRC of the others, so a torn file is never accepted."""
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Translates the library's messages, which are dicts, to protobuf and back. Inconsistent messages are rejected here."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final
 

@@ -4,8 +4,6 @@ Committed commands are applied to a `StateMachine`; a `RaftTransport` carries me
 (node.py), which knows neither the controller's state nor gRPC.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from enum import Enum

@@ -5,8 +5,6 @@ calls `tick` and `sync` after every input and whenever `next_step_s` has come, a
 `sync` returns messages that may be sent only once the journal is on disk.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace

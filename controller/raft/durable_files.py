@@ -4,8 +4,6 @@ There are two ways to write. `replace` swaps in a whole new file: after a crash 
 A `JournalFile` is written in place, and nothing in it counts before `sync` has returned.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 from collections.abc import Callable

@@ -9,8 +9,6 @@ not. Raft (figure 2) says:
 * advance the commit index to the leader's, but not past the last entry that this very message proved to match.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Protocol
 

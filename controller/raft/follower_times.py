@@ -3,8 +3,6 @@
 The times are only shown. No decision of the quorum depends on them.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 

@@ -7,8 +7,6 @@ the holes that tests/unit/controller/raft/test_holes.py demonstrates. The mixin 
 Incoming messages enter through `receive` (messages.py); outgoing ones wait in `outbox` until the journal is synced.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from random import Random
 from typing import Any, Final

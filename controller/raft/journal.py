@@ -8,8 +8,6 @@ treating it as empty.
 node calls it before any message is sent and before anything counts as committed, so that a burst costs one sync.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterable
 from contextlib import suppress

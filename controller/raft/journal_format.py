@@ -10,8 +10,6 @@ A *group* is the entries of one sync. A crash can tear only the last group. So i
 * otherwise, the entry was never acked to anybody: cut it off.
 """
 
-from __future__ import annotations
-
 import struct
 import zlib
 from collections.abc import Iterable

@@ -16,8 +16,6 @@ Every other controller has to respond, and not only a majority. That is a disadv
 controller is away too, a wiped one waits until that one is back, or was wiped and re-admitted itself.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Hashable, Mapping
 from dataclasses import dataclass
 

@@ -4,8 +4,6 @@ The library's public interface cannot close the holes that hardening.py closes. 
 version of it, and tests/unit/controller/raft/test_library_names.py fails if another one lacks a name.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from operator import attrgetter

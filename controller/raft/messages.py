@@ -3,8 +3,6 @@
 This is one third of the mixin described in hardening.py.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from typing import Any, Final, Protocol

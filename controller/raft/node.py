@@ -5,8 +5,6 @@ The library is pinned to the release that was reviewed line by line, because pri
 subclass, whose methods use this node's clock and journal where the library reads globals.
 """
 
-from __future__ import annotations
-
 import _socket
 import asyncio
 import logging

@@ -3,8 +3,6 @@
 Without it, a node that was cut off would return with a higher term and depose a working leader.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 
 

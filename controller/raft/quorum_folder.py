@@ -27,8 +27,6 @@ quorum, so none of them can be new again (first_start.py).
 A folder with anybody else's files is refused, and nothing in it changes.
 """
 
-from __future__ import annotations
-
 import logging
 import re
 import secrets

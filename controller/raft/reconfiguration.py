@@ -6,8 +6,6 @@ that want to join, and those that were removed. The leader sends them committed 
 vote for an entry that the voters lack.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -6,8 +6,6 @@ checksum over all bytes, and a damaged file stops the start of the node instead 
 its snapshot in memory too, so it never depends on the file, and can write it again (rule 25).
 """
 
-from __future__ import annotations
-
 import logging
 import struct
 import zlib

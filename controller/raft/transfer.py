@@ -11,8 +11,6 @@ etcd refuses proposals right away. Here that would make each broker close its st
 controller, only to find the same one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import NamedTuple

@@ -5,8 +5,6 @@ nothing waits: a message is dropped if its peer is unreachable or the queue is f
 after a pause, which doubles up to a limit until a stream lasts.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import deque

@@ -4,8 +4,6 @@ The file has Kafka's name, `quorum-state`. It is replaced as a whole and synced 
 sent. A torn or missing file stops the node, because a node that forgot its vote may vote twice.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from ...proto.identifiers import NodeId

@@ -9,8 +9,6 @@ has another directory id, so it cannot vote in the name of the lost one. The con
 none: if their data is lost, they can only come back as learners (learners.py), or be replaced.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, replace
 from typing import Final

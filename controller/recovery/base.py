@@ -4,8 +4,6 @@ The longest log is not the best one: a controller that was started from an old c
 tell which history counts, because their records were written under it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 

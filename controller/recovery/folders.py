@@ -8,8 +8,6 @@ start side by side, and a second recovery reads the first one's state, so it can
     3. in every folder the snapshot gets its name
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path

@@ -4,8 +4,6 @@ That happens if controllers came back from an old copy together with some of the
 The comparison of logs (rule 37) knows only epochs and offsets, so it would take one log for the beginning of the other.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from itertools import combinations

@@ -10,8 +10,6 @@ in the bucket. So offsets, leader epochs and producer ids also continue no lower
 a restore (`proto/restores.py`). Upload generations and the numbers of restore points follow the offsets.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from itertools import pairwise

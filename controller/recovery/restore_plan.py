@@ -4,8 +4,6 @@ It gives the restore point's topics to the new brokers, and then does what `klam
 these metadata and a log of each replica in their folders.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
 from uuid import NAMESPACE_OID, UUID, uuid5

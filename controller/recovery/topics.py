@@ -3,8 +3,6 @@
 Nothing is deleted here. A log that is left out is set aside by its broker (rule 24).
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from collections.abc import Set as AbstractSet

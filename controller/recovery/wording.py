@@ -1,7 +1,5 @@
 """Tells the operator what a recovery will do. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 

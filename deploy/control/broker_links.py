@@ -3,8 +3,6 @@
 It uses threads and no event loop: a test may run a loop of its own, or stop the clock that a loop would read.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import json

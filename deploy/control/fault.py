@@ -1,7 +1,5 @@
 """A fault that was added to a cluster, as a test sees it."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from types import TracebackType

@@ -1,7 +1,5 @@
 """The faults of a cluster with their counts, and the decision whether a fault hits a request. It does no I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from random import Random

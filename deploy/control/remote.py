@@ -1,7 +1,5 @@
 """The control server of a cluster that `klamm up --testing` has started, for use from another process."""
 
-from __future__ import annotations
-
 import functools
 import inspect
 import socket

@@ -4,8 +4,6 @@ Each connection has one call, `[method, arguments, options]`, and one response, 
 Both ends come from one installation, so the format has no version.
 """
 
-from __future__ import annotations
-
 import json
 from dataclasses import fields
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """A bounded log of the requests that the brokers have reported. It does no I/O."""
 
-from __future__ import annotations
-
 from collections import deque
 from dataclasses import replace
 from itertools import islice

@@ -1,7 +1,5 @@
 """Refuses faults and filters that must be mistakes, with a message that says what to write instead."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterable
 from dataclasses import replace

@@ -4,8 +4,6 @@ It runs in threads of the process that owns the cluster. Brokers that were start
 after a restart, so counts hold for the whole cluster and outlive a broker. Its methods can be called from any thread.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Formats the recorded requests as a short table, and explains why a fault has not fired."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import replace

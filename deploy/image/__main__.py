@@ -18,8 +18,6 @@ environment.py explains the variables. When the node is ready, it also prints th
 Exit codes: those of every node (node/process/node_main.py).
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import re

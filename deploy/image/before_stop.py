@@ -8,8 +8,6 @@ When the whole cluster stops, as in an uninstall, the first pod to go would make
 shows on a port of its own that its pod is stopping, and waits only while some other node is going to stay.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import itertools

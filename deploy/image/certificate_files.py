@@ -1,7 +1,5 @@
 """Writes the certificate files of a node. It imports no cryptography, so that the sidecar stays small."""
 
-from __future__ import annotations
-
 import os
 import tempfile
 from pathlib import Path

@@ -8,8 +8,6 @@ The first run makes the authority. Every run makes new keys, so nothing but the 
 `node.pem` and `ca.pem`, and sees neither the key of the authority nor that of another node.
 """
 
-from __future__ import annotations
-
 import argparse
 import base64
 import sys

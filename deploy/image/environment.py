@@ -12,8 +12,6 @@ The names that Klamm does not share with Kafka are translated later, as in every
 `other_images.py` those of other images.
 """
 
-from __future__ import annotations
-
 import itertools
 import re
 from collections.abc import Callable, Iterable, Mapping

@@ -16,8 +16,6 @@ In Kubernetes, the last rule applies to any number of controllers, and the pod's
 this one was formatted. If it has, all volumes are lost. The node then leaves its volume free for a restore, and waits.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

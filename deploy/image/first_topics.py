@@ -1,7 +1,5 @@
 """The topics that wurstmeister's and Debezium's images create at each start: NAME:PARTITIONS:REPLICAS[:POLICY],..."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Final, NamedTuple

@@ -5,8 +5,6 @@ or a sync of Argo CD could delete or empty an object of a manifest. They get no 
 them. Writes use server-side apply, because only then can a role limit the verb `create` to one name.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Mapping

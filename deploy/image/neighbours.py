@@ -5,8 +5,6 @@ has the broker with the number 1, which has one list, and no quorum begins befor
 the same one (`Row.quorum_id`, `first_start.py`). From then on the controller's folder says which list it is.
 """
 
-from __future__ import annotations
-
 import socket
 import threading
 import time

@@ -1,7 +1,5 @@
 """Translates the variables of Bitnami's, Debezium's and older images into those of Apache Kafka's image."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 from typing import Final

@@ -3,8 +3,6 @@
 `python -m klamm.deploy.image.registry ADVERTISED` is that process. ADVERTISED is the node's gRPC address for clients.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import socket

@@ -4,8 +4,6 @@ Each setting is `SCHEMA_REGISTRY_` and its name in capitals. One that Klamm does
 registry would be less protected without it: then it does not start.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field

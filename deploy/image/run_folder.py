@@ -5,8 +5,6 @@ Scripts for Kafka's images prepare a broker with `kafka-storage` and `kafka-conf
 formats its folder itself, so these tools only note here what it has to begin with.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from pathlib import Path

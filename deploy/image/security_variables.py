@@ -7,8 +7,6 @@
 A setting that is given directly takes precedence over what Bitnami's variables would make.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Hides the passwords and keys in a configuration file, so that it can be shown. Pure."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

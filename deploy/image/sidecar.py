@@ -7,8 +7,6 @@ authority. If the certificates come from the user's secret, the sidecar also pas
 The node sends one line to a Unix socket (first_start.py). The response is `GO_AHEAD`, or the reason why it must wait.
 """
 
-from __future__ import annotations
-
 import argparse
 import shlex
 import signal

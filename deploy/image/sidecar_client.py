@@ -1,7 +1,5 @@
 """The node's side of the conversation with the sidecar of its pod (sidecar.py)."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Iterable

@@ -5,8 +5,6 @@ of them is told where the others are. If their host names are numbered, they can
 Otherwise a broker is refused if anything shows that it is not the only or the first one.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Callable, Mapping, Sequence

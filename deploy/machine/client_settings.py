@@ -1,7 +1,5 @@
 """The settings with which Kafka's clients and Klamm's own connect to a local cluster, under each library's names."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path

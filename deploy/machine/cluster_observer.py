@@ -3,8 +3,6 @@
 It never changes anything. Nodes that do not respond in time are skipped.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Iterable, Sequence
 from types import TracebackType

@@ -3,8 +3,6 @@
 It knows nothing about the state of the quorum and the brokers. `cluster_observer.py` asks for this over gRPC.
 """
 
-from __future__ import annotations
-
 import signal
 import time
 from collections.abc import Callable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Adds users to a secure cluster and gives them permissions, for tests that need more than "app" and "admin"."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final
 

@@ -3,8 +3,6 @@
 The process counts as running if its socket accepts connections. Callers must hold the lock of the cluster's folder.
 """
 
-from __future__ import annotations
-
 import contextlib
 import selectors
 import socket

@@ -9,8 +9,6 @@ DeployError                 the message tells the user what is wrong and what to
 └── WaitTimeoutError        something did not happen in time; also a TimeoutError
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from ...base.operating_system import USE_WSL, can_run_servers

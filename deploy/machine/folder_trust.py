@@ -4,8 +4,6 @@ Nodes run with the permissions of their user, and follow the settings and links 
 could have them show or overwrite any file of that user.
 """
 
-from __future__ import annotations
-
 import os
 import stat
 import sys

@@ -1,7 +1,5 @@
 """Keeps folders with passwords, keys and records out of the git repository in which a command was run."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from pathlib import Path
 from typing import Final

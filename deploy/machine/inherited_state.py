@@ -4,8 +4,6 @@ A node that a launcher starts inherits all this from the launcher, and so from t
 launcher. If the program has changed since then, for example its limit of open files, the launcher no longer fits.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Mapping

@@ -5,8 +5,6 @@ status comes back through its own pipe, one line for each change: first "started
 and at the end "ended EXIT_CODE".
 """
 
-from __future__ import annotations
-
 import json
 import os
 import socket

@@ -5,8 +5,6 @@
 been idle for long is replaced at the next order. Nodes that it cannot start are started without it.
 """
 
-from __future__ import annotations
-
 import atexit
 import contextlib
 import os

@@ -15,8 +15,6 @@ An instance of the schema registry is started like a node, but is only a client 
 A bucket for which no URL was given is `<folder>/bucket/`. A rehearsed restore keeps its own objects there.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import tempfile

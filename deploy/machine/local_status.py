@@ -1,7 +1,5 @@
 """The status of a cluster on this machine: what its nodes report, and the state of their processes."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final

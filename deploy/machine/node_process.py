@@ -4,8 +4,6 @@ A process is identified by its pid and its start time, so that another process w
 the node. This also works from other programs than the one that started it (`klamm up`, then `klamm down`).
 """
 
-from __future__ import annotations
-
 import contextlib
 import enum
 import os

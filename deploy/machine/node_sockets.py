@@ -10,8 +10,6 @@ A node looks for others only in its own directory. To cut it off, the links from
 told to close its connections. It goes on running, and its clients still reach it, because they use TCP.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

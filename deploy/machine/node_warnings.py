@@ -1,7 +1,5 @@
 """Finds the warnings that a cluster's nodes have logged since a given moment, for the report of a failed test."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from pathlib import Path

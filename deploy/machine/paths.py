@@ -1,7 +1,5 @@
 """Tells a missing file from one that cannot be reached."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 

@@ -6,8 +6,6 @@ nodes that the caller is waiting for. So the pause grows with the cost of the qu
 The clock in this module keeps running while a test has stopped time (`real_time.py`).
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable

@@ -10,8 +10,6 @@ a reservation only checks the port. A free one is drawn from below the range tha
 with the same number is held, which keeps other reservations away.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import random

@@ -1,7 +1,5 @@
 """Writes the configuration file of a node, so that Java's syntax for properties gives back the same values."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

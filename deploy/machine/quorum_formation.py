@@ -8,8 +8,6 @@ that loses its data later can only return with `klamm controller readmit N`.
     quorum-formed   exists once all controllers have been ready
 """
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Final

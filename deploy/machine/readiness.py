@@ -1,7 +1,5 @@
 """Waits until a started cluster is ready: the quorum has a leader, and every broker sees all brokers unfenced."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, Final
 

@@ -13,8 +13,6 @@ remove the folder, and exists only on Linux.
 The exit code is 0 if everything was removed, and 1 otherwise.
 """
 
-from __future__ import annotations
-
 import os
 import select
 import signal

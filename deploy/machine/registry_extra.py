@@ -1,7 +1,5 @@
 """Checks whether the packages for the schema registry are installed, without importing them."""
 
-from __future__ import annotations
-
 from functools import cache
 from importlib.util import find_spec
 from typing import Final

@@ -4,8 +4,6 @@ If the state file cannot be read or was written by another version, this does no
 case, its nodes are searched among the running processes, and its folders are recognized by their names.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import re

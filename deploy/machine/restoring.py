@@ -1,7 +1,5 @@
 """Restores a local cluster from a bucket."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

@@ -10,8 +10,6 @@
 Only the user who has started the cluster can read them.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Mapping

@@ -3,8 +3,6 @@
 The nodes check names and values. This module may not import their definitions, so a test compares its tables with them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 

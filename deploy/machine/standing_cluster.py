@@ -10,8 +10,6 @@ folder.
 The state file is replaced atomically after each change.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -3,8 +3,6 @@
 `wait_until` waits for a true result, and `eventually` waits until no assertion fails. Each can also run async.
 """
 
-from __future__ import annotations
-
 import contextlib
 import inspect
 import reprlib

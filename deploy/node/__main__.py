@@ -3,8 +3,6 @@
 node/process/node_main.py describes the process.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Sequence
 from functools import partial

@@ -5,8 +5,6 @@ a quorum to hand over its leaderships. The controller then stops when no other b
 (`departure.py`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Iterator, Sequence

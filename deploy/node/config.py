@@ -3,8 +3,6 @@
 `listeners` lists the listeners of both roles. A setting that only one role has goes to that role; others apply to both.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from copy import deepcopy
 from dataclasses import dataclass, replace

@@ -5,8 +5,6 @@ their leaderships need a majority of the controllers for this. A controller whos
 first checks whether they would have a majority without it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from enum import Enum
 

@@ -17,8 +17,6 @@ gRPC does not survive a fork. Its modules can be imported here, but no channel a
 start threads, and with more than one thread the launcher refuses to fork.
 """
 
-from __future__ import annotations
-
 import ctypes
 import gc
 import importlib

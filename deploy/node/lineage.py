@@ -1,7 +1,5 @@
 """The clusters in a bucket: which was restored from which, and which has taken over from which (rule B13)."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The modules that the launcher imports before it forks a node, so that no node has to import them itself."""
 
-from __future__ import annotations
-
 import functools
 import importlib
 import os

@@ -4,8 +4,6 @@ It reads the data folders that the configuration files name, and the reports of 
 these files get the recovered metadata, and are the whole quorum afterwards. The brokers' folders are only read.
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import sys

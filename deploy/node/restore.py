@@ -1,7 +1,5 @@
 """The work of `klamm restore URL` (docs/operations/disaster-recovery.md)."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """Reads a restore point as a restore would, and writes nothing. This is the work of `klamm restore URL --check`."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from ...broker.bucket.bucket import Bucket

@@ -12,8 +12,6 @@ Below the old cluster's prefix, it only adds a pin for the history of tiered top
 A rehearsal cannot do that, so it first copies the few objects that the original may still merge.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack

@@ -5,8 +5,6 @@ of its parent. `klamm clean`, the reaper of LocalCluster and administrators find
 its own. prctl(2), PR_SET_MM_MAP, changes the addresses; unlike its older relatives it needs no permission.
 """
 
-from __future__ import annotations
-
 import ctypes
 import mmap
 import os

@@ -1,7 +1,5 @@
 """Lets a single node with ACLs start without certificates: its roles talk through sockets, so no other node gets in."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 from collections.abc import Mapping

@@ -3,8 +3,6 @@
 It imports only the roles that it runs. node/process/node_main.py describes the process.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 from importlib import import_module

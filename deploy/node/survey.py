@@ -3,8 +3,6 @@
 A *report* is what was read on one machine, as text that can be copied to another.
 """
 
-from __future__ import annotations
-
 import base64
 import sys
 import zlib

@@ -4,8 +4,6 @@ setup.py gets the package's URLs and description here. The release workflow runs
 if something is missing, and `publication.py TAG --notes`. Only the standard library is installed at that time.
 """
 
-from __future__ import annotations
-
 import argparse
 import re
 import tomllib

@@ -4,8 +4,6 @@ A name is relative to the package of its overview page. `Program -crash` leaves 
 `-__init__` the arguments of a class that users do not create. Each page needs an example in one of its docstrings.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 

@@ -9,8 +9,6 @@
 * An async class only names the methods that its blocking twin describes.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 import textwrap

@@ -4,8 +4,6 @@
 * `repository_files.py` makes links work that leave docs/.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

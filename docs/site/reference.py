@@ -7,8 +7,6 @@ The overview pages in docs/reference/ list them with comments, which GitHub does
 A paragraph after `<!-- not on the site -->` is for readers on GitHub, who see none of this.
 """
 
-from __future__ import annotations
-
 import ast
 import functools
 import inspect

@@ -4,8 +4,6 @@ They lead to the repository if its address is known. If not, the site gets a pag
 and the changelog are always pages of the site. All paths here are relative to the root of the repository.
 """
 
-from __future__ import annotations
-
 import posixpath
 import re
 from collections.abc import Iterable

@@ -8,8 +8,6 @@ answered in order. When a fault closes the connection, the responses ahead of it
 it that have not begun are lost with it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import logging

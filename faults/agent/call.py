@@ -2,8 +2,6 @@
 HTTP.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable
 from typing import Protocol, TypeVar
 

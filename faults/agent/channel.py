@@ -2,8 +2,6 @@
 when the server is back.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

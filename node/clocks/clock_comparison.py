@@ -5,8 +5,6 @@ passes, so a reading can be compared with a later one, and a jump of the own wal
 about others.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterable
 from typing import Final, NamedTuple

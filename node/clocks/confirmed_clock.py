@@ -10,8 +10,6 @@ The majority's time is carried forward by the monotonic clock, so a jump between
 pause after a jump is for a single node, and for nodes on one machine: they are their own majority.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from ...base.clock import Clock

@@ -5,8 +5,6 @@ A missing answer proves nothing, because the machine may be off, cut off or only
 to a healthy broker too, so the safety of acknowledged records never depends on this probe.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

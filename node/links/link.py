@@ -12,8 +12,6 @@ Only a cut has consequences for replication. A node that is dead or stalled make
 and its heartbeats decide what happens to it (`controller/liveness.py`).
 """
 
-from __future__ import annotations
-
 from collections import deque
 from enum import Enum, IntEnum, auto
 from typing import Final, NamedTuple

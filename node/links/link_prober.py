@@ -5,8 +5,6 @@ may have forgotten the old one. It also keeps waiting for the oldest attempt, be
 Whichever answers first is kept. So a probe has no deadline: it ends when it is answered or its connection breaks.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

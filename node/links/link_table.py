@@ -10,8 +10,6 @@ the probing that a local cluster needs, and which keeps detection fast in a larg
     suspect   probes of all sizes, every second. The other broker learns of that, and checks its own link to this one
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterable, Mapping
 from typing import Final

@@ -5,8 +5,6 @@ the cluster needs, now or after the next failover. The answer to a probe has the
 knows of, so the reports get around a broken link without an active controller, and any broker can show them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Mapping

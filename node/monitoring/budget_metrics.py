@@ -1,7 +1,5 @@
 """The metrics of the limits on what clients can make a server hold."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The settings for metrics and health checks. They are the same for brokers and controllers."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final

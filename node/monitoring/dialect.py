@@ -4,8 +4,6 @@ Strimzi's rules, the exporter's own example and Grafana's dashboards agree, and 
 Confluent's dashboards (jmx-monitoring-stacks) have other ones for the same metrics, which are untyped there.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from typing import Final

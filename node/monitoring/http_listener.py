@@ -10,8 +10,6 @@ reaches it, and `metrics_access.py` may ask for a token.
 A new connection is always accepted. Otherwise idle ones could make the health checks fail and the node be restarted.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import re

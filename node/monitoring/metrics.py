@@ -4,8 +4,6 @@ prometheus-client formats all metrics in one piece. With 10,000 partitions, that
 second, so this module yields the text in small pieces instead.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
 from enum import Enum

@@ -1,7 +1,5 @@
 """Decides who may read a node's metrics. They name every topic and group, so with ACLs they need a token."""
 
-from __future__ import annotations
-
 import hmac
 from collections.abc import Collection
 from dataclasses import dataclass

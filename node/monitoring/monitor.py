@@ -1,7 +1,5 @@
 """Serves a node's metrics and health over HTTP, and adds the metrics of its process."""
 
-from __future__ import annotations
-
 import logging
 import platform
 import resource

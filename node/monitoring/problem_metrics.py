@@ -1,7 +1,5 @@
 """The metrics of a node's problems, which brokers and controllers have alike."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 

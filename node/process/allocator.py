@@ -5,8 +5,6 @@ next megabytes are new pages again, which the kernel has to clear. That took hal
 spent on consumers. So a node keeps what it frees, and gives it back every few seconds instead.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ctypes
 import os

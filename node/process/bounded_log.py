@@ -1,7 +1,5 @@
 """Log lines that clients can cause. They are bounded, so that an attacker cannot fill the disk."""
 
-from __future__ import annotations
-
 import logging
 import time
 from collections.abc import Callable

@@ -3,8 +3,6 @@
 A node logs this on SIGUSR1. Compare two such lines to find a leak.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import sys

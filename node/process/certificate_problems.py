@@ -1,7 +1,5 @@
 """Reports certificates that expire soon, that have expired, or whose renewal has failed, as problems of their node."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
 from textwrap import shorten

@@ -4,8 +4,6 @@ A broker's checks are listed in broker/monitoring/checks.py, and a controller's 
 are about the process, whatever its roles, are listed here.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Iterable

@@ -4,8 +4,6 @@ A task, and the two turns of the event loop around it, cost more than most reque
 creates a task for each call.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Coroutine, Generator
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Remembers which background tasks of this process have failed lately, so that the node can report them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable, Sequence

@@ -5,8 +5,6 @@ Logs and metadata touch files only through this module. Paths are strings: at te
 profile.
 """
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

@@ -9,8 +9,6 @@ mark, or one that has no data at all:
     quorum.properties  a controller                          the file itself, which Kafka does not have
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Sequence

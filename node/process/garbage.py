@@ -9,8 +9,6 @@ Reference counts still free a frozen object, unless it is part of a cycle. **An 
 therefore break it when it is closed.** tests/integration/operations/test_frozen_garbage.py finds those that do not.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import logging

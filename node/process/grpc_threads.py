@@ -8,8 +8,6 @@ gRPC calls this switch an experiment, and removes such switches in time. It prin
 know, so versions that nobody has tried keep their default.
 """
 
-from __future__ import annotations
-
 from collections.abc import MutableMapping
 from typing import Final
 

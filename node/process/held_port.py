@@ -3,8 +3,6 @@
 On Linux, clients are refused at once and try another server, instead of waiting for an answer.
 """
 
-from __future__ import annotations
-
 import socket
 
 from ...transport.keepalive import enable_keepalive

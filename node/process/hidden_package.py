@@ -1,7 +1,5 @@
 """Keeps a library from importing an optional package that is installed, but that a node does not need."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager

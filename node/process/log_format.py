@@ -3,8 +3,6 @@
 A group id, a topic or a client id may hold a line break. Written unescaped, the rest would look like another event.
 """
 
-from __future__ import annotations
-
 import contextlib
 import io
 import logging

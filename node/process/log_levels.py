@@ -4,8 +4,6 @@ A logger is named after its module, and has the level of the nearest package abo
 Kafka, a change lasts until the process ends.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Mapping
 from typing import Final

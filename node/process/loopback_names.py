@@ -4,8 +4,6 @@ Debian and Ubuntu map a machine's own name to 127.0.1.1 in /etc/hosts. Other mac
 where nothing listens. The node does not listen elsewhere on its own, because that could open it to the wrong network.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import socket

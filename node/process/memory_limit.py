@@ -4,8 +4,6 @@ The kernel kills a process that exceeds the limit, and the process cannot log wh
 has found. docs/security/memory.md describes the effects.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ Like the limit itself, the factor belongs to the whole process. `process/memory_
 creates its first buffer.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

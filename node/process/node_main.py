@@ -9,8 +9,6 @@ Exit codes: 0 stopped in order; 1 failed, and another start may help; 2 the conf
 human. In the last two cases the end of stderr says why.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import logging

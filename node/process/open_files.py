@@ -1,7 +1,5 @@
 """The limit of open files, which a node raises for itself, and the parts of it that attackers could take."""
 
-from __future__ import annotations
-
 import logging
 import resource
 from typing import Final

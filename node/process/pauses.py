@@ -1,7 +1,5 @@
 """Measures how long a node stands still: the lag of its event loop, and its garbage collections."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterator
 from typing import Final

@@ -4,8 +4,6 @@ Both make a node look unreachable, and neither need break anything else that the
 still carry the problem to the active controller, over a connection that is already open.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import logging

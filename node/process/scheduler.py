@@ -8,8 +8,6 @@ callbacks in the order in which they were scheduled. So whatever a turn has sche
 between the end of the previous queue's turn and the next turn of its own queue. That time counts as part of the turn.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

@@ -1,7 +1,5 @@
 """The rule for NODE_STALLS, which holds both for the event loop and for the calls to the disk. Pure."""
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Final, NamedTuple
 

@@ -7,8 +7,6 @@ The messages are described here, not in a .proto file, because a process can kno
 program may import the packages above as well. So these descriptions are in a pool of their own.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Iterable
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Threads for many short calls, such as syncs. A `ThreadPoolExecutor` makes each of those cost two thirds more."""
 
-from __future__ import annotations
-
 import weakref
 from collections.abc import Callable
 from queue import SimpleQueue

@@ -1,7 +1,5 @@
 """How long work shares the event loop: it runs in pieces, and waits for the scheduler between them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable
 

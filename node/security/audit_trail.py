@@ -4,8 +4,6 @@ Every change is logged. But a refused client often asks again, thousands of time
 number of names. So the same denial is logged once in a while, and there is a limit for all denials together.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Mapping
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """The settings that decide about access together with the ACLs, under Kafka's names."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass

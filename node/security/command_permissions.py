@@ -4,8 +4,6 @@ The broker asks first, and then the active controller, which has the newest ACLs
 a moment ago is gone. A command without a principal is the broker's own.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 

@@ -3,8 +3,6 @@
 It also protects the resources in which Klamm's own tools keep their state (`tool_state.py`).
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from ...cluster.dead_letter_topic import dead_letter_sources

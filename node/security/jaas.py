@@ -8,8 +8,6 @@
 A class that the text names is never loaded (CVE-2023-25194), and no error quotes the text, which has passwords.
 """
 
-from __future__ import annotations
-
 import re
 from collections import deque
 from collections.abc import Iterable, Mapping

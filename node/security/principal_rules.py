@@ -7,8 +7,6 @@ keeps the subject. Patterns run in linear time, because clients choose what is i
 look ahead or behind cannot: they backtrack, as all patterns do in Java, and are not tried on long subjects.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 from functools import cache

@@ -3,8 +3,6 @@
 Times are monotonic, in milliseconds.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Which ACLs count for the settings of a topic, a group or a broker, and the error for clients that lack them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 

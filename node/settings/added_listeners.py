@@ -5,8 +5,6 @@ GRPC    for Klamm's own clients, and in an open cluster for other brokers. Besid
 NODES   for other brokers, if GRPC is not. It is protected like Kafka's listener for them (`node_listeners.py`)
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final

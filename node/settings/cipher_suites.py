@@ -3,8 +3,6 @@
 Python cannot tell OpenSSL which suites of TLS 1.3 to offer. So the suite is checked when the handshake is done.
 """
 
-from __future__ import annotations
-
 import re
 import ssl
 from dataclasses import dataclass

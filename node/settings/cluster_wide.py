@@ -8,8 +8,6 @@ own setting and the dynamic default of the cluster take precedence over it.
 A node publishes these settings only if its file has them. Brokers also publish those of deleting.py and compared.py.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Final

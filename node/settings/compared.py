@@ -5,8 +5,6 @@ are stored with the cluster-wide settings of the node's file (cluster_wide.py), 
 A node leaves out an entry that does not apply to it, such as one for a listener that it does not have.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Collection, Mapping, Sequence
 from typing import Final

@@ -5,8 +5,6 @@ that need another one. Otherwise somebody who brings the `server.properties` of 
 again and again, to learn of one line each time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import TypeVar, cast

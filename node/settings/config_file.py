@@ -1,7 +1,5 @@
 """Reads a configuration file from the disk. What its text means is in `node_config.py`, which touches no file."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from ...base.text_files import read_text

@@ -1,7 +1,5 @@
 """The settings for JAAS: `sasl.jaas.config`, and the file that Kafka gets as an option of Java."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

@@ -3,8 +3,6 @@
 tests/contract/test_kafka_setting_names.py compares them with Kafka's jars.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 _OF_BROKERS: Final = """

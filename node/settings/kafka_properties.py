@@ -5,8 +5,6 @@ A node says once, in its log, what it made of such a file (`Translation.remarks`
 stay as they are, for the node's own keys or for `unknown_keys.py`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field

@@ -3,8 +3,6 @@
 This looks at the file before its listeners are translated, because that removes the settings of some of them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Suggests the right name for a misspelt setting."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection
 from difflib import get_close_matches

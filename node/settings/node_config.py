@@ -8,8 +8,6 @@ No message quotes the value of a sensitive key, such as a password, or a line th
 The keys are declared as fields of dataclasses: see `setting.py`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass

@@ -6,8 +6,6 @@ copied to where both roles find them: `node.listener.broker.*` and `node.listene
 called. `node_protection_keys.py` reads them.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Mapping
 from typing import Final

@@ -1,7 +1,5 @@
 """The settings that say how a node reaches the others of its cluster, and how it proves who it is."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Makes a `NodeProtection` from the settings of one of Kafka's listeners for nodes (`node_listeners.py`)."""
 
-from __future__ import annotations
-
 import re
 import ssl
 from collections.abc import Callable, Mapping

@@ -7,8 +7,6 @@
 Where a provider has no value, Kafka leaves the placeholder, which can then become a password. Here that is an error.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable, Mapping

@@ -4,8 +4,6 @@ Everything that shows or copies a node's settings asks `is_secret`: logs and err
 bucket, and DescribeConfigs, from which backups, standbys and the console get theirs.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

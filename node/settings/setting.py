@@ -11,8 +11,6 @@ The field's default is the key's default, so `CleanerConfig()` equals the result
 fields is the order in docs/reference/configuration.md and in error messages.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import MISSING, Field, field, fields
 from typing import Any, Final, cast, overload

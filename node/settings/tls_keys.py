@@ -1,7 +1,5 @@
 """The settings for TLS, under Kafka's names (KIP-651): PEM in files, or in the configuration file itself."""
 
-from __future__ import annotations
-
 import re
 import ssl
 from dataclasses import dataclass, replace

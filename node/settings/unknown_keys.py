@@ -8,8 +8,6 @@
 With `config.strict.enable`, all but the first kind are refused.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass

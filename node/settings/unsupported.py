@@ -5,8 +5,6 @@ whose loss would weaken safety or security, or mislead about where users' record
 do. A declared key always takes precedence over these tables. docs/reference/kafka-settings.md is generated from them.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The directory of a backup: what is in it, and how its files are written and read."""
 
-from __future__ import annotations
-
 import base64
 import errno
 import json

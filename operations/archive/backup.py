@@ -1,7 +1,5 @@
 """Copies a cluster into a directory. The next backup into the same one adds only what is new."""
 
-from __future__ import annotations
-
 import zlib
 from collections import defaultdict
 from collections.abc import Callable, Collection, Mapping

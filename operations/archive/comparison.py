@@ -3,8 +3,6 @@
 New records then get offsets that were copied already. The next backup would skip them, and join two histories.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from time import monotonic
 from typing import Any, Final

@@ -4,8 +4,6 @@ Someone who can write to that directory must not be able to trick either command
 the user who runs it. So names from the manifest are single plain names, and the directory has no links.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import stat

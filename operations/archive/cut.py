@@ -5,8 +5,6 @@ first record of an open transaction belong to the cut too. A consumer would wait
 them, so `committed_records` reads them instead.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict, deque
 from collections.abc import AsyncIterator, Callable, Iterable
 from typing import Final, NamedTuple

@@ -3,8 +3,6 @@
 Brokers delete whole segments, from the front. So a counted record stays a while if its segment has a newer one.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence
 

@@ -1,7 +1,5 @@
 """Finds the topics of a backup whose retention comes from a queue's setup that did not mark them yet."""
 
-from __future__ import annotations
-
 from ...client.queue_settings import DEAD_LETTER_TOPIC, FORMER_DEAD_LETTER_RETENTION, FORMER_JOB_RETENTION
 from ...proto.queues import KEEPS_JOBS
 from .manifest import Manifest

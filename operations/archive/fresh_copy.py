@@ -4,8 +4,6 @@ The files would otherwise keep the deleted key. They are replaced one by one, af
 records, so an interruption loses no key.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Iterator
 from dataclasses import replace
 from pathlib import Path

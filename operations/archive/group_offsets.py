@@ -3,8 +3,6 @@
 An offset outside of the restored log is moved to its start or end, or the group would reset its offset.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping
 

@@ -3,8 +3,6 @@
 People edit a backup's manifest, and a value of the wrong type would otherwise fail in the middle of a restore.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import is_dataclass
 from functools import cache

@@ -1,7 +1,5 @@
 """The manifest of a backup, which has everything except the records, and its format."""
 
-from __future__ import annotations
-
 import json
 import zlib
 from collections.abc import Collection, Iterable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Joins what a backup sees with the manifest of the earlier ones."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from dataclasses import replace
 from itertools import chain, count

@@ -4,8 +4,6 @@ A permission that is in the backup but not in the cluster may have been revoked 
 whether to restore it.
 """
 
-from __future__ import annotations
-
 from ...client.admin import AsyncAdmin
 from ...client.admin.security import StoredCredential
 from ...proto.access_control import AccessControlEntry

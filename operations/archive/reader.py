@@ -1,7 +1,5 @@
 """Reads the committed records of a topic between two offsets, and notes what it cannot get."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Mapping
 from dataclasses import dataclass
 from time import monotonic

@@ -1,7 +1,5 @@
 """The reasons for which a restore refuses to begin, unless the user accepts them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from datetime import UTC, datetime
 

@@ -1,7 +1,5 @@
 """Repairs the damaged files of a backup with the records that the cluster still has."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Brings a backup into a cluster: topics with their records, offsets of groups, settings, rules, quotas and users."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import replace

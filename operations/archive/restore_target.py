@@ -9,8 +9,6 @@
 The schema registry's topic may have more records than the backup, because the registry keeps running.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from enum import Enum, auto
 from typing import Final

@@ -3,8 +3,6 @@
 Only `RETRY_FLAG` on its batch makes a record a retry. Without it, consumers and other queues would get a new event.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from dataclasses import replace
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """One topic of a backup, as a restore reads it. Nothing here talks to a cluster."""
 
-from __future__ import annotations
-
 import zlib
 from collections import deque
 from collections.abc import Iterator

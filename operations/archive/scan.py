@@ -5,8 +5,6 @@ the fields that all batches of a backup share. A wrong base offset shows in the 
 another partition counts as damage.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Final, NamedTuple

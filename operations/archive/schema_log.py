@@ -3,8 +3,6 @@
 Each of its records has its own offset in the key, and a registry ignores one that is elsewhere.
 """
 
-from __future__ import annotations
-
 import json
 from typing import TYPE_CHECKING, Any
 

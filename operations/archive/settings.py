@@ -1,7 +1,5 @@
 """Copies and restores the settings of groups and the cluster-wide ones."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Copies and restores share groups: which of their jobs are done, and how often the others were delivered."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Copies the records of a backup's topics into their files, up to the cut."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Mapping
 from dataclasses import replace
 from functools import partial

@@ -7,8 +7,6 @@ continues at its end.
 `saved_topic.py` reads the backup, and `restore_target.py` decides beforehand whether the topic may be written.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Mapping

@@ -3,8 +3,6 @@
 Both are missing from that broker's metadata. The broker that took the cut knew all of its topics, so its word counts.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -4,8 +4,6 @@
 processes are known too. Both build it from the nodes' responses with the functions here.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass, field, replace

@@ -1,7 +1,5 @@
 """The rules by which partitions and quorums count as healthy. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Protocol
 

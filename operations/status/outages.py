@@ -3,8 +3,6 @@
 Unlike `ClusterStatus.problems`, it is silent about failures that clients do not notice.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence, Set
 from typing import Final
 

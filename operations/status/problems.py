@@ -1,7 +1,5 @@
 """Says in sentences what the nodes have reported. Pure."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Sequence
 from datetime import UTC, datetime

@@ -7,8 +7,6 @@ one also reports on brokers that accept Klamm's clients only from their own mach
 A node may be cut off and know nothing new, so all responses are used, and the newest word on each thing counts.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Iterable, Sequence
 from typing import TYPE_CHECKING, Final

@@ -1,7 +1,5 @@
 """The state of a topic in a few words, the same for the command line and the console. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """Has every replica of some topics read and check its records, and compares the replicas. No record is copied."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 from typing import Final, NamedTuple, Unpack

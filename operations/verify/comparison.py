@@ -6,8 +6,6 @@ one replica, and no tombstone, all replicas have it. So a record that some repli
 record with its key turns up on the replica that has it.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple

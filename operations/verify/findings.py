@@ -1,7 +1,5 @@
 """What a comparison of replicas has found, as values and as sentences. Pure."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass, field

@@ -4,8 +4,6 @@ Each step asks every replica for the digest of a bounded span. Only if the diges
 the span, which name the offsets. The walk ends at the highest high watermark that a replica had at its start.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Collection
 from typing import Final

@@ -4,8 +4,6 @@ docs/testing/client-warnings.md describes each one. The test kit finds all kinds
 `IN_BROKERS`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 from enum import StrEnum

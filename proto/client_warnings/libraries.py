@@ -1,7 +1,5 @@
 """Client libraries: how to recognize them, and what their settings are called. Pure."""
 
-from __future__ import annotations
-
 import re
 from enum import Enum, auto
 from typing import Final

@@ -1,7 +1,5 @@
 """Distinguishes a typing error in a topic name from a name that differs on purpose. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from typing import Final

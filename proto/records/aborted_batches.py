@@ -5,8 +5,6 @@ id and first offset. From that offset on, the reader drops the transactional bat
 that ends its transaction (KIP-98).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from .batch import RecordBatchHeader

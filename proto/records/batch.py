@@ -10,8 +10,6 @@ partition leader epoch come before the CRC, so a leader can set them without a n
 The CRC covers everything from the attributes on.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator
 from dataclasses import dataclass, replace

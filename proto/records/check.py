@@ -8,8 +8,6 @@ negative length for null, and ignores a record's attributes. Here only -1 is nul
 aiokafka and kafka-python read them as a variable-length number. `scan.py` describes the layout of a record.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from ..errors import InvalidRecordError

@@ -5,8 +5,6 @@ things itself. It compresses, because the codec uses the slowest levels of gzip 
 epoch and sequence, which are known only when a batch is sent, and may change before it is sent again.
 """
 
-from __future__ import annotations
-
 import struct
 import zlib
 from collections.abc import Callable, Iterator, Mapping

@@ -4,8 +4,6 @@ Brokers decompress bytes from any client, for example for compacted topics, and 
 compressors are imported on first use, so that a broker that never needs them saves their memory.
 """
 
-from __future__ import annotations
-
 import io
 import mmap
 import struct

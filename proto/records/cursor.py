@@ -4,8 +4,6 @@ Compaction uses it, because it needs no values or headers, and must know where e
 It accepts the same records as aiokafka's codec, which is several times faster unless this module is compiled.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from ..errors import CorruptRecordError

@@ -1,7 +1,5 @@
 """The partition of a key, by the hash that Kafka's Java client uses. Pure."""
 
-from __future__ import annotations
-
 from struct import unpack_from
 from typing import Final
 

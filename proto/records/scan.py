@@ -8,8 +8,6 @@ The layout of a record (varints are zigzag-encoded, as in Protobuf):
 The length counts everything after it. A key or value of length -1 is null.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

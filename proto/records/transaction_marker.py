@@ -7,8 +7,6 @@ The batch has the producer's id and epoch, no sequence, and the flags of a trans
 EndTransactionMarker.java). Compaction makes the record a few bytes longer when it notes from when on the marker may go.
 """
 
-from __future__ import annotations
-
 import struct
 from typing import Final, NamedTuple
 

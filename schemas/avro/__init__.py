@@ -1,7 +1,5 @@
 """Avro, as Apache Avro's Java library treats it: the ids and verdicts of other registries come from that library."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from ..formats import Codec

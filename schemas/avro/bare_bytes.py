@@ -3,8 +3,6 @@
 That includes a decimal on `bytes`, because Confluent's serializers look only at the underlying type.
 """
 
-from __future__ import annotations
-
 from ...proto.records.scan import read_varint, write_varint
 from .model import Type
 

@@ -1,7 +1,5 @@
 """Follows a reader through the data of a writer, and names each field at which it fails or misreads. Pure."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Changes that Avro's rules allow, although a reader then fails or gets other values than were written. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """JSON as Java's Avro library reads and writes it. A schema's GUID is a hash of this text, so each byte counts."""
 
-from __future__ import annotations
-
 import json
 import math
 import re

@@ -1,7 +1,5 @@
 """A parsed Avro schema: a graph of types, which has cycles if a record contains itself. Pure."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from enum import IntEnum
 from typing import Any, Final

@@ -4,8 +4,6 @@ fastavro's parser cannot stand in for it: that one takes bad names, a field twic
 a name that is used before its definition.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final, NamedTuple
 
 from ..schema import InvalidSchemaError, Schema

@@ -1,7 +1,5 @@
 """Prints a schema as Java's `Schema.toString` does: a type is defined where it is first used. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any, Final
 

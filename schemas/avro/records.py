@@ -4,8 +4,6 @@ A union's value stands alone, unless it would be taken for another branch: then 
 reads and writes the single values. Its functions for whole records tell neither the branch nor the field of an error.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import struct

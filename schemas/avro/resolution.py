@@ -1,7 +1,5 @@
 """Whether one schema can read the data of another, by the rules of Java's `SchemaCompatibility`. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import cache
 from typing import Final

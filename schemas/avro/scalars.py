@@ -4,8 +4,6 @@ Bytes are Base64, a decimal is a string of digits, and dates and times are ISO 8
 show stays a number.
 """
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import json

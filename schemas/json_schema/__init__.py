@@ -1,7 +1,5 @@
 """JSON Schema, drafts 4 to 2020-12. These are the functions of `formats.Format`."""
 
-from __future__ import annotations
-
 import json
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Indexes of the alternatives of a union. Without them, a comparison would try each alternative against each."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Hashable, Iterable, Iterator, Sequence
 from typing import Any, Final

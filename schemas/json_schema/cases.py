@@ -3,8 +3,6 @@
 The cases together may hold more values than the writer allows, but never fewer. That keeps proof.py sound.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 from functools import cached_property

@@ -1,7 +1,5 @@
 """The text of a JSON Schema: parsed, and checked against the meta-schema of its draft."""
 
-from __future__ import annotations
-
 import json
 import math
 import re

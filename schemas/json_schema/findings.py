@@ -1,7 +1,5 @@
 """What the two comparisons share: their findings and wording, and a search that ends on recursive schemas."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Hashable, Iterable
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 References are looked up among the given documents alone: nothing is fetched, and no file is read.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import suppress

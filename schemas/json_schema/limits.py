@@ -1,7 +1,5 @@
 """The keywords that limit a number, a length or a count, and the equality of values and of nodes."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterable
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """The regular expressions of schemas. Only RE2 runs them, because its time is linear in the length of the text."""
 
-from __future__ import annotations
-
 import re
 import warnings
 from functools import lru_cache

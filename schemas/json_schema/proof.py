@@ -3,8 +3,6 @@
 It divides the writer's values into cases (cases.py), and shows for each case that it keeps every keyword of the reader.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import islice
 from typing import Any, Final

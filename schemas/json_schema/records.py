@@ -1,7 +1,5 @@
 """Records in JSON. An error names the field and the rule, and never quotes the value."""
 
-from __future__ import annotations
-
 import json
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Validates values with the library jsonschema, in a bounded number of steps, and with RE2 for all patterns."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Iterator
 from fractions import Fraction
 from typing import Any

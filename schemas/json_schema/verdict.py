@@ -4,8 +4,6 @@ They compare two schemas keyword by keyword. So they refuse some harmless change
 proof.py finds.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from fractions import Fraction
 from itertools import islice

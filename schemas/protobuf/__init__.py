@@ -3,8 +3,6 @@
 Only source text needs grpcio-tools. A codec for descriptors works without it.
 """
 
-from __future__ import annotations
-
 import base64
 import re
 from dataclasses import replace

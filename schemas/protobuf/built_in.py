@@ -1,7 +1,5 @@
 """The files that a schema may import without a reference: Google's standard ones, and Confluent's."""
 
-from __future__ import annotations
-
 import importlib
 from importlib import resources
 from typing import Final

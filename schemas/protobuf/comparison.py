@@ -3,8 +3,6 @@
 A change is incompatible where Confluent's registry refuses it. All else that can lose or change a value is a hazard.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from typing import Any

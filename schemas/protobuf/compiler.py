@@ -4,8 +4,6 @@ protoc looks for an import on the disk first, also in folders that it adds by it
 sees a name that a schema chose: imports get aliases, and come as descriptors.
 """
 
-from __future__ import annotations
-
 import importlib
 import os
 import re

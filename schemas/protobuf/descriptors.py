@@ -1,7 +1,5 @@
 """Helpers that inspect descriptors, and behave the same in all versions of the protobuf library."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Any, Final
 

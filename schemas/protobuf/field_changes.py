@@ -1,7 +1,5 @@
 """What happens to a value when the writer and the reader declare its field differently. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any, Final, TypeVar

@@ -1,7 +1,5 @@
 """Loads a schema and its imports, from source text or descriptors, into a pool of their own."""
 
-from __future__ import annotations
-
 import base64
 import copy
 import functools

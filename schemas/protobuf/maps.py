@@ -9,8 +9,6 @@ text writes out. So that both find the same message in every form of a schema, K
     an entry that a text writes out      keeps its index too; it is a message with `option map_entry = true`
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Sequence
 from itertools import dropwhile
 from operator import attrgetter

@@ -1,7 +1,5 @@
 """Prints standard and custom options as source text."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from typing import Any, Final

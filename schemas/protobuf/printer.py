@@ -4,8 +4,6 @@ Fields come before oneofs, and messages before enums. Every message keeps its in
 Unlike in that layout, nested messages come before maps, so that code generated from the text has the same indexes.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final, NamedTuple

@@ -1,7 +1,5 @@
 """Converts between Protobuf's JSON mapping and Python's own values: bytes, 64-bit integers and datetimes. Pure."""
 
-from __future__ import annotations
-
 import base64
 import re
 from collections.abc import Callable

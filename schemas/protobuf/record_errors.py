@@ -1,7 +1,5 @@
 """Finds the field that makes a record invalid. The library's own errors name no field, or quote values. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Any, Final

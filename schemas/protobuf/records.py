@@ -1,7 +1,5 @@
 """Turns records into Protobuf's JSON mapping and back, with the field names of the .proto file."""
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Any
 

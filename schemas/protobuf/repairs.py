@@ -10,8 +10,6 @@ No repair changes the number or the type of a field. These mistakes are repaired
     a proto3 field has a default                    the default is dropped
 """
 
-from __future__ import annotations
-
 import itertools
 import re
 from typing import Final

@@ -1,7 +1,5 @@
 """Source text before and after the compiler: its imports, and the spelling that a descriptor does not keep. Pure."""
 
-from __future__ import annotations
-
 import dataclasses
 import re
 from collections.abc import Collection, Iterator, Mapping

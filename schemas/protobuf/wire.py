@@ -1,7 +1,5 @@
 """The parts of Protobuf's encoding that its library does not offer: message indexes, and where a field ends. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

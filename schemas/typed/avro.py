@@ -4,8 +4,6 @@ fastavro drops fields that the schema lacks, and takes a datetime without a zone
 back and compared before it is sent, unless it fits its schema exactly.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from datetime import date, time
 from enum import Enum

@@ -3,8 +3,6 @@
 Such a value needs neither preparing nor reading back, which halves the cost of writing it. "No" is always safe.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from datetime import date, datetime
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """Attaches their names to the records that fastavro has read, so that they can choose among the user's classes."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from ...client.serialization.models.unions import NamedRecord

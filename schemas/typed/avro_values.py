@@ -4,8 +4,6 @@ A model would take such a number for seconds or milliseconds. The work is planne
 parts of a record that need none are not visited.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from copy import deepcopy

@@ -1,7 +1,5 @@
 """Makes the functions between a user's type and the bytes that follow a record's schema id."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, cast
 

@@ -1,7 +1,5 @@
 """Writes and reads Protobuf messages with the indexes that say which message of its schema a record is."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

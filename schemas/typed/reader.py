@@ -1,7 +1,5 @@
 """Reads each key or value of a consumer with the schema that it names."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Registry, which connects typed producers and consumers to a schema registry."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

@@ -4,8 +4,6 @@ Debezium sends a row that never changes only once, in a snapshot. So the remaini
 snapshot, or a truncate, after which no earlier row counts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import pyarrow as pa

@@ -1,7 +1,5 @@
 """What a scan or a sink does when it knows that its copy differs from the database."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

@@ -4,8 +4,6 @@ Within a partition, the offset says which record is later. Between partitions, t
 After a restore, a stored row and a new record can have the same offset. The row must then come first in the facts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from enum import IntEnum
 from typing import Any, Final

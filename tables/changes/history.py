@@ -1,7 +1,5 @@
 """Notices when a database's rows may have changed without events, through ALTER TABLE."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from itertools import pairwise

@@ -4,8 +4,6 @@ A row then has a new key, and no record deletes its old one. The fields are desc
 Tables store that text, so its form must not change.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final

@@ -3,8 +3,6 @@
 Tables store these ids, so their form must not change.
 """
 
-from __future__ import annotations
-
 import base64
 from contextlib import suppress
 from datetime import datetime

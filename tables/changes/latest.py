@@ -1,7 +1,5 @@
 """The rows that a table has after a range of changes, for `scan(latest=True)`."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping
 

@@ -4,8 +4,6 @@ PostgreSQL stores large values apart (TOAST), and leaves them out of its log if 
 then sends a placeholder, which means "as in the record before".
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import heapq

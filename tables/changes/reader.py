@@ -3,8 +3,6 @@
 Source: "Data change events" in the documentation of Debezium's connector for PostgreSQL.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Callable, Collection

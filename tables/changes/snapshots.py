@@ -8,8 +8,6 @@ if its server has streamed an event. That can be in any partition, so each recor
 Source: `SnapshotRecord` and `RelationalSnapshotChangeEventSource` in Debezium.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from dataclasses import astuple, dataclass, field

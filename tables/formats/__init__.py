@@ -1,7 +1,5 @@
 """Turns the keys or values of many records into an Arrow array, and back, for each format of schemas."""
 
-from __future__ import annotations
-
 import importlib
 from collections.abc import Mapping, Sequence
 from typing import Final, Protocol, cast

@@ -4,8 +4,6 @@ Each place in a schema is a column, whose values are all converted at once. Only
 out before encoding, and put them in after decoding.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import struct

@@ -1,7 +1,5 @@
 """The records of the Avro schema `bytes`, which have no length in front (`schemas/avro/bare_bytes.py`)."""
 
-from __future__ import annotations
-
 import pyarrow as pa
 
 from ...schemas.avro.bare_bytes import from_avro, to_avro

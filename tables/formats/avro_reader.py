@@ -4,8 +4,6 @@ There is one node for each place in a schema. A node only notes where its values
 makes Arrow arrays of these notes. The checks that Arrow can do for a whole array, such as UTF-8, are left to it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Looks at the bytes of Arrow's binary arrays without copying them."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Takes a frame's columns apart and casts them, for all formats. It refuses any cast that would change a value."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Container
 from typing import Final

@@ -1,7 +1,5 @@
 """The JSON of Kafka Connect's JsonConverter, in which each record is an object of its `schema` and its `payload`."""
 
-from __future__ import annotations
-
 import base64
 import binascii
 import json

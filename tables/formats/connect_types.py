@@ -3,8 +3,6 @@
 What each name means is in `semantic_types.py`, which typed consumers use too. This module converts whole columns.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from datetime import UTC, date, datetime

@@ -1,7 +1,5 @@
 """JSON records of a JSON Schema as Arrow arrays, and back. Reading checks types; writing checks the whole schema."""
 
-from __future__ import annotations
-
 import copy
 import json
 from collections.abc import Sequence

@@ -4,8 +4,6 @@ A `number` may be a decimal with more digits than a double has, and only the use
 a zone, but pydantic also gives that format to times that have none, and only the records show which they are.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from contextlib import suppress

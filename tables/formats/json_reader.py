@@ -4,8 +4,6 @@ pyarrow's reader is fast, but refuses some valid records and rounds large intege
 refuses a batch, a regular expression picks the usual records for it, and Python's parser decides about the others.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from abc import ABC, abstractmethod

@@ -1,7 +1,5 @@
 """The Arrow type of a JSON Schema, and the JSON Schema of an Arrow type."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """Parses JSON without rounding anything, and converts the values for the parts of a record."""
 
-from __future__ import annotations
-
 import json
 import math
 import re

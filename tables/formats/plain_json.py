@@ -1,7 +1,5 @@
 """Reads JSON that has no schema into the columns that `json_shape.py` learns."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any, Final

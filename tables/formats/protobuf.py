@@ -7,8 +7,6 @@ them with the plain schema of `protobuf_types.py`. For groups, and where ptars i
 does its work. `unknown_fields.py` describes the column for fields that the schema lacks.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from contextlib import suppress

@@ -4,8 +4,6 @@ The *plain* schema has the same wire format as the user's, but only scalars, lis
 `M0`, and each field is named for its number, such as `f1`. Arrow's functions make enums, maps and times of those.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable

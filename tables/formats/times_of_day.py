@@ -4,8 +4,6 @@ The TIME of MariaDB and MySQL is also a duration, from -838 to 838 hours. Reader
 does not allow it. In a field of a record's value it then becomes null, so that the rest of the row is not lost with it.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Final
 

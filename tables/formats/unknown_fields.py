@@ -5,8 +5,6 @@ fields finds them in their places. Keeping only the unknown fields would take le
 remove the known ones, so that would need a loop in Python over every nested message.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import pyarrow as pa

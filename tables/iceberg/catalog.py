@@ -1,7 +1,5 @@
 """The embedded catalog of a folder, and what the sink has to know about the other catalogs of pyiceberg."""
 
-from __future__ import annotations
-
 import io
 import os
 import re

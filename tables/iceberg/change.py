@@ -5,8 +5,6 @@ which doubles the rows of a writer that is out of date. With its retries switche
 refused request, although an earlier copy of that request may have succeeded.
 """
 
-from __future__ import annotations
-
 import random
 import time
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """Converts decoded rows to the types that Iceberg has, and chooses the table's column for each field."""
 
-from __future__ import annotations
-
 import uuid
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator

@@ -4,8 +4,6 @@ It takes two commits before the first rows of a new version: one renames columns
 stores the versions that it has followed, so that it happens once, and so that a sink that knows fewer is refused.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import logging

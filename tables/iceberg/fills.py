@@ -4,8 +4,6 @@ These are the defaults of new Avro fields. Version 2 of Iceberg's format has no 
 Earlier versions of the sink also continued a renamed field in a second column, which gets the values of the first.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterator, Sequence
 from functools import reduce

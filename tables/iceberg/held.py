@@ -4,8 +4,6 @@ A record can be far larger than its row. Debezium's JSON repeats its schema in e
 fields. A commit for each portion of such records would be small, and a backlog would need very many.
 """
 
-from __future__ import annotations
-
 import pyarrow as pa
 
 from .pending import COMMIT_BYTES

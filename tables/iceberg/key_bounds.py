@@ -1,7 +1,5 @@
 """Finds the files that may have a key, from the lowest and the highest id that Iceberg's manifests note for each."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import pyarrow as pa

@@ -1,7 +1,5 @@
 """Relates the fields of a schema's versions to the columns of a table, one struct at a time."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Hashable
 from dataclasses import dataclass, replace
 

@@ -5,8 +5,6 @@ So pyproject.toml allows only one minor version of it, and tests/unit/tables/tes
 lacks a name.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping
 from functools import partial

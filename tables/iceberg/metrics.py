@@ -1,7 +1,5 @@
 """The metrics and the health check of a sink, served by the same listener as those of nodes."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterator
 from contextlib import contextmanager

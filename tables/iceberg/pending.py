@@ -1,7 +1,5 @@
 """The records that a sink has read and not yet decoded."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Finds the columns of a table whose fields have got another name, by an Avro alias or a Protobuf number."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 

@@ -3,8 +3,6 @@
 Only the offsets go back. The rows stay, because the table may have the only copy of the lost records.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from ...proto.restores import common_end, restores_of

@@ -3,8 +3,6 @@
 The table is the sink's only memory of what earlier records were like. So a restart changes nothing.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

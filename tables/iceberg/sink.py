@@ -8,8 +8,6 @@ In an upsert, one member of the group gets all partitions, and the others stand 
 another partition, and the upkeep cannot merge files while another sink deletes rows in them.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 import os

@@ -4,8 +4,6 @@ They are in the table's properties, which survive other tools' expiry of snapsho
 of them, because a rollback does not change properties. The restores that the topic had are always stored with them.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 from collections.abc import Callable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The table of a sink, and the two that it gets beside it when they are needed."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Mapping
 from typing import Final

@@ -4,8 +4,6 @@ A broker reports a mark for each partition, from which on it has removed none. A
 harm if the deleted records were gone before the table began.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 from collections.abc import Mapping

@@ -4,8 +4,6 @@ A file is deleted only if a sink of this table wrote it, which its name shows, a
 either be from a snapshot whose expiry the catalog has confirmed, or so old that no commit can still be on its way.
 """
 
-from __future__ import annotations
-
 import logging
 import time
 from collections import defaultdict

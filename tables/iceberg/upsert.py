@@ -3,8 +3,6 @@
 A commit adds the new rows, and position deletes for those that they replace. The upkeep later rewrites the files.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import Counter
 from collections.abc import Callable, Mapping

@@ -4,8 +4,6 @@ Those can be in another partition: Debezium sends a new primary key as a delete 
 their type changes or the topic gets more partitions.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Callable, Collection, Mapping
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Finds consumers that commit the wrong offset, or commit too often."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """Finds mistakes in where consumers begin to read, and in how they end."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from itertools import takewhile

@@ -1,7 +1,5 @@
 """The requests of a test, arranged for the rules, and what else the kit knows about the test."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections import defaultdict

@@ -5,8 +5,6 @@ when it sent a record, it has also committed the input of that record. What rema
 an input at all: see `_Program.is_output`.
 """
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_left, bisect_right
 from collections import defaultdict, deque

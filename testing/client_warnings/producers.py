@@ -1,7 +1,5 @@
 """Finds the mistakes that show in produce requests alone."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Hashable, Iterator
 from itertools import permutations

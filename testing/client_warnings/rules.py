@@ -1,7 +1,5 @@
 """Runs all rules on the requests of a test, and returns its warnings."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Finds the mistakes of transactional producers."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Final

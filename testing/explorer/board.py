@@ -4,8 +4,6 @@ The owner of the search puts the plan on a board, which is a private folder. Hel
 results there. Each worker holds a file lock, so nobody waits for one that has died.
 """
 
-from __future__ import annotations
-
 import contextlib
 import pickle
 from collections.abc import Iterator

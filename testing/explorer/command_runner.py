@@ -1,7 +1,5 @@
 """Runs a test command of any language for the explorer. Its exit code decides."""
 
-from __future__ import annotations
-
 import os
 import tempfile
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """One run of a test with a kit: adds the faults before it, and collects afterwards what the kit has seen."""
 
-from __future__ import annotations
-
 import contextlib
 import math
 import threading

@@ -1,7 +1,5 @@
 """The options of an exploration: its budget, and the faults that it may use. Pure."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable
 from dataclasses import dataclass

@@ -7,8 +7,6 @@ Each trial has a rank, and low ranks come first. Up to about 5 are the faults th
 those that client libraries handle without the program, at the cost of their back-off time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from random import Random

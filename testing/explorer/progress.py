@@ -1,7 +1,5 @@
 """Remembers how far earlier searches have come in a plan, and puts the plan in order for the next one. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace

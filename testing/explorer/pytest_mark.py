@@ -3,8 +3,6 @@
 Every session of pytest loads this module, so the explorer itself is imported only for a test with the mark.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 from pathlib import Path

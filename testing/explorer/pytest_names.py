@@ -4,8 +4,6 @@ pytest has no public way to run a test again, so the explorer follows pytest-rer
 version of pytest. If one lacks a name, only the tests with the mark `klamm_explore` fail, with the message of `check`.
 """
 
-from __future__ import annotations
-
 import sys
 from operator import attrgetter
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Runs one test of pytest many times, each time with new function-scoped fixtures, and reports one of the runs."""
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 from collections.abc import Generator

@@ -1,7 +1,5 @@
 """Formats the results of an exploration for its user."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable
 from typing import Final

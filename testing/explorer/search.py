@@ -4,8 +4,6 @@ looks for the smallest cause of that failure.
 It starts nothing and reads no clock: a `Runner` runs the test and says how long that took.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterator
 from contextlib import nullcontext

@@ -4,8 +4,6 @@ Names that differ from run to run, such as a topic with a random suffix or a num
 selectors. That is why the explorer looks at two runs without faults.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Final

@@ -1,7 +1,5 @@
 """One run of a test: the faults that it gets, and what came of it. Pure."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any, Final, Literal
 

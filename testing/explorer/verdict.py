@@ -5,8 +5,6 @@ or an outage has ended it. Either is excused only if the test has run to its end
 nothing but extra results.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from typing import Final
 

@@ -4,8 +4,6 @@ Each round runs every row on every side, and the next round reverses the order o
 needs in build/benchmarks. It exits with 1 if a row fails. See tests/benchmarks/README.md.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import sys

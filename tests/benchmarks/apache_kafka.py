@@ -5,8 +5,6 @@ and the garbage collector are those of its start scripts. The garbage collector'
 only cost time. Kafka's own log is left out too, because the jars have no back end for it.
 """
 
-from __future__ import annotations
-
 import base64
 import os
 import shutil

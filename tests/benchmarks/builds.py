@@ -4,8 +4,6 @@ Each build is made once, in a folder of build/benchmarks. Its virtual environmen
 other packages from the current environment, so that two builds differ in nothing but Klamm.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import shutil

@@ -1,7 +1,5 @@
 """The chart of the comparison with Apache Kafka, as plain SVG."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -5,8 +5,6 @@ time, so that each row is measured on all sides within a short time: the speed o
 minutes. Larger clusters have the machine to themselves, and so do those of rows that must be undisturbed.
 """
 
-from __future__ import annotations
-
 import itertools
 import resource
 import time

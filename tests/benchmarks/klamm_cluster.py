@@ -4,8 +4,6 @@ Two builds cannot be imported in one process. So the cluster belongs to a child 
 with the Python of its build. That process closes the cluster when this one ends, even if this one is killed.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections.abc import Mapping

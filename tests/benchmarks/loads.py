@@ -1,7 +1,5 @@
 """What rows do with a cluster of either system: manage topics, run client programs, and check the records."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import time

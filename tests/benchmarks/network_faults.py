@@ -4,8 +4,6 @@ The program runs with the Python of its side, in a network of its own. It prints
 for a line of input, and then prints each sample as a line of JSON.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import math

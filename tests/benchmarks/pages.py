@@ -3,8 +3,6 @@
 Only the text between two marks is generated. The rest of the page is written by hand, and has no measured figure.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from statistics import median

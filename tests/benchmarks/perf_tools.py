@@ -3,8 +3,6 @@
 Each run starts a new JVM, as it would from a shell. The figures are those that the tool prints.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

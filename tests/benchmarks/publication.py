@@ -1,7 +1,5 @@
 """Keeps the results for the performance page until they are complete, so that they can be measured in parts."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """The samples of each row, by figure and side: how they are stored as JSON, and how they are shown in the terminal."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass, field

@@ -1,7 +1,5 @@
 """A row is one measurement, a side is one of the systems that it compares, and `Work` is one run of a row on a side."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Callable, Iterable, Mapping

@@ -3,8 +3,6 @@
 A row belongs here only if the performance page quotes it, or if it checks that a change has not made Klamm slower.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The processor time and memory that processes use. Needs Linux."""
 
-from __future__ import annotations
-
 import os
 import sys
 import time

@@ -1,7 +1,5 @@
 """Clients that write Kafka's protocol to plain sockets, for rows in which a library would distort the result."""
 
-from __future__ import annotations
-
 import contextlib
 import selectors
 import socket

@@ -4,8 +4,6 @@ The exit code is 1 if a problem was found. A seed repeats the kinds, order and l
 the timing of real processes, so a fault may hit another node or file the next time.
 """
 
-from __future__ import annotations
-
 import argparse
 import logging
 import math

@@ -1,7 +1,5 @@
 """A client program that a workload runs as a separate process, so that a fault can kill it."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

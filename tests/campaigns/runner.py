@@ -9,8 +9,6 @@ Every campaign takes the same steps:
 5. Remove all processes, network namespaces and disks, however the run ended.
 """
 
-from __future__ import annotations
-
 import time
 import uuid
 from collections.abc import Callable, Sequence

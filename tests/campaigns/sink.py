@@ -5,8 +5,6 @@ aborted transactions. The store `folder` has SQLite's catalog. The store `s3` is
 behind a proxy that loses, repeats and delays commits; it needs micromamba, Java and Maven.
 """
 
-from __future__ import annotations
-
 import argparse
 import io
 import itertools

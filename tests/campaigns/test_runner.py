@@ -1,7 +1,5 @@
 """The command passes a correct cluster, and fails when an acknowledged record is lost."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

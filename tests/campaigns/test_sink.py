@@ -1,7 +1,5 @@
 """A short run of the sink's campaign, so that it keeps working."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What a campaign implements: a `Workload` that keeps the cluster busy, and a `Checker` that judges the outcome."""
 
-from __future__ import annotations
-
 import logging
 import time
 from abc import ABC, abstractmethod

@@ -4,8 +4,6 @@ Tests start this load, do something to the cluster, and ask for progress in betw
 compares what the clients were told with what the cluster has.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from types import TracebackType
 from typing import Self

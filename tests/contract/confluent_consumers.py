@@ -1,7 +1,5 @@
 """confluent-kafka consumers with `group.protocol=consumer`, each polled by its own thread."""
 
-from __future__ import annotations
-
 import threading
 from collections import Counter
 from collections.abc import Sequence

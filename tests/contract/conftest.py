@@ -1,7 +1,5 @@
 """Fixtures of the contract tests: a cluster of three brokers, a single broker, and unique topic names."""
 
-from __future__ import annotations
-
 import gc
 import os
 import re

@@ -1,7 +1,5 @@
 """Gives a user of a secure cluster the permissions that docs/reference/permissions.md lists for it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from harness.samples import run_shell, sample

@@ -3,8 +3,6 @@
 The rolling upgrade and the check of the contracts between nodes both start from it.
 """
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 from typing import Final

@@ -7,8 +7,6 @@ What clients use and what is stored must fit every baseline. What only nodes sen
 release, and there a field may go if its number is reserved.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """The tables on which test_change_data_guide.py follows the guide, and what an application does to them."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final

@@ -4,8 +4,6 @@ The client of a request that is held up sees its connection closed, connects aga
 sees nothing until the request is released. Then it comes over the old connection, as from a slow network.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import struct

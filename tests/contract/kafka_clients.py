@@ -1,7 +1,5 @@
 """Common steps with kafka-python and confluent-kafka, such as creating a topic or reading a number of records."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import time

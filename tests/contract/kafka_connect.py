@@ -5,8 +5,6 @@ tests/README.md says how to run this.
 `make test-all` does not, because each start of a worker takes ten seconds of processor time.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 import urllib.error

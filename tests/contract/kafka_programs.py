@@ -4,8 +4,6 @@ A producer numbers its records and remembers the offset of each acknowledged one
 that it received, and commits only those.
 """
 
-from __future__ import annotations
-
 import contextlib
 import threading
 from abc import ABC, abstractmethod

@@ -4,8 +4,6 @@ The jars are in $KLAMM_KAFKA_JARS, or in ~/.cache/klamm/kafka-jars/<version>, wh
 installed. contract/java/pom.xml lists them. Those of Kafka Streams and Kafka Connect lie beside them.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import functools

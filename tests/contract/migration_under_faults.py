@@ -4,8 +4,6 @@ pytest -s tests/contract/migration_under_faults.py
 KLAMM_KAFKA_VERSION=3.9.1 ROUNDS=6 SEED=2 pytest -s tests/contract/migration_under_faults.py
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import threading

@@ -1,7 +1,5 @@
 """Transactions that stay open while a test does something to the cluster, and the check of what became of them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Final

@@ -4,8 +4,6 @@ It has its library's defaults: it commits automatically, also when it closes, an
 it skip to the end without a word. Only `auto.offset.reset` is an argument, for groups that have no committed offset.
 """
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import sys

@@ -12,8 +12,6 @@ open during each exchange, and ends as its producer wants. pytest does not find 
 the earlier build first.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from contextlib import closing

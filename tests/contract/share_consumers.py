@@ -1,7 +1,5 @@
 """Common steps with share groups and confluent-kafka."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Iterable, Mapping

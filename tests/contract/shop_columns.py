@@ -3,8 +3,6 @@
 The expected values come from PostgreSQL's own text, so they share no code with the decoding of Debezium's records.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from dataclasses import dataclass

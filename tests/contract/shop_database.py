@@ -1,7 +1,5 @@
 """A PostgreSQL database whose tables change at random, for test_debezium.py. A seed repeats all its statements."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping, Sequence
 from random import Random

@@ -4,8 +4,6 @@ Broker 1 is real. Broker 2 is only registered, so that it can lead partitions an
 through a `Gate`, which forwards requests to broker 1 and can hold back those that produce.
 """
 
-from __future__ import annotations
-
 import asyncio
 import struct
 from collections.abc import AsyncIterator

@@ -4,8 +4,6 @@ permissions.
 `test_beside_apache_kafka.py` compares the responses of Apache Kafka with those on the page.
 """
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Kafka's administrative requests, sent by the admin clients of librdkafka and kafka-python."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

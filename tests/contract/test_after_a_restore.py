@@ -1,7 +1,5 @@
 """Clients that have seen a lost history miss nothing of the new one (rule 51)."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import signal

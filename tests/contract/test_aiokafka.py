@@ -1,7 +1,5 @@
 """aiokafka, the asyncio client for Kafka, against a real cluster."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

@@ -7,8 +7,6 @@ Its answers to the batches in harness/strange_batches.py are those that the test
 with transactions that one has written are taken over by the other.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Records written through gRPC are read through Kafka's protocol, and the other way round."""
 
-from __future__ import annotations
-
 import pytest
 from confluent_kafka import Consumer as ConfluentConsumer
 from confluent_kafka import Producer as ConfluentProducer

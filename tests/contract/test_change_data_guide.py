@@ -5,8 +5,6 @@ through the guide once, and all tests look at the result. The statements and the
 own, apart from the port and the list of tables. Only the installation and the worker's settings are the harness's.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack

@@ -1,7 +1,5 @@
 """The query of docs/use/change-data.md finds migrations that stop a copy or its table. It needs no Debezium."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack
 

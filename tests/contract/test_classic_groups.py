@@ -1,7 +1,5 @@
 """Groups of the classic protocol with the common clients: kafka-python and librdkafka, alone and together."""
 
-from __future__ import annotations
-
 import threading
 import uuid
 from collections.abc import Iterator

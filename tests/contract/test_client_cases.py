@@ -3,8 +3,6 @@
 `python -m campaigns.holes` switches each case off, and checks that its test fails.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import socket

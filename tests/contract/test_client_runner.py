@@ -1,7 +1,5 @@
 """Reproduces the bugs of kafka-python that these tests work around, so that we notice when a release fixes them."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import nullcontext
 from types import SimpleNamespace

@@ -5,8 +5,6 @@ Most tests also show the remedy that the page gives. With another version of a l
 no longer sees the bug is skipped, and says so.
 """
 
-from __future__ import annotations
-
 import asyncio
 import importlib.metadata
 import re

@@ -1,7 +1,5 @@
 """confluent-kafka (librdkafka): producers with callbacks, consumers of both group protocols, and their offsets."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """KIP-848 with librdkafka: `group.protocol=consumer` against a real cluster of three brokers."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import sys

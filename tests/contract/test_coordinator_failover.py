@@ -1,7 +1,5 @@
 """Committed offsets survive repeated kills of the coordinator (rule 21), as librdkafka sees them."""
 
-from __future__ import annotations
-
 import threading
 import time
 from dataclasses import dataclass, field

@@ -1,8 +1,6 @@
 """Producers of transaction protocol 1 whose connections are cut: no transaction is lost, and none ends with another's
 request."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from typing import Final, Protocol

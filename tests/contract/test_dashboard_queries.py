@@ -1,7 +1,5 @@
 """Prometheus's own tool evaluates the sample dashboard's queries. It is skipped without `promtool`."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

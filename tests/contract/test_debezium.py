@@ -4,8 +4,6 @@ The tables change at random while the sinks are killed again and again. That hap
 result. KLAMM_DEBEZIUM_SEED chooses other changes.
 """
 
-from __future__ import annotations
-
 import base64
 import math
 import os

@@ -3,8 +3,6 @@
 Each table begins with the same rows, which a sink copies. Then it is altered, and some of its rows change.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from dataclasses import dataclass

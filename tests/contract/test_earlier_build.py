@@ -1,7 +1,5 @@
 """The checks of compatibility start from the commit that one file names."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from pathlib import Path

@@ -4,8 +4,6 @@ No acked record is lost or duplicated, every group continues, and committed offs
 broker of each kind; set KLAMM_CONTRACT_ROUNDS for many rounds.
 """
 
-from __future__ import annotations
-
 import os
 
 import pytest

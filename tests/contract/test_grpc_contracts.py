@@ -1,7 +1,5 @@
 """The gRPC contracts stay compatible with every release. CONTRIBUTING.md says what to do if they do not."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Apache Kafka's own tools manage ACLs, users and quotas."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Generated schemas, held against Apache Avro's Java library. On demand: `KLAMM_AVRO_PAIRS=5000 pytest THIS_FILE`."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

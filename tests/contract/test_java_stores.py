@@ -1,7 +1,5 @@
 """Reads a store that Java's keytool has written."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Apache Kafka's own tools, from its published jars, against Klamm's brokers and segment files."""
 
-from __future__ import annotations
-
 import json
 import re
 from contextlib import closing

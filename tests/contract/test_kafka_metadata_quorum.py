@@ -1,7 +1,5 @@
 """Kafka's tool for the controllers: `kafka-metadata-quorum` describes the quorum, and changes it (KIP-853)."""
 
-from __future__ import annotations
-
 import re
 import socket
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """`python -m kafka.admin`, `kafka.producer` and `kafka.consumer`, run as a user types them."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

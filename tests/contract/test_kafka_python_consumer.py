@@ -1,7 +1,5 @@
 """kafka-python's KafkaConsumer: topics, positions, committed offsets, restart and resume."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

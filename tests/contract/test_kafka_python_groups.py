@@ -1,7 +1,5 @@
 """Groups of kafka-python consumers: assignment, takeover after a failure, static members, and each assignor."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack
 

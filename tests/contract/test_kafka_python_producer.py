@@ -1,7 +1,5 @@
 """kafka-python's KafkaProducer, used as in its tutorials."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Compares docs/reference/kafka-settings.md with the definitions in Kafka's jars: names, ranges and descriptions."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

@@ -6,8 +6,6 @@ It runs with the classic protocol, and
 as a streams group (KIP-1071).
 """
 
-from __future__ import annotations
-
 import re
 import subprocess
 from collections import defaultdict

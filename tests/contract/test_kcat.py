@@ -1,7 +1,5 @@
 """kcat: list, produce, consume, groups, formats and offsets. Skipped where the Debian package is missing."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """`klamm groups` and the SDK's admin client, on groups whose members are other clients."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

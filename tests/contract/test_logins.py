@@ -1,7 +1,5 @@
 """Real clients log in over TLS, with each mechanism that they know. All tests share one broker."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import ssl

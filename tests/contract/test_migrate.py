@@ -1,7 +1,5 @@
 """`klamm migrate`, from another Klamm and from Apache Kafka. `migration_under_faults.py` adds load and crashes."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """`klamm migrate` with tiered topics, from another Klamm and from Apache Kafka."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Iterator

@@ -2,8 +2,6 @@
 and back through MirrorMaker.
 """
 
-from __future__ import annotations
-
 import os
 import shlex
 import subprocess

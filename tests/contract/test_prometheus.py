@@ -3,8 +3,6 @@
 It is skipped if Prometheus is not installed (`apt install prometheus`).
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

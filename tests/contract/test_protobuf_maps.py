@@ -1,7 +1,5 @@
 """A nested Protobuf message after a map is the same message for every writer and reader."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pyarrow

@@ -1,7 +1,5 @@
 """With a cluster's own defaults, Kafka's workers lose no job, and Kafka's consumers see no retry."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """A stream processor on librdkafka reads its changelog until its position has reached the end."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Topics that Confluent's serializers have written are read by polars, pandas and DuckDB, also from Apache Kafka."""
 
-from __future__ import annotations
-
 import csv
 import json
 import pickle

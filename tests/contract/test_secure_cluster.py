@@ -1,7 +1,5 @@
 """Programs connect to a secure cluster with exactly the settings that it hands out. All tests share one cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import ssl

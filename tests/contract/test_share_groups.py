@@ -1,7 +1,5 @@
 """confluent-kafka's share consumer, above all where Apache Kafka would skip, repeat or hold up its records."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

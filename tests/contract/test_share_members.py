@@ -1,7 +1,5 @@
 """Members of share groups with confluent-kafka's ShareConsumer, and what the tools for all groups make of them."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from contextlib import closing

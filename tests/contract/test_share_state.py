@@ -1,7 +1,5 @@
 """The stored state of a share group when its coordinator or the leader of its partition is away."""
 
-from __future__ import annotations
-
 import pytest
 from contract.kafka_clients import create_topic
 from contract.share_consumers import accept, configure_group, decide, next_records, send, worker

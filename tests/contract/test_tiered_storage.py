@@ -4,8 +4,6 @@ Apache Kafka runs the same tests, which shows that they expect the right things.
 are for Klamm alone.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path

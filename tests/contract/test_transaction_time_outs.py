@@ -1,7 +1,5 @@
 """What Kafka's client libraries tell their users after a transaction that took too long."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

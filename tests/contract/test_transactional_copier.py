@@ -3,8 +3,6 @@
 Apache Kafka's own tests also kill copiers and brokers while they run.
 """
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

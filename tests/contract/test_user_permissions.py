@@ -1,7 +1,5 @@
 """A user logs in with a client of Kafka, and may do what the ACLs say: no more, and no less."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

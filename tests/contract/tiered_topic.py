@@ -1,7 +1,5 @@
 """One topic, through nothing but Kafka's protocol, so that the same steps work with Apache Kafka and with Klamm."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable, Mapping
 from contextlib import closing

@@ -3,8 +3,6 @@
 The cluster must have one broker. Of each API, one version is from before KIP-890, and one is the newer protocol.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass

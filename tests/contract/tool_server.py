@@ -4,8 +4,6 @@ A JVM of its own costs each call more than a second of processor time, and the t
 `java/tools/ToolServer.java` is that JVM's program.
 """
 
-from __future__ import annotations
-
 import atexit
 import struct
 import subprocess

@@ -1,7 +1,5 @@
 """The examples on the generated pages of the reference, as `help()` and `--help` show them."""
 
-from __future__ import annotations
-
 import functools
 import inspect
 import pkgutil

@@ -1,7 +1,5 @@
 """The files and functions that the pages about the source code name exist."""
 
-from __future__ import annotations
-
 import ast
 import re
 import threading

@@ -1,7 +1,5 @@
 """Each row in the tables of docs/use/celery.md has a test that follows its advice."""
 
-from __future__ import annotations
-
 import re
 
 from harness.repository import ROOT

@@ -1,7 +1,5 @@
 """docs/reference/compatibility.md matches the table of APIs."""
 
-from __future__ import annotations
-
 import importlib.util
 from types import ModuleType
 

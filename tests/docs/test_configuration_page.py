@@ -1,7 +1,5 @@
 """docs/reference/configuration.md matches the definitions by which nodes read their files."""
 
-from __future__ import annotations
-
 import importlib.util
 from types import ModuleType
 

@@ -1,7 +1,5 @@
 """The `make` commands of docs/internals/simulator.md and docs/internals/performance.md."""
 
-from __future__ import annotations
-
 import shlex
 import sys
 from pathlib import Path

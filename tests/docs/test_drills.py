@@ -1,7 +1,5 @@
 """Each sample alert has a drill in tests/drills/, which causes its incident on real nodes."""
 
-from __future__ import annotations
-
 import re
 
 from harness.alert_rules import RULES

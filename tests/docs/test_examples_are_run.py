@@ -1,7 +1,5 @@
 """Each program in examples/ is run by a test, and listed in examples/README.md."""
 
-from __future__ import annotations
-
 import re
 
 from harness.repository import ROOT

@@ -1,7 +1,5 @@
 """Every rule, buffer and kind of work in the documentation has a test, which names it in a mark."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """The table of buffers names every budget in the source, and each of its rows has an attack."""
 
-from __future__ import annotations
-
 import re
 
 from campaigns.memory.attacks import ATTACKS

@@ -1,7 +1,5 @@
 """The log events that the pages for operators name exist, and their settings files are valid."""
 
-from __future__ import annotations
-
 import re
 import shutil
 from pathlib import Path

@@ -6,8 +6,6 @@ the word "like" or "as" before its name: "Returns the committed offset, like `Co
 Dataclasses and named tuples have no constructor of their own. The reference shows a table of their fields instead.
 """
 
-from __future__ import annotations
-
 import inspect
 import pkgutil
 import re

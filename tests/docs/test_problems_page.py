@@ -1,7 +1,5 @@
 """The table in docs/reference/problems.md matches the kinds of problems that nodes report."""
 
-from __future__ import annotations
-
 import re
 import runpy
 

@@ -1,7 +1,5 @@
 """Every command of the README is run in a new environment: by tests/docs/readme/, or by `.ci/run` itself."""
 
-from __future__ import annotations
-
 import re
 
 from docs.readme import page, steps

@@ -1,7 +1,5 @@
 """Every example of the reference runs. They share the cluster that the overview pages describe."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import inspect

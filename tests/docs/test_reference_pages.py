@@ -1,7 +1,5 @@
 """The generated reference (docs/site/reference.py) has a page for every public name and every command."""
 
-from __future__ import annotations
-
 import inspect
 import pkgutil
 import re

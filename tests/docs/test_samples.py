@@ -1,7 +1,5 @@
 """Every code sample of the documentation has a name, and a test that asks for it (tests/harness/samples.py)."""
 
-from __future__ import annotations
-
 import functools
 import re
 import tomllib

@@ -1,7 +1,5 @@
 """The settings and `klamm certs` commands on the pages about security do what these pages say."""
 
-from __future__ import annotations
-
 import shlex
 from pathlib import Path
 

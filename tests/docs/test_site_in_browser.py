@@ -3,8 +3,6 @@
 With SITE=FOLDER, it checks the site that is there, instead of building one.
 """
 
-from __future__ import annotations
-
 import functools
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Links that leave docs/ work on the site, with and without the address of the repository."""
 
-from __future__ import annotations
-
 import importlib.util
 import sys
 from pathlib import Path

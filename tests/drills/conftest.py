@@ -1,7 +1,5 @@
 """The drills need Prometheus's tools."""
 
-from __future__ import annotations
-
 import shutil
 
 import pytest

@@ -1,7 +1,5 @@
 """A cluster of real nodes, with the three things that an operator relies on: the status, the alerts and the pages."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

@@ -3,8 +3,6 @@
 Time is stretched, so that no drill waits for the `for` of a rule: each scrape stands for one minute or more.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

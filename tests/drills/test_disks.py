@@ -1,7 +1,5 @@
 """Disks fill up or damage records, and the bucket fails."""
 
-from __future__ import annotations
-
 import os
 
 from drills.drill import Drill

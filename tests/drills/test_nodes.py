@@ -1,7 +1,5 @@
 """Nodes die, freeze, are cut off or run out of file descriptors."""
 
-from __future__ import annotations
-
 import resource
 import socket
 import time

@@ -1,7 +1,5 @@
 """Consumers and workers fall behind or stand still, jobs are lost, and coordinators fill up."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import threading

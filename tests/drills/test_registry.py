@@ -1,7 +1,5 @@
 """The schema registry dies, loses its topic or fills up."""
 
-from __future__ import annotations
-
 import json
 
 import httpx

@@ -1,7 +1,5 @@
 """Ordinary work pages nobody, and the status permits each next restart of the guides."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Iterator, Mapping

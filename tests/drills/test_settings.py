@@ -1,7 +1,5 @@
 """The nodes' files disagree, or their certificates end."""
 
-from __future__ import annotations
-
 import os
 import signal
 import time

@@ -1,7 +1,5 @@
 """Changes the ACLs of a broker under test, as the controllers would."""
 
-from __future__ import annotations
-
 from uuid import uuid4
 
 from harness.kafka_listener import OneBroker

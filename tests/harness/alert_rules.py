@@ -1,7 +1,5 @@
 """The sample alerts for Prometheus."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 import yaml

@@ -1,7 +1,5 @@
 """Generates Avro schemas, their next versions, and records, all from a seed. `KLAMM_AVRO_PAIRS` says how many."""
 
-from __future__ import annotations
-
 import base64
 import copy
 import functools

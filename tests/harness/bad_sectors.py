@@ -1,7 +1,5 @@
 """The unreadable parts of a simulated file: reading one gives EIO, until it is written again or cut off."""
 
-from __future__ import annotations
-
 import errno
 import os
 

@@ -1,7 +1,5 @@
 """A database in memory that writes records as Debezium does for PostgreSQL."""
 
-from __future__ import annotations
-
 import base64
 import json
 from random import Random

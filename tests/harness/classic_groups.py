@@ -1,7 +1,5 @@
 """A classic group whose appends wait until the test commits them or makes them fail."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Mapping
 from dataclasses import dataclass, field

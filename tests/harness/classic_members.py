@@ -1,7 +1,5 @@
 """Members that use the classic protocol in a KIP-848 group. They subscribe to the topic `t`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

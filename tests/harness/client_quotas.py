@@ -1,7 +1,5 @@
 """Sets the quotas of a broker under test."""
 
-from __future__ import annotations
-
 from uuid import uuid4
 
 from harness.kafka_listener import OneBroker

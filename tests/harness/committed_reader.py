@@ -1,7 +1,5 @@
 """Reads a log as a consumer with isolation.level=read_committed does, with the filter of Kafka's clients."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple

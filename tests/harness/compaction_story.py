@@ -1,7 +1,5 @@
 """Deletes or aborts a record of a replicated, compacted topic, and checks that no replica brings it back."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 

@@ -1,7 +1,5 @@
 """The active controller's comparison of logs, over a `MetadataCluster` and with a time of its own."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from harness.fake_clock import FakeClock

@@ -1,7 +1,5 @@
 """A browser for the console, without a network."""
 
-from __future__ import annotations
-
 import httpx
 from klamm.console.app import make_app
 from klamm.console.visitors import ROOTS, Visitors

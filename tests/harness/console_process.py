@@ -1,7 +1,5 @@
 """`klamm console` as a process, and a real browser for it."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -1,7 +1,5 @@
 """One tab of Chromium that shows a console of its own, for tests that need neither the process nor a second tab."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass

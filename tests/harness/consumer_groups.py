@@ -1,7 +1,5 @@
 """The state machine of a KIP-848 group. Appends succeed at once, unless the test decides otherwise."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from itertools import count

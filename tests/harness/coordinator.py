@@ -1,7 +1,5 @@
 """A group coordinator on a virtual event loop, with a model of its log, and builders of requests."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from types import TracebackType

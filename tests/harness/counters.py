@@ -3,8 +3,6 @@
 It shows what `broker/coordination` needs from a coordinator, and that the package knows nothing of groups.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """A broker's data folder on a fake disk, for tests that damage or replace its files."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from uuid import UUID
 

@@ -1,7 +1,5 @@
 """A replicated partition whose batches a test can damage, to see them repaired."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine
 from random import Random
 from typing import Any

@@ -3,8 +3,6 @@
 A PostgreSQL server needs `POSTGRES_SETTINGS`. contract/java/debezium/pom.xml lists the jars.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections.abc import Callable, Iterator, Mapping, Sequence

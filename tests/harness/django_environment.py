@@ -1,7 +1,5 @@
 """A virtual environment for Django sites."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import tomllib

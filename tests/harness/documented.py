@@ -11,8 +11,6 @@ Write each mark as a decorator with literal strings. Marks are searched for in t
 faster than importing every test.
 """
 
-from __future__ import annotations
-
 import ast
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Commits one thing of each kind through the SDK, in a real or a simulated cluster."""
 
-from __future__ import annotations
-
 from klamm.client import (
     AsyncAdmin,
     AsyncConsumer,

@@ -1,7 +1,5 @@
 """Admin clients without a cluster, for tests of operations and of the commands that call them."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import AbstractContextManager
 from uuid import UUID

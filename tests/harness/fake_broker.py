@@ -4,8 +4,6 @@ It keeps the rules that a client can observe: epochs, sequences, duplicates and 
 brokers share one log per partition. Everything runs on one event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 import uuid
 from collections import deque

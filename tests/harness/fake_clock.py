@@ -1,7 +1,5 @@
 """A clock that only moves when a test moves it."""
 
-from __future__ import annotations
-
 
 class FakeClock:
     """See `klamm.base.clock.Clock`."""

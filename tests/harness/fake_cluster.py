@@ -1,7 +1,5 @@
 """A LocalCluster whose nodes are `fake_node.py` processes, for tests of the launcher alone."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Mapping
 from pathlib import Path

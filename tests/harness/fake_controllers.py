@@ -1,7 +1,5 @@
 """Controllers in the test's own process, which give the answers that the test chooses."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable, Sequence
 from typing import Any

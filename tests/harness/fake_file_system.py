@@ -5,8 +5,6 @@ may the names of files in folders that were not synced. With `sector_bytes`, eac
 so old data may lie before new data and behind it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

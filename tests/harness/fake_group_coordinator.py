@@ -4,8 +4,6 @@ The groups are the broker's own state machines, and appends succeed at once. `fa
 or after they take effect.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import Counter

@@ -4,8 +4,6 @@ Its properties file controls it: fake.ready=false (prints no READY), fake.exit=N
 fake.ignore.sigterm=true. It binds its configured ports, as a real node does.
 """
 
-from __future__ import annotations
-
 import signal
 import socket
 import sys

@@ -1,7 +1,5 @@
 """The topic `orders` in a fake cluster, where most tests of the SDK begin."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

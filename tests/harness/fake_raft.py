@@ -1,7 +1,5 @@
 """A Raft node that commits at once, and changes its role or fails when a test says so."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

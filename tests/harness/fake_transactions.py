@@ -4,8 +4,6 @@ A transaction ends at once in all of its partitions, unless `holds_markers` is s
 before or after they take effect.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import AsyncIterator

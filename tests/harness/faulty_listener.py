@@ -1,7 +1,5 @@
 """A Kafka listener of a test cluster with its control server, in one process."""
 
-from __future__ import annotations
-
 import asyncio
 import tempfile
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Fetches from a broker's replicas without a listener, and so without permissions or quotas."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from klamm.broker.replication.fetch import Reader

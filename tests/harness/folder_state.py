@@ -1,7 +1,5 @@
 """What a folder looks like, to prove that nobody has changed anything in it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

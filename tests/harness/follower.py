@@ -1,7 +1,5 @@
 """A follower of a compacted partition, without a network or an event loop. The test plays the leader."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any, cast

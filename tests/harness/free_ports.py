@@ -1,7 +1,5 @@
 """Consecutive ports that are free."""
 
-from __future__ import annotations
-
 import socket
 from pathlib import Path
 from random import SystemRandom

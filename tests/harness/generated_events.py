@@ -3,8 +3,6 @@
 A type is described once, as a `Shape`. Its values are plain Python values, with an `Event` for each record.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import operator
 from datetime import UTC, date, datetime, time, timedelta, timezone

@@ -1,7 +1,5 @@
 """Generates records and batches, and reads their keys with a `RecordCursor`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from random import Random
 

@@ -1,7 +1,5 @@
 """Consumers of both protocols that behave as real ones, at a coordinator on a virtual event loop."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """One broker's gRPC service on a real port, with logins and one user."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections.abc import AsyncIterator, Callable, Coroutine

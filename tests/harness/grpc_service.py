@@ -1,7 +1,5 @@
 """The broker's gRPC service without a network: tests call its methods, and name only the parts that they need."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from types import SimpleNamespace
 from typing import Any

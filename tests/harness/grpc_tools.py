@@ -1,7 +1,5 @@
 """Other people's gRPC tools. They are downloaded once, to ~/.cache/klamm/grpc-tools; without them a test is skipped."""
 
-from __future__ import annotations
-
 import fcntl
 import shutil
 import subprocess

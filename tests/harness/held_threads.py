@@ -1,7 +1,5 @@
 """Stands in for the threads of a virtual loop, so that a test decides when their work is done."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextvars import copy_context

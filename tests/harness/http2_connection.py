@@ -1,7 +1,5 @@
 """A gRPC client by hand (RFC 9113), for what gRPC's own cannot do: take no response, or leave a request unfinished."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import struct

@@ -1,7 +1,5 @@
 """For the tests of the sink: two independent readers of Iceberg tables, the real REST catalog, and a proxy for it."""
 
-from __future__ import annotations
-
 import functools
 import os
 import random

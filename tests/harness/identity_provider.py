@@ -1,7 +1,5 @@
 """Issues tokens as an identity provider does, and publishes the key that signs them."""
 
-from __future__ import annotations
-
 import base64
 import json
 import time

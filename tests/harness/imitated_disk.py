@@ -3,8 +3,6 @@
 A node runs this file in place of its own module. A fault lasts while a file with its name is in the node's folder.
 """
 
-from __future__ import annotations
-
 import os
 import runpy
 import sys

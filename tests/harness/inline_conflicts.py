@@ -1,7 +1,5 @@
 """Stands in for a broker's `Conflicts` where a test drives a `Partition` by hand, without an event loop."""
 
-from __future__ import annotations
-
 from klamm.broker.replication.guard import ReplicaGuard
 from klamm.broker.replication.rules.follower import SetAsideFirst
 

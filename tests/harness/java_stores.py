@@ -1,7 +1,5 @@
 """Writes key stores in Java's formats. tests/contract/test_java_stores.py reads those of keytool itself."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 import struct

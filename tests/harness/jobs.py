@@ -4,8 +4,6 @@ A test belongs to the job of its folder, unless `@pytest.mark.job("NAME")` moves
 does not apply to the first two cases of a parametrized test. .ci/noxfile.py says when and how each job runs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator
 from functools import cache
 from pathlib import Path

@@ -4,8 +4,6 @@ After a power cut, `FakeFileSystem` has some of the new names, and all that were
 at some moment since it was synced: all changes of names up to then are there, also removals, and no later one.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from random import Random
 

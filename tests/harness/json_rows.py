@@ -1,7 +1,5 @@
 """Generates plain JSON, and puts the rows that it has become together again."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -7,8 +7,6 @@
 requests by hand. `send` and `receive` are the two halves of `call`, for tests that pipeline.
 """
 
-from __future__ import annotations
-
 import asyncio
 import io
 import ssl

@@ -1,7 +1,5 @@
 """The Kafka handlers over the controllers' real decisions. Tests send encoded requests and get encoded responses."""
 
-from __future__ import annotations
-
 import asyncio
 import importlib
 import inspect

@@ -1,7 +1,5 @@
 """A Kafka listener on a real port, and a single broker with real replicas to put behind it."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager

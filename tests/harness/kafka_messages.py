@@ -1,7 +1,5 @@
 """Random messages of any kio class, and damaged versions of their bytes."""
 
-from __future__ import annotations
-
 import dataclasses
 import typing
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """Sends Kafka's Produce requests, in any version, to a `OneBroker`."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 from typing import Any
 from uuid import UUID

@@ -1,7 +1,5 @@
 """Compacted logs on a fake disk, with a cleaner that the test calls, and helpers to write and read keyed records."""
 
-from __future__ import annotations
-
 from collections.abc import Coroutine, Sequence
 from typing import Any, NamedTuple
 from uuid import UUID

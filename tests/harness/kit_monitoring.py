@@ -1,7 +1,5 @@
 """Reads the metrics and the console of the test kit's cluster."""
 
-from __future__ import annotations
-
 import urllib.request
 
 from harness.console_browser import browser

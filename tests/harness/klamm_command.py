@@ -4,8 +4,6 @@ A new process takes half a second of processor time to import what it needs. So 
 the first time, and then runs in this one. Commands that start nodes always have their own, which the nodes outlive.
 """
 
-from __future__ import annotations
-
 import io
 import os
 import subprocess

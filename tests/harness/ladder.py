@@ -1,7 +1,5 @@
 """An inbox and a ladder with real movers, on the broker of a `ShareLeader`."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager

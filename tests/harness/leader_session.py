@@ -1,7 +1,5 @@
 """The leader's end of a replication stream, without a network or an event loop. The test plays the follower."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from uuid import UUID
 

@@ -1,7 +1,5 @@
 """Creates users with exactly the permissions that the reference gives to a program."""
 
-from __future__ import annotations
-
 import re
 import uuid
 from collections.abc import Iterable

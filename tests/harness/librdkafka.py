@@ -1,7 +1,5 @@
 """Settings that keep known bugs of librdkafka out of the tests. See docs/reference/known-problems.md."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 FREQUENT_METADATA: Final[dict[str, Any]] = {"topic.metadata.refresh.interval.ms": 10_000}

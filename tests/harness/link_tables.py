@@ -1,7 +1,5 @@
 """A table of links with a scripted clock, which tests fill as the prober would."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from klamm.node.links.link import PATIENCE_MS, Link, Size, Target

@@ -1,7 +1,5 @@
 """Logs on a fake disk, ready to use."""
 
-from __future__ import annotations
-
 from uuid import UUID
 
 from harness.fake_file_system import FakeFileSystem

@@ -1,7 +1,5 @@
 """Stand-ins for the directory and the replica of a log, for tests that have none."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from types import SimpleNamespace
 

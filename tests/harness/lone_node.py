@@ -1,7 +1,5 @@
 """One combined node with listeners of a test's own choice, started as an operator would."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ the mounts private.
 As a program, it fails if this machine cannot mount such an image. Without that check, the tests would only be skipped.
 """
 
-from __future__ import annotations
-
 import fcntl
 import functools
 import os

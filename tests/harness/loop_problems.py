@@ -1,7 +1,5 @@
 """Collects the errors that an event loop reports."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Any

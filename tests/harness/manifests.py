@@ -1,7 +1,5 @@
 """The objects of the Kubernetes manifests and of the Helm chart, and what a pod gets of them."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """A real MariaDB server with a binary log, from the PATH or from Debian's packages."""
 
-from __future__ import annotations
-
 import getpass
 import os
 import shutil

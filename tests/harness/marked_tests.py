@@ -4,8 +4,6 @@ The commands that reopen holes and plant bugs use this to see whether a test not
 source, because it takes pytest many times as long to collect all tests.
 """
 
-from __future__ import annotations
-
 import ast
 import os
 import subprocess

@@ -4,8 +4,6 @@
 the last sync may be lost or kept, but is never half written. `crash_after` chooses the last operation before a crash.
 """
 
-from __future__ import annotations
-
 import errno
 from pathlib import Path
 from random import Random

@@ -3,8 +3,6 @@
 The job `containers` checks that a node really stays within one.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """A topic named "t" in memory, for scans without brokers."""
 
-from __future__ import annotations
-
 from typing import Any, Self
 
 import pyarrow as pa

@@ -1,7 +1,5 @@
 """The controllers' state machine without Raft: it applies commands, and checks the rules of replication after each."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any

@@ -1,7 +1,5 @@
 """Waits until all brokers have the same metadata, for tests that change it on one broker and read it on another."""
 
-from __future__ import annotations
-
 from klamm.deploy.local import LocalCluster
 
 

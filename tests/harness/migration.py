@@ -1,7 +1,5 @@
 """For tests of `klamm migrate`. The source is used only through confluent-kafka, so it can be Klamm or Apache Kafka."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import closing

@@ -9,8 +9,6 @@ and run this file with the Python of commit 334b51676, the last one whose newest
     PYTHON -P tests/harness/old_journals.py tests/unit/controller/decisions/old_requests.bin
 """
 
-from __future__ import annotations
-
 import struct
 import sys
 import zlib

@@ -1,7 +1,5 @@
 """A controller without Raft or a network, in the test's own event loop."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

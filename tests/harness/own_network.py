@@ -4,8 +4,6 @@ There it may use fixed ports, mount files over /etc/hosts, and create a `Lab`. I
 threads would stay in the namespace in which they were started.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """Reads batches through the SDK's `PartitionPosition`, without a consumer."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from klamm.client.consume.batch_readers import CodecReader

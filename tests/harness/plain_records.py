@@ -1,7 +1,5 @@
 """A client of proto/records.proto with nothing but its generated stubs, and their default limits."""
 
-from __future__ import annotations
-
 import queue
 from collections import deque
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """A plugin of pytest that plants a bug during each test: `pytest -p harness.planted_mutant --mutant NAME FILE`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

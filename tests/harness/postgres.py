@@ -6,8 +6,6 @@ with postgres() as server:
     DATABASES = {"default": server.create_database("shop")}
 """
 
-from __future__ import annotations
-
 import csv
 import os
 import shutil

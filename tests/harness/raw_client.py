@@ -1,7 +1,5 @@
 """Bare gRPC calls to a broker, batches with broken headers, and the memory use of processes."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Records as a scan or a sink fetches them, for tests without brokers."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Builds record batches with the compiled codec."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """The registry's HTTP API in this process, on a topic in memory and in virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Collection

@@ -1,7 +1,5 @@
 """A plain model of one subject, and random requests for it. The registry's simulation and its campaign share them."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """A TCP relay that can be slow, or fall silent."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math

@@ -8,8 +8,6 @@ It also keeps the rules of transactions: a producer's first batch needs the cons
 which a test may replace (`verifier`), and markers are checked by their epochs. `state_log_cleaner.py` compacts it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from dataclasses import dataclass, field, replace

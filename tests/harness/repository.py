@@ -1,7 +1,5 @@
 """Where the repository is."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Writes the requests of a test as a story, one after another, for the rules of the warnings about clients."""
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Sequence
 from typing import Any, Self

@@ -7,8 +7,6 @@ The programs are in $KLAMM_S3_SERVERS/bin, or in ~/.cache/klamm/s3-servers, wher
 conda-forge. `python -m harness.s3_servers` does only that.
 """
 
-from __future__ import annotations
-
 import asyncio
 import fcntl
 import os

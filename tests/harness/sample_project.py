@@ -1,7 +1,5 @@
 """Samples of the documentation as the files of a user's project, whose tests pytest runs."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -4,8 +4,6 @@ A page names each sample in a comment above it, `<!-- sample: first-producer -->
 `sample("first-producer")`. tests/docs/test_samples.py fails for a sample that no test asks for.
 """
 
-from __future__ import annotations
-
 import functools
 import os
 import re

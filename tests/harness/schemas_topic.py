@@ -1,7 +1,5 @@
 """The registry's topic in memory: it compacts when it is told to, and its connections can be slow and lossy."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from random import Random

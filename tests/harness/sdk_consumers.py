@@ -1,7 +1,5 @@
 """The SDK's consumers as members of the group `g` in a fake cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """The SDK's producer in a fake cluster."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any

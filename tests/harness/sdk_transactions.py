@@ -1,7 +1,5 @@
 """The SDK's transactional clients in a fake cluster. They copy records from `orders` to `invoices`."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Iterator

@@ -1,7 +1,5 @@
 """Requests as a broker of a test cluster reports them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from klamm.faults.seen_request import SeenRequest

@@ -1,7 +1,5 @@
 """Certificates for keys that no authority of Klamm would make."""
 
-from __future__ import annotations
-
 import datetime
 
 from cryptography import x509

@@ -1,7 +1,5 @@
 """A broker's data folder on a fake disk, in which tests set records aside."""
 
-from __future__ import annotations
-
 from harness.fake_clock import FakeClock
 from harness.fake_file_system import FakeFileSystem
 from harness.keyed_logs import run_in_line

@@ -1,7 +1,5 @@
 """The log directories of one broker on a fake disk, without the rest of the broker."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from uuid import UUID
 

@@ -1,7 +1,5 @@
 """A share partition manager over one broker's real replicas. Its state is stored in memory, not at a coordinator."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections.abc import Awaitable, Callable, Sequence

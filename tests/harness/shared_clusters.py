@@ -4,8 +4,6 @@ The fixture `klamm` has a test cluster instead, with faults and moved time. Here
 brought back, but its topics stay unless it asks for `clean_cluster` or `fresh_topic`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 import uuid

@@ -1,7 +1,5 @@
 """Commits records to a table in a folder as a sink does, but without brokers."""
 
-from __future__ import annotations
-
 from collections import Counter
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """A proxy that makes an HTTP server as slow as a distant one."""
 
-from __future__ import annotations
-
 import select
 import socket
 import socketserver

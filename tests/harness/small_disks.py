@@ -1,7 +1,5 @@
 """Gives each broker of a local cluster a small file system of its own."""
 
-from __future__ import annotations
-
 import functools
 import os
 import shlex

@@ -1,7 +1,5 @@
 """What log compaction does to the state topic of `replicated_state_log.py`."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from harness.replicated_state_log import Batch, ReplicatedStateLog

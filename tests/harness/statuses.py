@@ -1,7 +1,5 @@
 """Builds the status of a healthy cluster and of its nodes. A test names only the fields that differ."""
 
-from __future__ import annotations
-
 from klamm.operations.status.cluster_status import ClusterStatus, NodeStatus, TopicStatus
 
 

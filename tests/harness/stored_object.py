@@ -1,7 +1,5 @@
 """Stands in for `KubernetesObject` in unit tests. The job `kubernetes` tests the real one."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 

@@ -3,8 +3,6 @@
 `contract/test_beside_apache_kafka.py` asks a real Kafka, `unit/broker/kafka/handlers/test_strange_batches.py` Klamm.
 """
 
-from __future__ import annotations
-
 import gzip
 import struct
 import zlib

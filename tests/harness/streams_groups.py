@@ -1,7 +1,5 @@
 """The state machine of a streams group with its log, and builders of topologies and requests."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import replace
 from typing import Any

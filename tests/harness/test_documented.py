@@ -1,7 +1,5 @@
 """`pytest --rule` runs the tests of one rule."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Every test belongs to exactly one job, and `.ci/run` reports each job's failures and omissions."""
 
-from __future__ import annotations
-
 import ast
 import os
 import shutil

@@ -1,7 +1,5 @@
 """A test that hangs ends the run, and says where it hangs."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Runs the work of thread pools at once, in the caller: real threads would race, with another result each time."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from concurrent.futures import Executor, Future
 from contextlib import contextmanager

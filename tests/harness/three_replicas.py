@@ -3,8 +3,6 @@
 `number` is a broker's id. Each topic has one partition, and is named `t` by default.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine, Iterable
 from random import Random
 from typing import Any

@@ -4,8 +4,6 @@ The log can refuse a batch, or leave it open whether one stays. The leadership c
 itself: a test replicates the log, delivers markers and lets time pass.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

@@ -3,8 +3,6 @@
 On SIGWINCH it collects garbage, and writes the cycles that it has found to `garbage-PID.json` in its working folder.
 """
 
-from __future__ import annotations
-
 import gc
 import json
 import os

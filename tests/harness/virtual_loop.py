@@ -3,8 +3,6 @@
 If everything else is drawn from a seed, every run of that seed is the same.
 """
 
-from __future__ import annotations
-
 import asyncio
 import selectors
 import time

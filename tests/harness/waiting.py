@@ -1,7 +1,5 @@
 """How long tests with real processes wait, and a function that waits for a condition in place of sleeping."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 

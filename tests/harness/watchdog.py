@@ -6,8 +6,6 @@ In a worker of pytest-xdist, it replaces that thread. Nobody sees a worker's sta
 reports, so a timeout would look like a crash.
 """
 
-from __future__ import annotations
-
 import faulthandler
 import os
 from collections.abc import Generator

@@ -1,7 +1,5 @@
 """Remembers which records were acknowledged, and checks that they are still at their offsets."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 

@@ -3,8 +3,6 @@
 The launcher of `LocalCluster` starts them, which saves the time of their imports.
 """
 
-from __future__ import annotations
-
 import io
 import os
 import signal

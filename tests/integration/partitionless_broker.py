@@ -1,7 +1,5 @@
 """The part of a broker that talks to controllers: it registers, sends heartbeats and follows the metadata."""
 
-from __future__ import annotations
-
 import uuid
 from collections.abc import Sequence
 

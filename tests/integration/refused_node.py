@@ -1,7 +1,5 @@
 """Runs a node that is expected to exit with an error."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Libraries are loaded only for the source that they were built from, and a build that fails stops no install."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """The image's lock fits pyproject.toml, and the audit never calls packages safe that it knows nothing about."""
 
-from __future__ import annotations
-
 import re
 import tomllib
 from importlib import metadata

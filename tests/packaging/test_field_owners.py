@@ -1,7 +1,5 @@
 """In `broker/log/` and `broker/replication/`, an object changes its own fields; see "Style" in CONTRIBUTING.md."""
 
-from __future__ import annotations
-
 import ast
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """The rules for imports that the contracts in .importlinter cannot express. `make check` runs these tests, too."""
 
-from __future__ import annotations
-
 import ast
 import re
 from graphlib import CycleError, TopologicalSorter

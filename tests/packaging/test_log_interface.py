@@ -1,7 +1,5 @@
 """Code outside `broker/log/` uses a log's methods and the functions in `broker/log/views/`, and none of its parts."""
 
-from __future__ import annotations
-
 import ast
 
 import pytest

@@ -1,7 +1,5 @@
 """After a failed installation, `make` can be run again."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import re

@@ -1,7 +1,5 @@
 """The wheel and the container image contain all of the package."""
 
-from __future__ import annotations
-
 import re
 import tomllib
 from pathlib import Path

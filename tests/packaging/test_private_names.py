@@ -3,8 +3,6 @@
 These tests never skip. A lost name might otherwise go unnoticed, because assigning to it creates a new attribute.
 """
 
-from __future__ import annotations
-
 import _socket
 import asyncio
 import dataclasses

@@ -1,7 +1,5 @@
 """The package's page has links that work, and a release stops while something is missing."""
 
-from __future__ import annotations
-
 import re
 import runpy
 

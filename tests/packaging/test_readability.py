@@ -1,7 +1,5 @@
 """The rules for names and docstrings in CONTRIBUTING.md that ruff cannot check."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterator

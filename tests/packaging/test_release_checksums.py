@@ -1,7 +1,5 @@
 """A release adds an archive and a baseline, and never changes those of earlier releases."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 

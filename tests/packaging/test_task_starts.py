@@ -3,8 +3,6 @@
 Ruff's list of banned names cannot do this: it does not see `loop.create_task`, and holds for the whole repository.
 """
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A release publishes only what its own build jobs have made, with tools that are locked."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

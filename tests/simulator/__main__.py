@@ -9,8 +9,6 @@ The worlds are listed in worlds/table.py. A failing run of the whole cluster is 
 events of failed runs are kept under build/simulator/. A seed gives the same run on every machine and in any order.
 """
 
-from __future__ import annotations
-
 import argparse
 import logging
 import os

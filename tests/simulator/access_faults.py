@@ -4,8 +4,6 @@ The clients of a simulated cluster do not log in, but each has its own address, 
 with an authorizer (`schedule.py`), everybody may do everything until a rule takes a right away.
 """
 
-from __future__ import annotations
-
 import asyncio
 from random import Random
 from typing import Final

@@ -1,7 +1,5 @@
 """What the simulated operator of a cluster does: administrative commands of the SDK, in a process of its own."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine
 from typing import Any, Final
 

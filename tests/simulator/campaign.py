@@ -1,7 +1,5 @@
 """Runs many seeds of the simulated worlds in worker processes, and keeps the events of the runs that fail."""
 
-from __future__ import annotations
-
 import logging
 import time
 import traceback

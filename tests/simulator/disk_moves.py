@@ -4,8 +4,6 @@ Both are on the broker's one simulated disk, so its faults hit either. Disks tha
 `tests/test_several_disks.py`: the oracles know only the loss of a broker's whole disk.
 """
 
-from __future__ import annotations
-
 from random import Random
 from typing import Final
 

@@ -5,8 +5,6 @@ power cuts spare the last broker that holds the data. A fault that lacks its tar
 does nothing and says so.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import itertools

@@ -5,8 +5,6 @@ may have happened. After an error from which aiokafka does not recover, they cre
 careful program does. Start them in a process: `process.run(lambda: loop.create_task(kafka_producer(...)))`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping

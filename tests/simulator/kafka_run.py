@@ -4,8 +4,6 @@ There are two idempotent producers, one without idempotence, one that pipelines 
 consumer group.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from random import Random

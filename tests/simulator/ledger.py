@@ -5,8 +5,6 @@ happen. A send that is neither may have happened. The same holds for the end of 
 may then be `confirmed`. Times are the loop's, in seconds.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple

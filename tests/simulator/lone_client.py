@@ -1,7 +1,5 @@
 """Runs one client against a simulated cluster that has no faults but those which the client causes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine
 from typing import Any
 

@@ -14,8 +14,6 @@ like this:
 It also gets a new producer id every few batches, because it tests leaders that have never seen the producer id.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import deque

@@ -1,7 +1,5 @@
 """One run: start a cluster and its clients, inject the faults of a plan, heal, and check the oracles throughout."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, replace

@@ -4,8 +4,6 @@ Some choices of a fault must wait until it happens, such as which broker leads b
 number for them, so removing one fault does not change the others. That is how a failing run is reduced.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from random import Random

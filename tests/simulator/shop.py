@@ -1,7 +1,5 @@
 """A service that bills orders on a simulated cluster, for the tests of `run`."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import AsyncExitStack

@@ -1,7 +1,5 @@
 """Reduces a failing plan: removes faults for as long as the run still fails in the same way."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from simulator.run import Outcome, run_plan

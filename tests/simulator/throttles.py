@@ -3,8 +3,6 @@
 They slow down replicas that are not in sync. Once they are gone, every replica must come back into the ISR.
 """
 
-from __future__ import annotations
-
 import asyncio
 from random import Random
 from typing import Final

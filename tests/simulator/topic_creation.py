@@ -1,7 +1,5 @@
 """Creates the first topics of a simulated cluster."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 

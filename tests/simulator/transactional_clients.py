@@ -5,8 +5,6 @@ commit. The ledger has what it asked for and what it was told. When a process cr
 transactional id, and so takes over from it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable

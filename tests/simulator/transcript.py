@@ -1,7 +1,5 @@
 """The log of a run: one line per event, in simulated time. Two runs of one seed give the same bytes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING

@@ -2,8 +2,6 @@
 counts. Clients of Kafka's protocol are in kafka_clients.py.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections.abc import Callable, Collection, Coroutine

@@ -1,7 +1,5 @@
 """The command and the nodes run the same build. In the job `compiled`, that is the compiled one."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """One secure cluster of real processes does what Klamm is for. tests/integration/ and tests/contract/ go into depth."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import islice
 from typing import Any

@@ -1,7 +1,5 @@
 """The README's program for the SDK does what the README says. tests/docs/readme/ runs its test."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

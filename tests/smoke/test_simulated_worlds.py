@@ -1,7 +1,5 @@
 """One seed of each simulated world. tests/simulator/tests/ runs the same checks with many seeds."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

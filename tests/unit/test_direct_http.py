@@ -1,7 +1,5 @@
 """Requests to Klamm's own nodes ignore the proxy of the environment."""
 
-from __future__ import annotations
-
 import urllib.request
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, HTTPServer

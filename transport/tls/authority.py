@@ -1,7 +1,5 @@
 """A small certificate authority (CA): for clusters whose owners have none, and for tests."""
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from collections.abc import Sequence

@@ -5,8 +5,6 @@ files are compared, because Kubernetes exchanges links, and because modification
 that cannot be used are reported in the log, and the old ones stay in use. Connections that are open already stay open.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import threading

@@ -1,7 +1,5 @@
 """The same certificates for gRPC. A server uses new ones by itself, and a client in the next channel that it opens."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final, cast
 

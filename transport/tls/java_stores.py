@@ -8,8 +8,6 @@ The issuers behind a key are not trusted because of that.
 JKS is read here, because the only package for it (pyjks) is no longer maintained.
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import ssl

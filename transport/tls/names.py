@@ -1,7 +1,5 @@
 """The names in a certificate: its subject, written as Apache Kafka writes it, and its alternative names. Pure."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 

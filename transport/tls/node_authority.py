@@ -1,7 +1,5 @@
 """The certificate authority of one cluster: it issues the certificates by which nodes know each other."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from typing import Final
 

@@ -6,8 +6,6 @@ Pure: bytes in, a key store or a trust store out. The words are Kafka's (KIP-651
     trust store  the certificates of the authorities (CAs) that the other side may come from: one, or several
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from contextlib import suppress

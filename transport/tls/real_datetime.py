@@ -1,7 +1,5 @@
 """Keeps freezegun's stand-in for `datetime.datetime` away from cryptography."""
 
-from __future__ import annotations
-
 import datetime
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Checks with an in-memory handshake that peers with the same trust store will accept a certificate."""
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Callable
 from contextlib import suppress

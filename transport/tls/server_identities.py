@@ -7,8 +7,6 @@ gRPC for Python cannot skip any check of a certificate. It can only be told what
 * its whole certificate, if there is no authority. That proves nothing about the server (`node_protection.py`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import socket

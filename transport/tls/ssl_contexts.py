@@ -1,7 +1,5 @@
 """Contexts of Python's `ssl` that use the newest certificates for each connection."""
 
-from __future__ import annotations
-
 import secrets
 import ssl
 import tempfile

@@ -1,7 +1,5 @@
 """The TLS context that every client starts from, so that all accept the same certificate authorities."""
 
-from __future__ import annotations
-
 import os
 import ssl
 

@@ -5,8 +5,6 @@ afterwards. An advance therefore says what it applies to, and the age of a thing
 apply to it. Times are the wall clock, which all brokers of a test cluster share, in ms.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """Tracks which group members and transactional producers are still alive, from their last requests to this broker."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable
 from dataclasses import replace

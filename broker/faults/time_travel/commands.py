@@ -9,8 +9,6 @@ Something that has not expired after an advance may expire as real time passes, 
 coordinator. So once there is an advance, the work of `time_apply` is also done every second.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

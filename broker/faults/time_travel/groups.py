@@ -1,7 +1,5 @@
 """Ages consumer groups: the sessions of silent members, the rebalances that wait for them, and committed offsets."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterator
 from typing import Any
 

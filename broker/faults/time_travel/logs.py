@@ -6,8 +6,6 @@ markers only once all are compacted past them (rule 41). Internal topics are lef
 In a tiered topic, the controllers commit the new start, and the disks drop only what the bucket has (rule B1).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final
 

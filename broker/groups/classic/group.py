@@ -19,8 +19,6 @@ Inside a transaction, a member may also commit during CompletingRebalance, and a
 A group without a protocol type has never had a member, and only stores offsets. Kafka calls it a "simple" group.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """JoinGroup in a classic group: who may join, under which member id, and whether the group rebalances. Pure."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from typing import Final

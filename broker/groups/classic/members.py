@@ -7,8 +7,6 @@
 `rebalance.py` decides what the group does about them, and when.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from typing import Final

@@ -1,7 +1,5 @@
 """The actions that follow when a classic group's record is committed, or when its append fails. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any, Protocol

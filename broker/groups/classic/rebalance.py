@@ -18,8 +18,6 @@ member, so it takes the same time in a group of any size. When `wake_ms` is reac
 `tick` looks at every member and finds the next bound.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass

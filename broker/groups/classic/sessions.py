@@ -4,8 +4,6 @@ A member has at most one JoinGroup and one SyncGroup that wait. Each answer, and
 again. What the group does when a session ends is decided in `rebalance.py`.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from ....proto.errors import ErrorCode

@@ -4,8 +4,6 @@ Requests that wait under the old id are fenced at once. A stable group does not 
 of the member stay the same: the new id is written, and then the member is told of the current generation.
 """
 
-from __future__ import annotations
-
 import logging
 from dataclasses import dataclass
 

@@ -8,8 +8,6 @@ A change begins with members that join, leave or change their subscription. The 
     4. one step of one member towards its target
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace

@@ -5,8 +5,6 @@ assignment within the same time. Like sessions, these deadlines are not in the l
 in ms.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

@@ -11,8 +11,6 @@ It reports what it owns when it joins. Members with an eager assignor own nothin
 The answers are those of Apache Kafka's GroupMetadataManager.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterable
 from dataclasses import replace

@@ -13,8 +13,6 @@ The version of a key is the kind of its record. Values all have version 0; unkno
 Kafka.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Final
 

@@ -11,8 +11,6 @@ A partition is given to a member only when no other member holds it (rule 22). A
 holds it, as pending revocation, until its own heartbeat no longer reports it, or until the member is fenced.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 

@@ -8,8 +8,6 @@ If the last member of KIP-848 was a static one, and comes back with the classic 
 the new group continues where the old one was, and the member that came back leads it.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace

@@ -12,8 +12,6 @@ Deadlines are not in the log: the end of each member's session, and the time by 
 A coordinator that loads a group gives every member a full time-out again.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, replace

@@ -3,8 +3,6 @@
 The answers are those of Apache Kafka's GroupMetadataManager.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Mapping
 from dataclasses import replace

@@ -4,8 +4,6 @@ Their order, error codes and messages are those of Apache Kafka's GroupMetadataM
 know them. Each check returns None if it has no objection.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from ....proto.errors import ErrorCode

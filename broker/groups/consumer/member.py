@@ -4,8 +4,6 @@ Invariant: `assigned_partitions` and `partitions_pending_revocation` have no par
 either belongs to another member (rule 22).
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field, replace
 from enum import IntEnum
 

@@ -3,8 +3,6 @@
 `codec.py` says what each one is for, and encodes them as Apache Kafka does. A tombstone has no value.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final

@@ -4,8 +4,6 @@ An assignor gets the subscriptions of all members and their last target assignme
 It gives each partition of a subscribed topic to exactly one subscriber. As in Apache Kafka 4, it ignores racks.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Final

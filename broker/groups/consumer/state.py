@@ -4,8 +4,6 @@ Only `replay` changes it: while a coordinator loads the group, and each time it 
 cannot fail, and takes records in any order in which compaction may leave them.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 

@@ -1,7 +1,5 @@
 """Advances a group after a member's join or heartbeat has updated that member's own fields. Pure."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """Compares the subscriptions of a consumer group with the existing topics, whenever either has changed. Pure."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from typing import Final

@@ -6,8 +6,6 @@ topic's partitions move from its fullest to its emptiest subscriber, topic after
 reached. An imbalance that only a chain of moves over several topics could fix may remain.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Mapping
 from typing import Final

@@ -9,8 +9,6 @@ a member is just giving up, and the new member could get them too early. Here a 
 that reported it when it last joined, unless it is assigned to another one (rule 22).
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

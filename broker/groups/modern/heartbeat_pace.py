@@ -9,8 +9,6 @@ Many groups change at the same time when their applications are deployed. Then t
 gets no more than `SHORT_PER_SECOND` of these additional heartbeats.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 SHORTEST_MS: Final = 250

@@ -4,8 +4,6 @@ They are not in the log: a coordinator that loads a group gives every member a f
 clock's monotonic time in ms.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final, Protocol
 

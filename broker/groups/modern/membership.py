@@ -3,8 +3,6 @@
 Error codes and messages are those of Apache Kafka's GroupMetadataManager, as the logs and tests of clients know them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 

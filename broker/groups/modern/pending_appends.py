@@ -4,8 +4,6 @@ No response goes out before everything that it depends on is committed (rule 21)
 waits for the last append that is still on its way.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Any
 

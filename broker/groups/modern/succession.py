@@ -12,8 +12,6 @@ from. Their places are free when their sessions end, as in Kafka. So is that of 
 its network, as nobody closes its connection then.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container
 from dataclasses import dataclass, replace
 from typing import Final

@@ -5,8 +5,6 @@ still take a millisecond per name if an expression has many repetitions, so its 
 The limit is on CPU time, not on elapsed time: a busy machine must not refuse what an idle one accepts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from time import thread_time
 from typing import TYPE_CHECKING, Final

@@ -1,7 +1,5 @@
 """What groups need to know of the cluster's topics. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Final, Protocol

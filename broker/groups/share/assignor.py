@@ -6,8 +6,6 @@ the shares differ by at most one. Members keep what they have as far as that all
 in a partition that it gives up.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
 

@@ -6,8 +6,6 @@ assignment, also the first one. The group's epoch grows whenever its members, th
 The group never expires, as in Kafka. It would begin again at `share.auto.offset.reset`, and repeat or skip records.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Collection, Mapping, Sequence
 from typing import Final, NamedTuple

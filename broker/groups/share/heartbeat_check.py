@@ -1,7 +1,5 @@
 """The checks of a ShareGroupHeartbeat, with Kafka's error codes and messages. Pure."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from ....proto.errors import ErrorCode

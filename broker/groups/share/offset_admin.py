@@ -3,8 +3,6 @@
 Changes need a group without members. Each ends the state epochs of its partitions, and tells their leaders.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from typing import Final

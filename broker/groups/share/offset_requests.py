@@ -1,7 +1,5 @@
 """Requests and results for describing and changing the offsets of a share group, for both listeners. Pure."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, NamedTuple
 
 from ....proto.errors import ErrorCode

@@ -1,7 +1,5 @@
 """Sends a share group coordinator's requests to partition leaders, in parallel and with a timeout."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import defaultdict

@@ -9,8 +9,6 @@ Kafka also stores a target assignment. Here a new coordinator computes it again 
 heartbeat writes only the records of its own member.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 

@@ -3,8 +3,6 @@
 Compaction removes tombstones on this answer (`shares/tombstone_holds.py`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from ....node.process.time_slice import TimeSlice

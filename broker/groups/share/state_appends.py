@@ -1,7 +1,5 @@
 """Appends the changes of a group's share partitions, in as few batches as their size allows."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterator
 from functools import partial

@@ -3,8 +3,6 @@
 The rules are in `stored_partitions.py`. A leader sees no state until all in-sync replicas have it (rule 21).
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Collection, Sequence
 from typing import Final

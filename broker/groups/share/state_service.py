@@ -1,7 +1,5 @@
 """Answers the requests of proto/share_state.proto, from other brokers and from this one. It has no rules of its own."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Final
 

@@ -10,8 +10,6 @@ and stores where the group begins before a heartbeat with a new topic reaches th
     a reset     ends the state epoch
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterable, Mapping
 from types import MappingProxyType

@@ -8,8 +8,6 @@ key's version.
     value   version, state epoch, leader epoch, sequence, partition count, flags, then a snapshot, update or open start
 """
 
-from __future__ import annotations
-
 import struct
 from typing import Final, NamedTuple
 

@@ -8,8 +8,6 @@ because no topic has that id. Its next heartbeat follows immediately, and brings
 An alias is computed from the id, so every broker can resolve it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container
 from typing import Final
 

@@ -3,8 +3,6 @@
 Retention deletes records on this answer (`shares/job_retention.py`), so a group in doubt has finished nothing.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from collections.abc import Iterable, Sequence

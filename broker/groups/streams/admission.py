@@ -6,8 +6,6 @@ group forever. Here a member may bring another one if the group has no other mem
 have stopped. Test clusters make no such exception.
 """
 
-from __future__ import annotations
-
 import logging
 
 from ....proto.errors import ErrorCode

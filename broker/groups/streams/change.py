@@ -7,8 +7,6 @@ A change begins with members that join, leave or change their metadata. The rest
     3. one step of one member towards its target
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterable, Mapping
 from dataclasses import replace

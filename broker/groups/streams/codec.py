@@ -5,8 +5,6 @@ member is ever given warm-up tasks, so their lists are empty. One field is Klamm
 Kafka keeps only in memory. It has a tag that Kafka skips.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final

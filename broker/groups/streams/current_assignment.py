@@ -13,8 +13,6 @@ A standby task that must become active in the same member is not revoked first. 
 is free, and then changes its role, so that even state in memory is kept.
 """
 
-from __future__ import annotations
-
 from collections.abc import Set
 from dataclasses import replace
 

@@ -4,8 +4,6 @@ The whole state of a group is what its records say (`state.py`). A heartbeat is 
 `heartbeats.py`), and takes effect once its records are in the log. The response waits until they are committed.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Collection, Sequence
 from typing import NamedTuple

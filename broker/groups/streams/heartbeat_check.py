@@ -4,8 +4,6 @@ Error codes and messages are Kafka's where it has the check. It has no limits on
 never run only after it has stored it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from ....cluster.topic_names import CLUSTER_METADATA_TOPIC, is_internal_topic, topic_name_error

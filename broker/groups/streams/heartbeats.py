@@ -3,8 +3,6 @@
 That is the offsets that members report, and the times at which the group changed. A new coordinator has neither.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from ....cluster.group_settings import GroupSettings

@@ -9,8 +9,6 @@ internal topics when it changes the protocol:
 * a subtopology has as many tasks as its widest input has partitions, and so have its changelog topics.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from functools import cached_property

@@ -1,7 +1,5 @@
 """The records of a streams group in __consumer_offsets, as values. Pure. `codec.py` has their bytes."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import IntEnum

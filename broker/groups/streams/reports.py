@@ -1,7 +1,5 @@
 """What a streams group tells its members and administrators, from its state. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 from zlib import crc32

@@ -1,7 +1,5 @@
 """StreamsGroupHeartbeat and StreamsGroupDescribe as the coordinator takes and answers them (KIP-1071). Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import IntEnum

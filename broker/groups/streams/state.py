@@ -3,8 +3,6 @@
 It is the last value of each key and nothing else, so it is the same in whatever order compaction leaves the records.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 from typing import Any, Final

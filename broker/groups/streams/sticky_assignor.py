@@ -9,8 +9,6 @@ A task with state gets its standby tasks in other processes, one in each at most
 go to processes with other values for these, as far as there are any.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence, Set

@@ -5,8 +5,6 @@ their state in changelog topics. Both are internal topics, which the broker crea
 partition number of the topics that it reads.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 from functools import cached_property

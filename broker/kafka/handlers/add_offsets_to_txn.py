@@ -7,8 +7,6 @@
 Clients that know KIP-890 do not send it: the group coordinator does what is needed.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from ....cluster.topic_names import OFFSETS_TOPIC

@@ -9,8 +9,6 @@ Clients send versions 0 to 3, and none if they know KIP-890: then the leader of 
 Later versions are for the brokers of Apache Kafka; Klamm's brokers use gRPC instead.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

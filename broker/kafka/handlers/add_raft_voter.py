@@ -5,8 +5,6 @@ Version 1 may ask for a response before the change is committed. That would say 
 The rules for changes are in `controller/raft/voters.py`. A controller has one endpoint, so only the first one counts.
 """
 
-from __future__ import annotations
-
 from ....cluster.security.acls import Operation, ResourceType
 from ....proto.command_pb2 import AddControllerCommand, Command
 from ....proto.errors import ErrorCode

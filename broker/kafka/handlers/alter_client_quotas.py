@@ -1,7 +1,5 @@
 """AlterClientQuotas (key 49), versions 0 and 1 (flexible): sets and removes quotas (KIP-546)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from ....proto.command_pb2 import AlterClientQuotasCommand, AlteredQuotaEntity, Command

@@ -4,8 +4,6 @@ A key that the request does not name is unset, unless it is one of Klamm's marks
 IncrementalAlterConfigs (KIP-339). The controllers hold the rules (`controller/decisions/configs.py`).
 """
 
-from __future__ import annotations
-
 from ....proto.command_pb2 import AlterableConfig, AlterConfigsResource
 from ....proto.metadata_pb2 import ConfigResourceType
 from ..context import RequestContext

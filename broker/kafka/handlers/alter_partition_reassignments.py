@@ -5,8 +5,6 @@
 Null replicas cancel a reassignment. The controllers hold the rules (`controller/decisions/reassignment.py`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from ....proto.command_pb2 import AlterPartitionReassignmentsCommand, Command, ReassignablePartition

@@ -3,8 +3,6 @@
 The response comes when the move has begun; DescribeLogDirs shows how far it is. The rules are in `log/disks/`.
 """
 
-from __future__ import annotations
-
 from ....cluster.security.acls import Operation, ResourceType
 from ....node.process.time_slice import TimeSlice
 from ....proto.errors import ErrorCode

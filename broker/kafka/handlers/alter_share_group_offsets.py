@@ -3,8 +3,6 @@
 The group is created if it does not exist. All records from a new start offset on count as never delivered.
 """
 
-from __future__ import annotations
-
 from ....proto.errors import ErrorCode
 from ...groups.share.offset_requests import Outcome, PartitionReset
 from ...shares.stored_state import Snapshot

@@ -3,8 +3,6 @@
 Clients send the salted password. Only the keys that are derived from it go to the controllers and into their journal.
 """
 
-from __future__ import annotations
-
 from ....cluster.security.scram_credential import ScramCredential, ScramMechanism
 from ....proto import security_pb2
 from ....proto.command_pb2 import AlterScramCredentialsCommand, Command

@@ -12,8 +12,6 @@ No client library depends on it, but tools derive the cluster's release from it:
 that lacks IncrementalAlterConfigs.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from functools import lru_cache

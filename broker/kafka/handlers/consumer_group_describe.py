@@ -6,8 +6,6 @@ A missing group, or one of another type, gets GROUP_ID_NOT_FOUND, as in Apache K
 topics, so it leaves out assigned partitions whose topic was deleted.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from ....cluster.security.acls import ResourceType

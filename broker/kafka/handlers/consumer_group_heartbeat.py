@@ -7,8 +7,6 @@ The rules are in `groups/consumer/`. Unknown topic ids and partition numbers are
 reports counts only if it was assigned to that member.
 """
 
-from __future__ import annotations
-
 import base64
 import uuid
 from collections.abc import Sequence

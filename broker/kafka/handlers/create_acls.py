@@ -3,8 +3,6 @@
 The controllers hold the rules (`controller/decisions/security.py`).
 """
 
-from __future__ import annotations
-
 from ....proto.command_pb2 import Command, CreateAclsCommand
 from ....proto.errors import ErrorCode
 from ..context import RequestContext

@@ -4,8 +4,6 @@
 3    tokens for another user (KIP-373)
 """
 
-from __future__ import annotations
-
 from ....cluster.security.acls import USER_PREFIX, Operation, ResourceType
 from ....proto.errors import ErrorCode
 from ..context import RequestContext

@@ -6,8 +6,6 @@
 The controllers hold the rules (`controller/decisions/partitions.py`).
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Final
 

@@ -11,8 +11,6 @@ The controllers hold the rules (`controller/decisions/topics.py`). The response 
 topic has about forty settings.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Hashable, Mapping
 from typing import Final

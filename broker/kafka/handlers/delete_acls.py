@@ -3,8 +3,6 @@
 See `describe_acls.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from ....proto.command_pb2 import Command, DeleteAclsCommand, DeletedAcls

@@ -5,8 +5,6 @@
 3    error messages
 """
 
-from __future__ import annotations
-
 from ..context import RequestContext
 from ..messages import NO_THROTTLE
 from ..typed.delete_groups import DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse

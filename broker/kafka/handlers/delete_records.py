@@ -4,8 +4,6 @@ Offset -1 stands for the high watermark. The response waits until all live repli
 the request times out. The rules are in `record_deletion.py`.
 """
 
-from __future__ import annotations
-
 from ....proto.identifiers import TopicPartition
 from ...replication.record_deletion import RecordDeletion
 from ..context import RequestContext

@@ -1,7 +1,5 @@
 """DeleteShareGroupOffsets (key 92), version 0: a share group without members forgets some topics (KIP-932)."""
 
-from __future__ import annotations
-
 from ....proto.errors import ErrorCode
 from ..context import RequestContext
 from ..messages import NO_THROTTLE

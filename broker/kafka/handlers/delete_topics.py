@@ -9,8 +9,6 @@
 The controllers hold the rules (`controller/decisions/topics.py`).
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Final, NamedTuple
 

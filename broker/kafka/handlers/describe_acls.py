@@ -7,8 +7,6 @@
 Without an authorizer the answer is SECURITY_DISABLED, from which tools learn at their start that there are no ACLs.
 """
 
-from __future__ import annotations
-
 from ....cluster.security.acls import AccessControlEntry, AccessControlFilter, Operation, PatternType, ResourceType
 from ....proto.errors import ErrorCode
 from ..context import RequestContext

@@ -1,7 +1,5 @@
 """DescribeClientQuotas (key 48), versions 0 and 1 (flexible): quotas of users, client ids and addresses (KIP-546)."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -4,8 +4,6 @@
 2    fenced brokers (KIP-1073)
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from ....cluster.security.acls import ResourceType

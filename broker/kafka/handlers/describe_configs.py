@@ -8,8 +8,6 @@ A resource that is named twice is described once. The response is written piece 
 forty settings.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

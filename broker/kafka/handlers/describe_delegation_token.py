@@ -4,8 +4,6 @@
 3    who has asked for each token (KIP-373)
 """
 
-from __future__ import annotations
-
 from ..context import RequestContext
 from ..messages import NO_THROTTLE
 from ..typed.describe_delegation_token import (

@@ -7,8 +7,6 @@
 6    error message; a missing group gets GROUP_ID_NOT_FOUND, and in older versions the state Dead (KIP-1043)
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from ....cluster.security.acls import ResourceType

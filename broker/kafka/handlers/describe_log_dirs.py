@@ -9,8 +9,6 @@ A directory that has failed has an error, and no logs. A log that is being moved
 as a future one. The response is written log by log, because tools often ask for all logs.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from ....cluster.security.acls import Operation, ResourceType

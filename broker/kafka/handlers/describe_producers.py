@@ -4,8 +4,6 @@ A partition may know a hundred thousand producers, so the response is written pr
 named twice is answered once.
 """
 
-from __future__ import annotations
-
 import struct
 from typing import Final
 

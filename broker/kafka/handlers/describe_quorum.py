@@ -8,8 +8,6 @@ are controllers without a vote. Brokers are none, because they read the metadata
 that the quorum began with have no directory id.
 """
 
-from __future__ import annotations
-
 from typing import Final
 from uuid import UUID
 

@@ -6,8 +6,6 @@ Both come from the leaders of the partitions, so they are right at once; Kafka s
 a group that does not exist has no offsets, and gets no error.
 """
 
-from __future__ import annotations
-
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import NONE_ID
 from ...groups.ask_each import ask_each

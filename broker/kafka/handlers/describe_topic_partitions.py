@@ -4,8 +4,6 @@ Topics are sorted by name. `next_cursor` says where the next page begins. The re
 partition.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from collections.abc import Set as AbstractSet
 from typing import Final

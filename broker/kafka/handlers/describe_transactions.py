@@ -1,7 +1,5 @@
 """DescribeTransactions (key 65), version 0: producer, state and partitions of transactional ids (KIP-664)."""
 
-from __future__ import annotations
-
 import struct
 from typing import Final
 

@@ -1,7 +1,5 @@
 """DescribeUserScramCredentials (key 50), version 0 (KIP-554): which users can log in by SCRAM. Keys are never sent."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from ....cluster.security.acls import Operation, ResourceType

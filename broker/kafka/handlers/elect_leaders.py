@@ -8,8 +8,6 @@ If the partitions are null, all partitions are meant, and the response leaves ou
 controllers hold the rules (`controller/decisions/election.py`).
 """
 
-from __future__ import annotations
-
 from ....proto.command_pb2 import Command, ElectionType, ElectLeadersCommand, TopicPartitionReference
 from ....proto.errors import ErrorCode
 from ..context import RequestContext

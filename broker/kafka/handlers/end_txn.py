@@ -9,8 +9,6 @@ A commit after the time-out of the transaction gets PRODUCER_FENCED, as in the r
 (KAFKA-20785). Only Klamm's own client is told TRANSACTION_ABORTABLE, which stops Kafka Streams 4.3 for good.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from ....proto.errors import ErrorCode

@@ -9,8 +9,6 @@ Key type 2 asks who stores the state of `group:topic id:partition`. Here that is
 Apache Kafka, it needs the permission of a broker; members of share groups ask with key type 0.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Awaitable, Callable
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """GetTelemetrySubscriptions (key 71), version 0 (KIP-714): the broker subscribes to none of the clients' metrics."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 from uuid import uuid4
 

@@ -5,8 +5,6 @@
 4    flexible
 """
 
-from __future__ import annotations
-
 from ...groups import group_request
 from ..context import RequestContext
 from ..messages import NO_THROTTLE

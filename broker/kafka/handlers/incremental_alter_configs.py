@@ -4,8 +4,6 @@ The broker changes log levels itself (`membership/config_changes.py`). For topic
 controllers hold the rules (`controller/decisions/configs.py`).
 """
 
-from __future__ import annotations
-
 from ....proto.command_pb2 import AlterableConfig, AlterConfigOperation, AlterConfigsResource
 from ....proto.metadata_pb2 import ConfigResourceType
 from ..context import RequestContext

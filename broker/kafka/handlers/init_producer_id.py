@@ -9,8 +9,6 @@ A client without a transactional id gets a new producer id with epoch 0, whateve
 such a client raises its epoch on its own. With a transactional id, only the id's coordinator answers.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from ....proto.errors import ErrorCode, KafkaError

@@ -10,8 +10,6 @@
 9    a leader may be told to skip the assignment (KIP-814)
 """
 
-from __future__ import annotations
-
 from ...groups.group_request import JoinRequest, JoinResult
 from ..context import RequestContext
 from ..messages import NO_THROTTLE

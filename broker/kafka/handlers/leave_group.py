@@ -6,8 +6,6 @@
 5    reason (KIP-800)
 """
 
-from __future__ import annotations
-
 from ....proto.errors import ErrorCode
 from ...groups.group_request import LeaveRequest, LeaveResult, LeavingMember
 from ..context import RequestContext

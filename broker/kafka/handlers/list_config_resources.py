@@ -4,8 +4,6 @@
 1    any type (KIP-1142)
 """
 
-from __future__ import annotations
-
 from ....cluster.records import CONFIG_RESOURCE_CLIENT_METRICS
 from ....cluster.security.acls import Operation, ResourceType
 from ....proto.errors import ErrorCode

@@ -6,8 +6,6 @@
 5    filter by type, and the type of each (KIP-848)
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from enum import Enum
 from typing import Final

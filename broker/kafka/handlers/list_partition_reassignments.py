@@ -1,7 +1,5 @@
 """ListPartitionReassignments (key 46), version 0: partitions that are being reassigned (KIP-455)."""
 
-from __future__ import annotations
-
 from ....cluster.security.acls import Operation, ResourceType
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import BrokerId

@@ -4,8 +4,6 @@
 2    filter by a regular expression (KIP-1152)
 """
 
-from __future__ import annotations
-
 from ....node.process.time_slice import TimeSlice
 from ....proto.errors import ErrorCode
 from ....proto.kafka_types import NO_TAGS, WireWriter

@@ -17,8 +17,6 @@
 As in Apache Kafka, the request that creates a missing topic gets UNKNOWN_TOPIC_OR_PARTITION, and the client asks again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Sequence
 
 from ....cluster.image import Endpoint, MetadataImage

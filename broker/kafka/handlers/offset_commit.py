@@ -14,8 +14,6 @@ Kafka wrote the offsets of version 0 to ZooKeeper. Here they go to the coordinat
 1 is ignored: tools send 0, and their offsets would expire at once.
 """
 
-from __future__ import annotations
-
 from itertools import repeat
 from operator import attrgetter
 from typing import Final

@@ -1,7 +1,5 @@
 """OffsetDelete (key 47), version 0: an administrator deletes a group's offsets for some partitions (KIP-496)."""
 
-from __future__ import annotations
-
 from ....proto.errors import ErrorCode
 from ..context import RequestContext
 from ..messages import NO_THROTTLE

@@ -6,8 +6,6 @@
 4    flexible
 """
 
-from __future__ import annotations
-
 from ....node.process.time_slice import TimeSlice
 from ....proto.identifiers import TopicPartition
 from ..context import RequestContext

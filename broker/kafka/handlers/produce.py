@@ -11,8 +11,6 @@ From version 12 on, the broker adds the partition itself.
 Batches of formats 0 and 1 are refused with UNSUPPORTED_FOR_MESSAGE_FORMAT, where Apache Kafka returns INVALID_RECORD.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Sequence
 from functools import partial

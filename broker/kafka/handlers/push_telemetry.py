@@ -1,7 +1,5 @@
 """PushTelemetry (key 72), version 0 (KIP-714): checks the request and discards its metrics, which nobody requested."""
 
-from __future__ import annotations
-
 from ....proto.errors import ErrorCode
 from ..context import RequestContext
 from ..messages import NO_THROTTLE

@@ -3,8 +3,6 @@
 The controllers that the quorum began with have no directory id: clients send that of 16 zeros for them.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from ....proto.command_pb2 import Command, RemoveControllerCommand

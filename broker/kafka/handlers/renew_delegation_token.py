@@ -3,8 +3,6 @@
 2    flexible
 """
 
-from __future__ import annotations
-
 from ..context import RequestContext
 from ..messages import NO_THROTTLE
 from ..typed.renew_delegation_token import RenewDelegationTokenRequest, RenewDelegationTokenResponse

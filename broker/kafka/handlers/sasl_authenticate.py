@@ -3,8 +3,6 @@
 Version 1 adds the lifetime of the login (KIP-368); 2 is flexible.
 """
 
-from __future__ import annotations
-
 from ....proto.errors import ErrorCode
 from ....proto.kafka_types import WireWriter
 from ..context import RequestContext

@@ -7,8 +7,6 @@ the connection were closed, they would take it for a broken network, and go on t
 in at once.
 """
 
-from __future__ import annotations
-
 from functools import cache
 
 from ....proto.errors import ErrorCode

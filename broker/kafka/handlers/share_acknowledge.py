@@ -3,8 +3,6 @@
 Versions 1 and 2. 2 can renew locks, and says how long they last (KIP-1222). Version 0 was for Kafka 4.0's early access.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable
 from typing import Final
 

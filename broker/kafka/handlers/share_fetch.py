@@ -7,8 +7,6 @@ The request's batch size is ignored: it tunes how Kafka keeps track of records. 
 partition that it removes from its session, as in Kafka, so that a new assignment does not repeat work that has begun.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Awaitable, Collection, Sequence
 from datetime import timedelta

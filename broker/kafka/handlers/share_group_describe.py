@@ -3,8 +3,6 @@
 A missing group, or one of another type, gets GROUP_ID_NOT_FOUND, as in Apache Kafka.
 """
 
-from __future__ import annotations
-
 from ....cluster.security.acls import ResourceType
 from ....proto.errors import ErrorCode
 from ...groups.group_request import Partitions

@@ -3,8 +3,6 @@
 Version 0 belonged to the early access of Kafka 4.0, and Kafka no longer serves it. The rules are in `groups/share/`.
 """
 
-from __future__ import annotations
-
 from datetime import timedelta
 
 from ...groups.group_request import Partitions

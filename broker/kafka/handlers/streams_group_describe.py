@@ -5,8 +5,6 @@
 A missing group, or one of another type, gets GROUP_ID_NOT_FOUND, as in Apache Kafka.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Final
 

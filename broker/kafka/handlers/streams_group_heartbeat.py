@@ -6,8 +6,6 @@
 The rules are in `groups/streams/`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from datetime import timedelta
 from itertools import groupby

@@ -6,8 +6,6 @@
 5    protocol type and name, required in the request and part of the answer (KIP-559)
 """
 
-from __future__ import annotations
-
 from ....proto.errors import ErrorCode
 from ...groups.group_request import SyncRequest, SyncResult
 from ..context import RequestContext

@@ -10,8 +10,6 @@ Producers older than version 2 may crash at COORDINATOR_LOAD_IN_PROGRESS (KAFKA-
 COORDINATOR_NOT_AVAILABLE.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from ....cluster.security.acls import Operation

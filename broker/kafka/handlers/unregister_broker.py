@@ -4,8 +4,6 @@ The controllers hold the rules (`controller/decisions/brokers.py`). Unlike Kafka
 is alive, or that has the only copy of some data.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from ....proto.command_pb2 import Command, UnregisterBrokerCommand

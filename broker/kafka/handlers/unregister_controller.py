@@ -5,8 +5,6 @@ controllers from the voters alone, so RemoveRaftVoter has left nothing behind, a
 Unlike Kafka, Klamm refuses it for every controller that still has a vote.
 """
 
-from __future__ import annotations
-
 from ....cluster.security.acls import Operation, ResourceType
 from ....proto.controller_pb2 import DescribeQuorumResponse
 from ....proto.errors import ErrorCode

@@ -6,8 +6,6 @@ Only metadata.version can be raised, and the controllers refuse every downgrade.
 with the levels that they already have, as `kafka-features upgrade --release-version` does.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

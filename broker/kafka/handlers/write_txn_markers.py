@@ -7,8 +7,6 @@ Coordinators of Apache Kafka use it; Klamm's use gRPC instead. It is here for op
 transactions with `kafka-transactions.sh abort` (KIP-664).
 """
 
-from __future__ import annotations
-
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import PARTITIONS_PER_REQUEST_MAX, LeaderEpoch, ProducerEpoch, ProducerId
 from ....proto.records.transaction_marker import TransactionMarker

@@ -1,7 +1,5 @@
 """AlterShareGroupOffsets (key 91), version 0. Written by `make messages`; do not edit."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import timedelta
 from uuid import UUID

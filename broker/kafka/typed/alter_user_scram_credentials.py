@@ -1,7 +1,5 @@
 """AlterUserScramCredentials (key 51), version 0. Written by `make messages`; do not edit."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import timedelta
 

@@ -1,7 +1,5 @@
 """CreatePartitions (key 37), versions 0 to 3. Written by `make messages`; do not edit."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import timedelta
 

@@ -1,7 +1,5 @@
 """CreateTopics (key 19), versions 0 to 7. Written by `make messages`; do not edit."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import timedelta
 from uuid import UUID

@@ -1,7 +1,5 @@
 """DeleteTopics (key 20), versions 0 to 6. Written by `make messages`; do not edit."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import timedelta
 from uuid import UUID

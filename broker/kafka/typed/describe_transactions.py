@@ -1,7 +1,5 @@
 """DescribeTransactions (key 65), version 0. Written by `make messages`; do not edit."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 

@@ -1,7 +1,5 @@
 """EndTxn (key 26), versions 0 to 5. Written by `make messages`; do not edit."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import timedelta
 

@@ -1,7 +1,5 @@
 """ExpireDelegationToken (key 40), versions 0 to 2. Written by `make messages`; do not edit."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 

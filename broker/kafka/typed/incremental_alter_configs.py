@@ -1,7 +1,5 @@
 """IncrementalAlterConfigs (key 44), versions 0 to 1. Written by `make messages`; do not edit."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import timedelta
 

@@ -1,7 +1,5 @@
 """JoinGroup (key 11), versions 0 to 9. Written by `make messages`; do not edit."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import timedelta
 

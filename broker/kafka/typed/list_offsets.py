@@ -1,7 +1,5 @@
 """ListOffsets (key 2), versions 0 to 11. Written by `make messages`; do not edit."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import timedelta
 

@@ -1,7 +1,5 @@
 """OffsetForLeaderEpoch (key 23), versions 0 to 4. Written by `make messages`; do not edit."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import timedelta
 

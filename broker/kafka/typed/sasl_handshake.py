@@ -1,7 +1,5 @@
 """SaslHandshake (key 17), versions 0 to 1. Written by `make messages`; do not edit."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from ....proto.errors import ErrorCode

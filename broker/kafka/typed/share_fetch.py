@@ -1,7 +1,5 @@
 """ShareFetch (key 78), versions 1 to 2. Written by `make messages`; do not edit."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import timedelta
 from uuid import UUID

@@ -1,7 +1,5 @@
 """UpdateFeatures (key 57), versions 0 to 2. Written by `make messages`; do not edit."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import timedelta
 

@@ -1,7 +1,5 @@
 """WriteTxnMarkers (key 27), versions 0 to 2. Written by `make messages`; do not edit."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from ....proto.errors import ErrorCode

@@ -3,8 +3,6 @@
 It has one line for each log: topic, partition, topic id, and the numbers of `CheckedLog`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """What the checkpoints say about one log."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from ....proto.identifiers import Offset, TopicIdPartition

@@ -8,8 +8,6 @@ then writes the checkpoint at once, which holds up the event loop for several sy
 beforehand, with `prepare_cut` and `is_name_in_use`, and waits for `checkpoint` while the others go on.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The high watermarks of the logs in one directory, as far as this broker knows them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 
 from ....proto.identifiers import Offset, TopicIdPartition, TopicPartition

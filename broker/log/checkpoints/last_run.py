@@ -1,7 +1,5 @@
 """What a start knows about the process that had a log open before."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from ....proto.identifiers import Offset

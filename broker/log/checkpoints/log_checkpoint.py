@@ -3,8 +3,6 @@
 A log that belongs to no directory has no checkpoints. Methods that write block, and raise OSError if the disk fails.
 """
 
-from __future__ import annotations
-
 from ....proto.identifiers import Offset
 from .checkpointed_log import CheckpointedLog
 from .checkpointer import Checkpointer

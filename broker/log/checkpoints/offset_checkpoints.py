@@ -11,8 +11,6 @@ As in Kafka, the files identify logs by name only. A new log must not inherit th
 name: an old log start would cut off its records. `names` tells whether a file still mentions a name.
 """
 
-from __future__ import annotations
-
 import logging
 import threading
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """The logs, and the records that were set aside, of all log directories as if these were one."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from itertools import chain

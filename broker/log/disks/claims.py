@@ -8,8 +8,6 @@ replaced, or was taken out of `log.dirs`. It stays in the list until no replica 
 may have replaced one that the others do not name because they are old copies, so it also counts as missing.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Sequence
 from typing import Final

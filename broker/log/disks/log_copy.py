@@ -4,8 +4,6 @@ Between two truncations, segments only grow, so a round copies just their new en
 Every file is synced, because the copy takes over the recovery point of the log.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Iterator
 from typing import Final, NamedTuple

@@ -8,8 +8,6 @@
 A directory stays failed until the next start. The only directory of a broker is not probed: its logs fail one by one.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

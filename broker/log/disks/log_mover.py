@@ -13,8 +13,6 @@ missing at the next start. The replica keeps its role and its state, and clients
 Compaction pauses while a log is copied, and a damaged log waits for its repair.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import logging

@@ -13,8 +13,6 @@ somebody has copied a folder. One log stays, and the other is set aside:
 No such choice is certain, so the last stop then counts as unclean, and the controllers compare the logs (rule 19).
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Mapping
 from itertools import combinations

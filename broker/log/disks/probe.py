@@ -4,8 +4,6 @@ A single error in one log proves nothing: it may be a bad sector, which is repai
 file.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from contextlib import suppress

@@ -8,8 +8,6 @@ note about it than its own directory. Notes are not synced, and a damaged one is
 wait that need not, but only while a directory is missing.
 """
 
-from __future__ import annotations
-
 import logging
 import struct
 import zlib

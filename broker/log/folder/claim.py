@@ -10,8 +10,6 @@
 Between the first steps the broker also checks its ports. The logs are read, and repaired, after `take`.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Mapping, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Settings of the log manager and its background work."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

@@ -5,8 +5,6 @@ election. A folder that is the only one with its topic id, under another topic's
 knows the cluster's metadata.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import defaultdict
 from collections.abc import Iterable, Mapping

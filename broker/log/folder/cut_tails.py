@@ -3,8 +3,6 @@
 The copy is a folder like those of `set_aside.py`, which lists it and drops it if newer ones need the space.
 """
 
-from __future__ import annotations
-
 import hashlib
 import logging
 from contextlib import suppress

@@ -3,8 +3,6 @@
 A full disk concerns every partition and every client. So it is logged once, and then as a count now and then.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterable
 from contextlib import suppress

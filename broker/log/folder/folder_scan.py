@@ -1,7 +1,5 @@
 """Finds the logs in a data folder at the start."""
 
-from __future__ import annotations
-
 import logging
 import re
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Renames, removes and exchanges the folder of an open log."""
 
-from __future__ import annotations
-
 import errno
 import logging
 

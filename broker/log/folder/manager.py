@@ -6,8 +6,6 @@ clean stop closes every log, writes the checkpoints, and writes its marker last.
 next start finds a marker only if the data that it describes is there.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import logging

@@ -11,8 +11,6 @@ behind. The first row that applies decides which of the two is used:
     the copy is damaged or missing                         neither: the folder is refused
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final, NamedTuple

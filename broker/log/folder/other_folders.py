@@ -4,8 +4,6 @@ A log's folder may have been moved from one to another, by an operator or just b
 checkpoints then counts where the folder is now: it says where the log starts, and how long it has to be.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import fields

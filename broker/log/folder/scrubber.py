@@ -5,8 +5,6 @@ often restarted still gets through all of its data. After a round the scrub rest
 within bounds: a broker with little data checks it often, and one with much data is not busy all the time.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Iterator

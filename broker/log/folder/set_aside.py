@@ -8,8 +8,6 @@ Copies are bounded by log.set.aside.bytes. Only those that were made as a precau
 ones.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import json

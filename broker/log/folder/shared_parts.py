@@ -1,7 +1,5 @@
 """What all log directories of a broker have in common."""
 
-from __future__ import annotations
-
 import asyncio
 import resource
 from typing import Final, NamedTuple

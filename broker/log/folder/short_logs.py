@@ -1,7 +1,5 @@
 """Compares the logs that a start has loaded with what the checkpoints say of them (rules 19 and 40)."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Mapping
 from typing import NamedTuple

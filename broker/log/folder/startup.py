@@ -1,7 +1,5 @@
 """Loads and recovers the logs of one directory, and checks them against its checkpoints."""
 
-from __future__ import annotations
-
 import logging
 import resource
 import time

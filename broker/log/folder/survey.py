@@ -4,8 +4,6 @@ It takes no lock and changes nothing, so the broker may be running. Whatever can
 adds a wide margin to these numbers, and the controllers compare the logs themselves later.
 """
 
-from __future__ import annotations
-
 import re
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """Klamm's own small files, which end with a checksum (rule 40). Kafka's formats have no place for one."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from crc32c import crc32c

@@ -4,8 +4,6 @@ Invariant: epochs and start offsets both increase strictly from entry to entry. 
 cache can be rebuilt from the log. It exists so that nobody has to scan the log to answer "where does epoch e end?".
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """The names of a segment's files, as in Kafka."""
 
-from __future__ import annotations
-
 from typing import Final
 
 LOG_SUFFIX: Final = ".log"

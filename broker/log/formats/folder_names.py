@@ -1,7 +1,5 @@
 """The names of the folders of logs: in use, deleted, set aside, and being moved."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -8,8 +8,6 @@ or the new one, and both are valid until the write has been synced. Kafka ignore
 Btrfs and ZFS never overwrite in place, so on a full disk of theirs, compaction waits for free space.
 """
 
-from __future__ import annotations
-
 import struct
 from enum import IntEnum
 from typing import Final, NamedTuple

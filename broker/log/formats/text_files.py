@@ -4,8 +4,6 @@ A reader never guesses. If a file is torn in any way, even if only the end of it
 CorruptFileError; the caller then does what loses no data: it recovers from the start, or rebuilds from the batches.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 import json

@@ -9,8 +9,6 @@ small file tells the next start where to look, and that the snapshots and the in
 incomplete.
 """
 
-from __future__ import annotations
-
 import logging
 import struct
 from collections.abc import Callable, Iterable

@@ -4,8 +4,6 @@ The disk has not failed then, and neither does the log: the operation that meets
 and `replication/repair/` writes the segment again from its open descriptor or from another replica.
 """
 
-from __future__ import annotations
-
 import logging
 
 from ....proto.errors import KafkaStorageError

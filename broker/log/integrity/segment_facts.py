@@ -5,8 +5,6 @@ compacted segment, whose records would outlast their tombstones. No check of a s
 open log both use these functions, which raise OSError if the disk fails.
 """
 
-from __future__ import annotations
-
 import hashlib
 import logging
 from contextlib import suppress

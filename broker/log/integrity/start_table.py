@@ -8,8 +8,6 @@ Wrong files that no row recognizes are left to `klamm verify`. Before you add a 
 written down and make the case certain.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import Enum, auto
 

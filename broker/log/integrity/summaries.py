@@ -13,8 +13,6 @@ kill, a start then reads only the batches that follow (`FrontFacts` in `recovery
 that summary before it changes the file.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterable
 

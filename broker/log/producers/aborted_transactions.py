@@ -7,8 +7,6 @@ memory or the segment's summary has for it, or if a start has to read its segmen
 Compaction removes the records of aborted transactions, so a compacted segment has no index.
 """
 
-from __future__ import annotations
-
 import logging
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Sequence

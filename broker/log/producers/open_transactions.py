@@ -5,8 +5,6 @@ record below it is decided, and the high watermark has passed its marker. An ope
 after its first record, until its producer or its coordinator ends it.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict, deque
 from typing import Final, NamedTuple
 

@@ -10,8 +10,6 @@ know them. -2 comes with the running time of the snapshot, -3 with a running tim
 has been idle since the last such time. A producer without one begins to idle at the next check.
 """
 
-from __future__ import annotations
-
 import struct
 from collections import OrderedDict
 from dataclasses import dataclass

@@ -14,8 +14,6 @@ batch would be refused (rule 17). Every readable batch comes after such damage, 
 is opened again by the first of them (rule T20).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from typing import NamedTuple

@@ -12,8 +12,6 @@ an *interim* snapshot, which stays only until the next summary.
 The check for idle producers adds an extra snapshot at the log end, or replaces the one there (`producer_expiry.py`).
 """
 
-from __future__ import annotations
-
 import logging
 from bisect import bisect_right, insort
 from collections.abc import Callable, Container, Mapping

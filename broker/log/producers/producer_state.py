@@ -39,8 +39,6 @@ of the batches and not a clock, so that every replica forgets the same ones. A p
 never forgotten.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Iterator
 from typing import Final

@@ -8,8 +8,6 @@ no memory. For each group of entries, this object remembers what a search needs 
 its checksum (rule 40).
 """
 
-from __future__ import annotations
-
 import struct
 from array import array
 from bisect import bisect_left

@@ -8,8 +8,6 @@ The thread only fetches bytes. The next pass checks the leadership, the offsets 
 the bytes if the log was truncated, compacted, repaired, moved or closed in between. Pure.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final, Protocol
 

@@ -4,8 +4,6 @@ The usual way trusts the index and the headers on the way, and checks the batche
 does not fit, and before a gap is passed, `LogDamage.examine` decides whether there is damage (rule 39).
 """
 
-from __future__ import annotations
-
 import logging
 from functools import partial
 from typing import Final

@@ -1,7 +1,5 @@
 """Reads in threads what fetches have deferred (`deferred_reads.py`), and limits the memory of those bytes."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Reads a log's `leader-epoch-checkpoint` at a start, and makes it match the batches that recovery has kept."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterable, Sequence
 

@@ -15,8 +15,6 @@ The last kind may be the rest of a truncation, whose old batches have come back 
 last batch is in doubt, the lower epoch is taken: a leader then has the batch truncated and copied again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple

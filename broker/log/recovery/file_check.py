@@ -4,8 +4,6 @@ This gathers the facts about segments and about the state file for `start_table.
 Everything here raises OSError if the disk fails.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from itertools import zip_longest
 from typing import Final

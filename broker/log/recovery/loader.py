@@ -15,8 +15,6 @@ A log that was cut may be short, so the broker reports its last stop as unclean 
 half-written end that a power cut leaves after a run that synced all it acknowledged.
 """
 
-from __future__ import annotations
-
 import logging
 import struct
 from collections.abc import Callable, Iterator, Sequence

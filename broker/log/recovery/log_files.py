@@ -7,8 +7,6 @@ gets a placeholder, and its leader epochs decide once the cluster's metadata are
 Everything here raises OSError if the disk fails.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import defaultdict
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Creates a log, or opens one that is on the disk."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from ....node.process.file_system import FileSystem

@@ -1,7 +1,5 @@
 """Reads the segments that a start cannot trust: their indexes, epochs, aborted transactions and damage."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple

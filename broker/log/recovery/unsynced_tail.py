@@ -4,8 +4,6 @@ Linux marks the pages of a failed sync as clean, but keeps them in its cache. Re
 on the disk, and no later sync writes them. Raft's journal is written again for the same reason.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from ....node.process.file_system import FileSystem, read_file, write_all

@@ -6,8 +6,6 @@ the length; continuity covers the base offset; the cache covers the epoch. In a 
 later, but never earlier, nor past the log end.
 """
 
-from __future__ import annotations
-
 import struct
 from dataclasses import dataclass
 from typing import Final

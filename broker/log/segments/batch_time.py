@@ -4,8 +4,6 @@ Clients rarely ask for offsets by timestamp, and each request needs one batch; a
 headers. Pure.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Final
 

@@ -3,8 +3,6 @@
 A power cut loses whole sectors. If one bit explains a wrong CRC, all sectors of the batch have reached the disk.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from crc32c import crc32c

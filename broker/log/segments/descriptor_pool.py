@@ -5,8 +5,6 @@ it last looked (the second-chance algorithm), so the hot path only sets an attri
 descriptors too; when they have taken the last one, the logs make do with fewer.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Callable
 from contextlib import ExitStack

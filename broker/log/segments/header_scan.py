@@ -1,7 +1,5 @@
 """Walks over the batches of a file by their lengths. `segment_scan.py` also checks them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Final
 

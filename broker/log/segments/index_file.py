@@ -8,8 +8,6 @@ An active segment keeps only the *tail* of an index in memory: the entries that 
 them for readers near the end of the log. The *front* is loaded when it is needed, like the index of a closed segment.
 """
 
-from __future__ import annotations
-
 import struct
 from typing import ClassVar, Final, Self
 

@@ -3,8 +3,6 @@
 An entry is (last offset of a batch minus the segment's base offset, position of that batch), both int32, big endian.
 """
 
-from __future__ import annotations
-
 import struct
 from typing import ClassVar, Final
 

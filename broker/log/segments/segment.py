@@ -1,7 +1,5 @@
 """One file of a log and its two indexes: Kafka's `<base offset>.log`, `.index` and `.timeindex`."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterable, Iterator
 from functools import partial

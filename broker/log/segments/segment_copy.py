@@ -1,7 +1,5 @@
 """Copies the file of a segment with other bytes in one place, in a thread beside the event loop."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from ....node.process.file_system import FileSystem, write_all

@@ -1,7 +1,5 @@
 """The segments of one log, in order of their base offsets. There is always at least one; the last is the active one."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterator, Sequence
 

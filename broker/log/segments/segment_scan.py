@@ -11,8 +11,6 @@ it: the header of the damaged batch leads to it, or it leads to the next header 
 The end of the segment does not confirm its base offset, so there the damaged headers must not contradict that.
 """
 
-from __future__ import annotations
-
 import errno
 import re
 import struct

@@ -1,7 +1,5 @@
 """Finds batches in a segment by its offset index, and checks that index against the file."""
 
-from __future__ import annotations
-
 from ....proto.records.batch import HEADER_SIZE, batches, parse_header
 from ..errors import CorruptFileError, DamagedBatchError
 from .segment import Segment

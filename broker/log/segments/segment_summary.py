@@ -6,8 +6,6 @@ removed before the segment is truncated. It is never synced: a start reads the b
 missing or does not fit, so only time is lost.
 """
 
-from __future__ import annotations
-
 import struct
 from typing import Final, NamedTuple
 

@@ -16,8 +16,6 @@ use the originals before `switch` and the new one after it; both happen on the e
 the syncs in between run in a thread (see `InactiveSegments`).
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Sequence
 from contextlib import suppress

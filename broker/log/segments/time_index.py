@@ -4,8 +4,6 @@ An entry is (timestamp int64, offset minus the segment's base offset int32): no 
 the timestamp. Both increase from entry to entry, although the timestamps of the batches need not.
 """
 
-from __future__ import annotations
-
 import struct
 from typing import ClassVar, Final
 

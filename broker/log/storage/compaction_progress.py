@@ -1,7 +1,5 @@
 """How far one log is compacted (rule 41)."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from ....proto.identifiers import LeaderEpoch, Offset

@@ -5,8 +5,6 @@ does not. So `DiskCalls` notes each one that a client waits for, and a stuck one
 Background work does not, because a healthy disk may need a long time to sync a whole segment.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import deque

@@ -14,8 +14,6 @@ it, it grows with the disk, and brokers that share a disk keep the same reserve.
 A limit that was reached holds until there is a quarter more, so that single batches do not switch it on and off.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from ....node.process.file_system import DiskSpace

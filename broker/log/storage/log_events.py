@@ -4,8 +4,6 @@ The background work takes the names of the logs that have changed, so an idle lo
 is delivered in the next iteration of the event loop, when the operation that has met it is over.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The offsets between which a log has records."""
 
-from __future__ import annotations
-
 from ....proto.identifiers import Offset
 
 

@@ -21,8 +21,6 @@ Methods that change a field block, and raise OSError if the disk fails. The fiel
 `is_deferred`, they only write the file, and no record may be appended until `is_sync_deferred` is False again.
 """
 
-from __future__ import annotations
-
 import logging
 
 from ....node.process.file_system import is_out_of_space, sync_file, write_all

@@ -4,8 +4,6 @@ Everything that writes files of a log shares this object. Once a log has failed,
 Then nothing may be appended until the log is emptied, or opened again and thereby recovered.
 """
 
-from __future__ import annotations
-
 import logging
 
 from ....node.process.file_system import FileSystem, is_out_of_space

@@ -1,7 +1,5 @@
 """Collects the small files that were found damaged and were rebuilt, until the status reports them (rule 40)."""
 
-from __future__ import annotations
-
 import logging
 from collections import deque
 from collections.abc import Iterator

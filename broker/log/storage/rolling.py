@@ -7,8 +7,6 @@ not roll at once: it awaits `PartitionLog.prepare_roll`, which does the slow par
 An append of compacted records waits in the same way until the state file says that they have gaps.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from enum import Enum, auto
 

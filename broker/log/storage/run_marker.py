@@ -15,8 +15,6 @@ A log that fails removes the marker, because after a failed sync the kernel may 
 neither removing nor overwriting it, it stays valid; the broker's log tells the operator.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import threading

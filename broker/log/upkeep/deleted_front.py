@@ -5,8 +5,6 @@ its rest would need space. So the deleted batches become a hole in the file, whi
 that is damage below the log start, which no reader meets and nothing repairs.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from contextlib import suppress

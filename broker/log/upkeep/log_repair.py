@@ -10,8 +10,6 @@
 Appends, reads, truncations and retention continue during a repair. Compaction leaves a damaged log alone.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import struct

@@ -7,8 +7,6 @@ deleted. Recovery would treat the gap as damage, unless the checkpoint shows tha
 Nothing is deleted before the topic's settings are known. If the log start has moved, the caller tells the replica.
 """
 
-from __future__ import annotations
-
 import logging
 from bisect import bisect_right
 from itertools import islice

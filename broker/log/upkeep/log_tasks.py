@@ -1,7 +1,5 @@
 """Starts the background tasks that write to a single log."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Coroutine
 from typing import Any

@@ -9,8 +9,6 @@ A check that finds idle producers stores a snapshot at the log end, so a kill lo
 snapshot already lacks the expired producers, and the log forgets them afterwards, so a kill cannot bring them back.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from contextlib import suppress

@@ -5,8 +5,6 @@ knows its epoch at its offset. If the other log agrees with this one after the r
 right, whatever the epoch cache says: that cache cannot know where an epoch began in a gap, or in damaged batches.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from ....proto.errors import CorruptRecordError

@@ -5,8 +5,6 @@ log is larger than retention.bytes even without it, or its newest record is olde
 are deleted, from the front, and none that reaches past the high watermark, so the log start never passes it either.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 

@@ -5,8 +5,6 @@ finds is only a suspicion, because the log may have changed: `LogDamage.examine`
 own descriptor, so if it finds nothing, the file under the name is no longer the one that the log uses.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import AsyncGenerator, Callable, Iterable, Iterator

@@ -1,7 +1,5 @@
 """Gives a log the topic id that it has lost (rule 40)."""
 
-from __future__ import annotations
-
 from ....proto.identifiers import TopicId
 from ..formats.state_file import Doubt
 from ..formats.text_files import PARTITION_METADATA, restore_topic_id

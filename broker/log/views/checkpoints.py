@@ -1,7 +1,5 @@
 """What a follower asks of the checkpoints before and after it cuts its log; see `checkpoints/checkpointer.py`."""
 
-from __future__ import annotations
-
 from ....proto.identifiers import Offset
 from ..partition_log import PartitionLog
 

@@ -1,7 +1,5 @@
 """What compaction has done to a log, as far as replicas and copies must know it (rule 41)."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from ....proto.identifiers import LeaderEpoch, Offset

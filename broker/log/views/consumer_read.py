@@ -6,8 +6,6 @@ Apache Kafka sends its empty batches to consumers but has fewer of them, because
 end. Followers read everything, with `PartitionLog.read`.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from ....proto.identifiers import Offset

@@ -1,7 +1,5 @@
 """What an upload needs to know of a log, beside its batches."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from ....node.process.time_slice import next_turn

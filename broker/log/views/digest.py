@@ -4,8 +4,6 @@ A digest depends only on what consumers can get. It is the same wherever a repli
 `by_record` also however compaction has rewritten a batch. Damage that the read meets is repaired like any other.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator
 from hashlib import blake2b

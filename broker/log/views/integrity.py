@@ -1,7 +1,5 @@
 """Whether a log is intact (rule 39), and whether it is the log that its folder should hold (rule 40)."""
 
-from __future__ import annotations
-
 from ....proto.identifiers import Offset
 from ....proto.records.batch import Buffer
 from ..partition_log import PartitionLog

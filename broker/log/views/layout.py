@@ -1,7 +1,5 @@
 """Where the records of a log lie: on which disk, in which segments, and in which leader epochs."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from ....proto.identifiers import LeaderEpoch, Offset

@@ -1,7 +1,5 @@
 """Why a log starts where it does, so that followers can tell a deletion from a loss (rule 36)."""
 
-from __future__ import annotations
-
 from ....proto.identifiers import Offset
 from ..partition_log import PartitionLog
 

@@ -1,7 +1,5 @@
 """What a log knows about its producers and their transactions (rule 17)."""
 
-from __future__ import annotations
-
 from ....proto.identifiers import Offset, ProducerEpoch, ProducerId
 from ....proto.records.batch import RecordBatchHeader
 from ..partition_log import PartitionLog

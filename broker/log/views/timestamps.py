@@ -1,7 +1,5 @@
 """Finds the records of a log by their timestamps."""
 
-from __future__ import annotations
-
 from ....proto.identifiers import Offset
 from ..partition_log import PartitionLog
 from ..segments.batch_time import FindFirst, first_record_at

@@ -3,8 +3,6 @@
 That is the epoch cache (rule 14), the producers' sequence numbers (rule 17), and the open and aborted transactions.
 """
 
-from __future__ import annotations
-
 import logging
 from typing import NamedTuple, NoReturn
 

@@ -1,7 +1,5 @@
 """The checks that a follower makes on its leader's batches before it writes any of them. Pure."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

@@ -3,8 +3,6 @@
 Their log files are renamed at once and deleted later, when nobody can still be reading them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Sequence

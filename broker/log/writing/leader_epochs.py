@@ -5,8 +5,6 @@ is full, since that may be what frees space. The next append writes the checkpoi
 epochs beyond either end of the log, and removes them again.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """The state of a log's producers, which a truncation or a repair rebuilds from a snapshot and the batches."""
 
-from __future__ import annotations
-
 from ....proto.identifiers import Offset
 from ..integrity.damage import LogDamage
 from ..producers.open_transactions import AbortMarker

@@ -1,7 +1,5 @@
 """Begins a new segment at the end of a log, with a snapshot of the producers' state where it begins."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Cuts off the end of a log, or empties it, and updates everything that is derived from its batches."""
 
-from __future__ import annotations
-
 import logging
 
 from ....node.process.file_system import is_out_of_space

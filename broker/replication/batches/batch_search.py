@@ -4,8 +4,6 @@
 searched in the background. So the look-up is aborted, and repeated once the result for that batch is known.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from ....node.process.time_slice import next_turn

@@ -1,7 +1,5 @@
 """A produced batch before and after its preparation (`batch_preparation.py`), and when that takes long."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

@@ -4,8 +4,6 @@
 the records read again, to tell the producer which of them are at fault (KIP-467).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

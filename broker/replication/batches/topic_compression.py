@@ -4,8 +4,6 @@ By default that setting is "producer", and the leader keeps the producer's bytes
 decode the records, and keeps offsets, timestamps and sequences.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Mapping
 from typing import Final

@@ -1,7 +1,5 @@
 """Checks the header of a produced batch against the limits of its topic."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from ....cluster.topic_config import TopicConfig

@@ -4,8 +4,6 @@
 the piece has lost, and the piece must not need one that the rest of this log has lost.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from ....node.process.time_slice import next_turn

@@ -3,8 +3,6 @@
 That is before a move ends (`move_checks.py`), and before a follower copies the log again (`coordinated_compaction.py`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable

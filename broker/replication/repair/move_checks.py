@@ -12,8 +12,6 @@ In each case it first waits for the repair of the damage that it knows, which st
 Its check ends with a look at the files under the names of its segments, which must be those that it wrote or read.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from functools import partial

@@ -13,8 +13,6 @@ A log with stale segments (rule 41) is elected only for records that no other ha
 way, as soon as they are copied, and is then copied again itself.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable

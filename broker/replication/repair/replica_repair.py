@@ -3,8 +3,6 @@
 Each piece may come from another replica, so a range is intact again as long as every batch in it is intact somewhere.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, Final

@@ -4,8 +4,6 @@ It sends the batches that are intact, and its reads check them as all reads do. 
 the other replica is decided there (`log/upkeep/repair_piece.py`).
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from ....proto.errors import ErrorCode, KafkaStorageError

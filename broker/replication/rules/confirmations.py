@@ -9,8 +9,6 @@ it back, in the leader's own epoch, no other leader had begun when the round did
 Rounds are numbered within one leadership, so a number never belongs to an earlier one. Pure.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 
 from ....proto.identifiers import BrokerId

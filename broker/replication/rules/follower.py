@@ -10,8 +10,6 @@ checks that no committed record is lost (rule 36): `guard_cut` checks truncating
 `judge_log_start` checks advancing its start offset. Pure.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from enum import Enum, auto

@@ -11,8 +11,6 @@ While a change is pending the *maximal* ISR, the larger of the two sets, counts 
 once it is committed, an expansion from the moment it is proposed, for the controller may have committed it. Pure.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 from enum import Enum, auto

@@ -6,8 +6,6 @@ An end offset is the next one to be written. The high watermark is the end of wh
 from its followers' log ends, a follower hears of it. It never falls while a replica keeps its role (rule 4). Pure.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from ....base.invariant import invariant

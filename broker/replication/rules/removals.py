@@ -7,8 +7,6 @@ marker decides the transaction, so that aborted records are shown or committed o
 last stable offset is stuck.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 

@@ -4,8 +4,6 @@ The rate is that of KIP-73. All that is copied of a throttled partition counts, 
 wait. Pure.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from ....base.clock import Clock

@@ -4,8 +4,6 @@ A retry has the same bytes and the same request id, so all attempts have one out
 be carried out after another was refused (rule 9). Requests that come in the meantime go into the next command.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Hashable, Sequence

@@ -4,8 +4,6 @@ protobuf would copy them three times: into the message, into its own buffer, and
 order (https://protobuf.dev/programming-guides/encoding/), so the records can follow the rest of their partition.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from ....proto.kafka_types import uvarint

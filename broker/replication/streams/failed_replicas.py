@@ -4,8 +4,6 @@ If only its disk is full, a leader stays in the ISR, and leads on unless another
 is offline, it gives up the leadership even if no other replica can take it.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple, cast

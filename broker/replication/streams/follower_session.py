@@ -10,8 +10,6 @@ Records that begin a new segment are set aside until their log has prepared that
 keep their credit in that time, which limits their memory.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass, field

@@ -9,8 +9,6 @@ The wait is measured in round trips to the follower, so it is short or none wher
 loads never wait. Neither do markers, other partitions, or a lone producer with one request in flight.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 

@@ -1,7 +1,5 @@
 """Asks other brokers for the high watermarks of the partitions that they lead."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import defaultdict

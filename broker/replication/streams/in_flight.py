@@ -8,8 +8,6 @@ time. The follower's credit and gRPC's window apply as well, and on a fast link 
 Pure.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Final
 

@@ -6,8 +6,6 @@ watermark past a replica that the controllers may still elect (KIP-966). So a su
 broker's metadata is ignored. The same change arrives with the metadata a moment later.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, NamedTuple, cast

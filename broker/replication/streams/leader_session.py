@@ -21,8 +21,6 @@ While the replication quota is exceeded (KIP-73), throttled replicas that are no
 positions *rest*: they get a response only if there is something other than records to send.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Final

@@ -9,8 +9,6 @@ Requests for metadata that name no topic do not wait: an admin client has sent t
 broker that has crashed, and librdkafka (2.16) then sometimes never answers a request that it was about to send there.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final
 

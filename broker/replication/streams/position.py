@@ -1,7 +1,5 @@
 """A follower's position in one partition, and what keeps a leader from sending records for it."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 

@@ -13,8 +13,6 @@ leave. While a replica is at risk of being removed from the ISR for its lag, BEH
 Pure.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

@@ -4,8 +4,6 @@ An idle stream costs nothing: its sender sleeps until a partition wakes it. Reco
 stay in the log, not in memory: the next message is built only when the last one was taken.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping

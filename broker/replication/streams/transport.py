@@ -1,7 +1,5 @@
 """The interface through which a follower reaches leaders, and its gRPC implementation. Tests replace it."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Any, Final, Protocol

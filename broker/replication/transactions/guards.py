@@ -14,8 +14,6 @@ Once a batch is appended, the log itself shows the open transaction. An answer c
 may be older than the marker that ended the transaction, and nobody would end that a second time (KAFKA-14884).
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from ....proto.errors import (

@@ -4,8 +4,6 @@ A produce request often begins a transaction in many partitions at once. They sh
 writes to its log for each question that adds partitions.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Iterable, Mapping, Sequence

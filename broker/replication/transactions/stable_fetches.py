@@ -4,8 +4,6 @@ They may read up to the last stable offset (KIP-98), so a new high watermark alo
 transaction is open, it would wake them for nothing, again and again.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable
 from typing import Final

@@ -5,8 +5,6 @@ Without it, a delayed batch could open a transaction that nobody ever ends (KAFK
 sends the request.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple, Protocol
 

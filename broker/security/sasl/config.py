@@ -1,7 +1,5 @@
 """The settings for logins by SASL, under Kafka's names."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Looks up the credentials of users in the metadata, without revealing which users exist."""
 
-from __future__ import annotations
-
 import hmac
 from collections.abc import Callable
 

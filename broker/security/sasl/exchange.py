@@ -1,7 +1,5 @@
 """The interface of all SASL mechanisms: they exchange tokens with the client until it has logged in."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable
 from dataclasses import dataclass, field
 from typing import Final, Protocol

@@ -3,8 +3,6 @@
 The address is in the broker's file. Nobody can set it over the network (CVE-2025-27817).
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

@@ -1,7 +1,5 @@
 """The mechanisms by which clients can log in."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Final

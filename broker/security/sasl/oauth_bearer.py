@@ -7,8 +7,6 @@
 Unlike Apache Kafka, it never takes tokens without a signature.
 """
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Callable

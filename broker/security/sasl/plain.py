@@ -4,8 +4,6 @@ The password is checked against the user's SCRAM credential. So no broker keeps 
 users are. A listener that has users in JAAS checks those instead, as Apache Kafka does.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import hmac

@@ -8,8 +8,6 @@
 A user that does not exist gets a salt, too, and fails at the end like a wrong password.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 import hashlib

@@ -3,8 +3,6 @@
 Pure, except that PyJWT checks the signature. It is imported for the first token, so that other starts stay fast.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 import json

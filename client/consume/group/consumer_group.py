@@ -1,7 +1,5 @@
 """The parts of a consumer that only exist with a `group_id`: membership, committed offsets and auto-commit."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Collection
 from contextlib import suppress

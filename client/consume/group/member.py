@@ -4,8 +4,6 @@ It finds the coordinator, joins, syncs and sends heartbeats on its own. Steps th
 the user's thread: `needs_user` is then True, and poll() runs the steps in `rebalance.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import re

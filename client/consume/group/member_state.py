@@ -22,8 +22,6 @@ permanent errors lead to UNJOINED.
 Each JoinGroup and SyncGroup has the number of its attempt, so that late responses are recognized.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from enum import Enum

@@ -1,7 +1,5 @@
 """Committed offsets as users pass them, as consumers count them, and as requests and responses have them."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from numbers import Integral
 from typing import TYPE_CHECKING, Self

@@ -6,8 +6,6 @@ rebalanced since then, the commit fails (rule 21), no matter how often it was tr
 the results of its records, and leaves out the partitions that a later commit has in the meantime.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import deque

@@ -13,8 +13,6 @@ wait for, or a call of the user's listener. These rules apply:
 * Offsets of partitions that already belong to others are not committed. `on_partitions_lost` is called for them.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Collection, Coroutine, Generator
 from dataclasses import dataclass

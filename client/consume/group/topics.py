@@ -4,8 +4,6 @@ Only the group leader watches the topics of the whole group. If one is created, 
 starts a rebalance.
 """
 
-from __future__ import annotations
-
 import logging
 import re
 from collections.abc import Iterable

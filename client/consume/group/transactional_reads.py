@@ -4,8 +4,6 @@ After an aborted transaction, a consumer must read its input again. In Kafka's c
 that (KAFKA-17582).
 """
 
-from __future__ import annotations
-
 import asyncio
 import weakref
 from collections.abc import Callable

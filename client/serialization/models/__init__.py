@@ -1,7 +1,5 @@
 """The types that `key_type` and `value_type` accept. Each library is imported when a type first needs it."""
 
-from __future__ import annotations
-
 import dataclasses
 from importlib.util import find_spec
 from typing import Any, NewType, get_args, get_origin, get_type_hints

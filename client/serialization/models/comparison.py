@@ -4,8 +4,6 @@ A difference that the user has declared is no change: the precision of an Avro t
 of a value in a field of type `Any`, and the conversion of a default to the type of its field.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import math
 from array import array

@@ -3,8 +3,6 @@
 A class that ignores unknown fields would otherwise take such a record for one without any of its fields.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import re

@@ -3,8 +3,6 @@
 `parse_float=Decimal` would also change fields of other types, and would need the lax rules for Python's objects.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from decimal import Decimal

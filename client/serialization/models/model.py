@@ -1,7 +1,5 @@
 """What the SDK needs from the library of a type, and the check that a value survives being written."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from types import NoneType, UnionType

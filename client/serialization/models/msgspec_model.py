@@ -1,7 +1,5 @@
 """Structs, dataclasses and the other types of the standard library, through msgspec."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal

@@ -3,8 +3,6 @@
 A place is the whole value, a field, or the items of a container. In a union, it has several shapes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Iterable
 from dataclasses import dataclass, field
 from decimal import Decimal

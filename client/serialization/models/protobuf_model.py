@@ -1,7 +1,5 @@
 """The generated classes of Protobuf messages."""
 
-from __future__ import annotations
-
 from operator import methodcaller
 from typing import Any
 

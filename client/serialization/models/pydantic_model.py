@@ -1,7 +1,5 @@
 """pydantic's models, and any type that contains one."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from decimal import Decimal

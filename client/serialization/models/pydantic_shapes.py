@@ -1,7 +1,5 @@
 """Translates pydantic's core schemas into the shapes of `places.py`."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterator
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal

@@ -4,8 +4,6 @@ Anything that this module does not know counts as doubtful, and in Avro such a t
 new feature of pydantic can cost time, but cannot hide a change.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final
 

@@ -3,8 +3,6 @@
 Sources: the package `org.apache.kafka.connect.data`, and "Data type mappings" of Debezium's connector for PostgreSQL.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal

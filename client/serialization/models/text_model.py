@@ -1,7 +1,5 @@
 """Strings, integers and UUIDs, which are common as keys. They are written as plain text, and bytes as they are."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from typing import Any, Final

@@ -4,8 +4,6 @@ Left to itself, pydantic takes any member whose fields fit. An event that its ow
 kind, would then be read as another event.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from itertools import combinations
 from typing import Any, NamedTuple

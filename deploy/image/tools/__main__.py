@@ -1,7 +1,5 @@
 """`python -m klamm.deploy.image.tools NAME ...`: runs one tool. Exit code 0, 1 for a failure, or 2 for wrong usage."""
 
-from __future__ import annotations
-
 import argparse
 import importlib
 import logging

@@ -1,7 +1,5 @@
 """`kafka-acls`. What its options mean is shared with `klamm acls`."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 from collections.abc import Iterable, Iterator, Sequence

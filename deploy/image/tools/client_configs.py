@@ -1,7 +1,5 @@
 """The part of `kafka-configs` for users, client ids and addresses: passwords and quotas."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """The tools that health checks call to see whether a cluster answers."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """`kafka-configs`: the settings of topics, brokers and groups. Those of users and clients are in `client_configs`."""
 
-from __future__ import annotations
-
 import argparse
 import re
 from collections.abc import Iterator, Mapping, Sequence

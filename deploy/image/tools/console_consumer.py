@@ -1,7 +1,5 @@
 """`kafka-console-consumer`. Without --group, it joins no group and commits nothing."""
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import sys

@@ -1,7 +1,5 @@
 """`kafka-console-producer`. Unlike Kafka's tool, it exits with 1 if a record was not written."""
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import os

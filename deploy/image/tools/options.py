@@ -1,7 +1,5 @@
 """The command-line options that several tools share."""
 
-from __future__ import annotations
-
 import argparse
 from collections.abc import Iterable, Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`kafka-storage`, and the other preparations that scripts make before they start a broker (`../run_folder.py`)."""
 
-from __future__ import annotations
-
 import argparse
 import base64
 import os

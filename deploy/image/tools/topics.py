@@ -1,7 +1,5 @@
 """`kafka-topics`."""
 
-from __future__ import annotations
-
 import argparse
 import base64
 import logging

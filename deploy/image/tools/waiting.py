@@ -1,7 +1,5 @@
 """The tools that wait for a service: Confluent's `cub` (`ub` in newer images) and Bitnami's `wait-for-port`."""
 
-from __future__ import annotations
-
 import argparse
 import socket
 import time

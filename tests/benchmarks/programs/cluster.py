@@ -6,8 +6,6 @@ Each line on stdin is a JSON list with the name of a method of `Cluster` and its
 stdout: {"result": ...} or {"error": "..."}. The cluster is closed when stdin ends.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 from typing import Final

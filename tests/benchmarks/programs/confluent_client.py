@@ -7,8 +7,6 @@ The producer prints "ready", waits for a line, and then prints its seconds. The 
 its records.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 

@@ -8,8 +8,6 @@ The producer prints its own longest delay. The consumer prints the median, the 9
 records' ages. All are in milliseconds.
 """
 
-from __future__ import annotations
-
 import random
 import struct
 import sys

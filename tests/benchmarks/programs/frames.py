@@ -3,8 +3,6 @@
 python frames.py COUNT avro|json...
 """
 
-from __future__ import annotations
-
 import gc
 import io
 import json

@@ -3,8 +3,6 @@
 python lone_sender.py klamm|confluent-kafka SERVERS TOPIC COUNT PAUSE_SECONDS BROKER_PID...
 """
 
-from __future__ import annotations
-
 import sys
 import time
 

@@ -5,8 +5,6 @@
 It prints the µs for one record: the elapsed time, its own processor time, and that of the nodes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import resource
 import subprocess

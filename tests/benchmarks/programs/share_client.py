@@ -5,8 +5,6 @@
 It prints the records per second from the first record to the last accept, and the number of its records.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 

@@ -3,8 +3,6 @@
 python trip.py BROKERS plain|testing TRIPS
 """
 
-from __future__ import annotations
-
 import sys
 import time
 

@@ -3,8 +3,6 @@
 Long logs are made by repeating the batches in the file of a killed node, because producing them would take minutes.
 """
 
-from __future__ import annotations
-
 import itertools
 import json
 import socket

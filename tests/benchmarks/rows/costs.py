@@ -1,7 +1,5 @@
 """Rows that measure costs: a cluster's memory, a sync, the processor time of a request, and the time of a test."""
 
-from __future__ import annotations
-
 import os
 import tempfile
 import time

@@ -3,8 +3,6 @@
 All clients are confluent-kafka's. Each row repeats its run until the result has settled (`Work.settle`).
 """
 
-from __future__ import annotations
-
 import itertools
 import json
 import random

@@ -1,7 +1,5 @@
 """Clients during faults of the network."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

@@ -4,8 +4,6 @@ Each client gets a new topic with three replicas, and warms up first. It has its
 idempotence. Records have about 100 B. All figures are for one record.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Final
 

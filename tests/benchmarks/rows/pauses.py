@@ -1,7 +1,5 @@
 """Rows that measure what 10,000 replicated partitions cost, and how long writes wait when one of their nodes ends."""
 
-from __future__ import annotations
-
 import itertools
 import threading
 import time

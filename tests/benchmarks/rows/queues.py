@@ -1,7 +1,5 @@
 """A row for share groups."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Rows that measure how long clients wait for a cluster that starts or loses a node."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from typing import Final

@@ -1,7 +1,5 @@
 """What a second worker gains, and what many partitions and groups cost."""
 
-from __future__ import annotations
-
 import socket
 import subprocess
 import tempfile

@@ -1,7 +1,5 @@
 """Topics as DataFrames."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import product
 from typing import Final

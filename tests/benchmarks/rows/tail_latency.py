@@ -9,8 +9,6 @@ The rows share a cluster, and leave their topics and groups for the next row. Th
 its median has settled.
 """
 
-from __future__ import annotations
-
 import socket
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence

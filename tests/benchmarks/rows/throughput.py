@@ -1,7 +1,5 @@
 """Rows that measure records per second, with three brokers, 6 partitions, three replicas, 1 KB and acks=all."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from benchmarks import loads, perf_tools

@@ -1,7 +1,5 @@
 """Each side runs its own build of Klamm. Nothing is compiled here."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from contextlib import closing

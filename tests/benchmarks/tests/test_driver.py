@@ -1,7 +1,5 @@
 """The order of rounds, rows and sides, and what a failure does. The clusters and rows here do nothing."""
 
-from __future__ import annotations
-
 import copy
 import itertools
 from collections.abc import Iterator, Mapping

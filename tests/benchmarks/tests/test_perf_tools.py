@@ -1,7 +1,5 @@
 """How the output of Apache Kafka's tools is read and checked. No tool runs here."""
 
-from __future__ import annotations
-
 import pytest
 from benchmarks import perf_tools
 from benchmarks.loads import ClientError

@@ -1,7 +1,5 @@
 """The ratios between sides, and which results may be published."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """`record_in_each` sends one request to each leader, and retries the partitions that were not acknowledged."""
 
-from __future__ import annotations
-
 import socket
 import struct
 import threading

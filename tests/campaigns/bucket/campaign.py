@@ -1,7 +1,5 @@
 """The common workload on tiered topics. Their disks keep only seconds, so most old records come from an S3 server."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import replace
 from typing import Final

@@ -1,7 +1,5 @@
 """Adds the bucket to the checks of the history: it is one more replica, and it has only the objects that are listed."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from contextlib import suppress

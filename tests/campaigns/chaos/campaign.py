@@ -1,7 +1,5 @@
 """The faults of the chaos campaign. Those of links, disks and clocks need the test network and libfaketime."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Final
 

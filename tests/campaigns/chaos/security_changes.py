@@ -4,8 +4,6 @@ The faults continue during this work. So each command is repeated until it succe
 it gets new certificates.
 """
 
-from __future__ import annotations
-
 import secrets
 import time
 from collections.abc import Callable, Mapping

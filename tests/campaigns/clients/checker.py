@@ -1,7 +1,5 @@
 """The checker of the common workload. It completes the history with the cluster's final state, and then checks it."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from typing import Final

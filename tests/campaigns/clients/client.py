@@ -3,8 +3,6 @@
 klamm_client.py, confluent_client.py and kafka_python_client.py implement it.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field

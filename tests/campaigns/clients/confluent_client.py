@@ -1,7 +1,5 @@
 """confluent-kafka's producer and consumer for the workload."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Mapping, Sequence

@@ -3,8 +3,6 @@
 The file is replaced when the user's password changes. Each thread of a client program then creates new clients.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from pathlib import Path

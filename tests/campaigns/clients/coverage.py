@@ -1,7 +1,5 @@
 """Checks that a run has tested something, because a cluster that accepts no records cannot lose any. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 from typing import Final
 

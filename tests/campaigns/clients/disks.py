@@ -1,7 +1,5 @@
 """Reads the replicas from the disks of stopped brokers, as entries for the history."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path

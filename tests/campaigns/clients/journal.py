@@ -5,8 +5,6 @@ overlap, so the two lines of an operation are matched by its start time, which i
 without `=` was in flight when the program was killed. Its outcome is `unknown`, because it may still take effect.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path

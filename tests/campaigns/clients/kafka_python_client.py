@@ -1,7 +1,5 @@
 """kafka-python's producer and consumer for the workload."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Collection, Mapping, Sequence
 

@@ -1,7 +1,5 @@
 """The SDK's producer and consumer for the workload."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Mapping, Sequence
 

@@ -4,8 +4,6 @@
 broken connections, errors after the append, and all errors that are not listed here mean `unknown`.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from campaigns.history.history import Outcome

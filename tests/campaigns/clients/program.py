@@ -5,8 +5,6 @@ With `read_to`, the program instead reads all partitions from the beginning. Exi
 outcome of an operation, and stderr explains it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ctypes
 import faulthandler

@@ -1,7 +1,5 @@
 """What the history's rules find becomes a problem of the run."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any, cast
 

@@ -1,7 +1,5 @@
 """A run that put nothing to the test is no proof."""
 
-from __future__ import annotations
-
 from campaigns.clients.coverage import LONG_SECONDS, Coverage, missing_endings, missing_refusals
 from campaigns.history.copying import Ending
 from campaigns.history.history import Kind, Operation, Outcome, Polled

@@ -1,7 +1,5 @@
 """Reading the replicas from the disks of stopped brokers."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

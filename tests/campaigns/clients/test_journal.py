@@ -1,7 +1,5 @@
 """A journal survives kill -9: what was under way becomes unknown, and its process has crashed."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """What each library's errors say about a send. `failed` is said only of what was certainly not appended."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import kafka.errors  # type: ignore[import-untyped]

@@ -1,7 +1,5 @@
 """What a thread of the workload writes to its journal, tested with a fake client."""
 
-from __future__ import annotations
-
 import itertools
 import threading
 import time

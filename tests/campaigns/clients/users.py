@@ -1,7 +1,5 @@
 """The users of a secure cluster: one for each client library, named after it, and one for all copiers."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from pathlib import Path
 from typing import Final

@@ -5,8 +5,6 @@ fails for good, it records a `crash`, discards both, and continues as the next p
 unique in the run, because it consists of the process number and a counter.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable, Mapping, Sequence

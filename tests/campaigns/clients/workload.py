@@ -1,7 +1,5 @@
 """Starts and finishes the common workload, and collects everything that its clients did in one history."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress

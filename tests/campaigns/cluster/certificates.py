@@ -7,8 +7,6 @@
 `klamm certs` makes the same files, but each call takes half a second, and a campaign needs dozens.
 """
 
-from __future__ import annotations
-
 import time
 from dataclasses import dataclass
 from pathlib import Path

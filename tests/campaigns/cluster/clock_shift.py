@@ -3,8 +3,6 @@
 The library is loaded into the node's process, and reads the offset from a file once a second.
 """
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Mapping, Sequence

@@ -4,8 +4,6 @@ It uses the layout, the launcher and the observer of `LocalCluster`. Unlike that
 its own, and brokers can join it later.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -3,8 +3,6 @@
 A route has one direction, so a link that is cut completely appears as two routes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 
 from campaigns.cluster.hosts import Route

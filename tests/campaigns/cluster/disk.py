@@ -1,7 +1,5 @@
 """A small disk for one broker, which a fault can fill. It is a tmpfs, and keeps its data when the broker is killed."""
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

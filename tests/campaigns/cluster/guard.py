@@ -4,8 +4,6 @@ It waits until its standard input is closed or the campaign has ended. Then it k
 campaign's token in its environment, and removes the disks that are left.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import select

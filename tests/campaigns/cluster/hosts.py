@@ -3,8 +3,6 @@
 The campaign itself is on a further host, which no fault affects.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Sequence
 from contextlib import ExitStack

@@ -3,8 +3,6 @@
 Controllers respond to callers with the certificate of a node, and brokers to callers who have logged in.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any, Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """Runs the programs that set up disks: mount and umount."""
 
-from __future__ import annotations
-
 import subprocess
 
 

@@ -1,7 +1,5 @@
 """The nodes of a secure cluster accept their certificates, also while their authority is exchanged."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

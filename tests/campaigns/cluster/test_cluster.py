@@ -1,7 +1,5 @@
 """Which lines in the log of a node fail a campaign."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The shapes of cuts: which hosts still reach each other."""
 
-from __future__ import annotations
-
 import pytest
 
 from campaigns.cluster.cuts import both_directions, halves, inbound_cut, isolation, majority_ring, outbound_cut, union

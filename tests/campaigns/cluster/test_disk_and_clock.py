@@ -1,7 +1,5 @@
 """A disk that fills up and is emptied again, and a wall clock that is moved. Where the machine allows it."""
 
-from __future__ import annotations
-
 import errno
 import subprocess
 import sys

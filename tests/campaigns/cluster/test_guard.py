@@ -1,7 +1,5 @@
 """What a killed campaign has left is removed, and nothing else."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -4,8 +4,6 @@ Each round damages the files of one or two brokers, so the third has an intact c
 begins with the logs that this one has repaired.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 import time

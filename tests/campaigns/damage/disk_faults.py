@@ -1,7 +1,5 @@
 """Random damage to the folder of a broker. Files are found by listing it, so new kinds of files are hit as well."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

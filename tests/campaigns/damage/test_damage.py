@@ -1,7 +1,5 @@
 """The damage campaign notices each kind of wrong result, and each of its faults changes something."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from random import Random
 

@@ -1,7 +1,5 @@
 """Writes through confluent-kafka, remembers what was acknowledged, and compares that with what each replica serves."""
 
-from __future__ import annotations
-
 import time
 from collections import defaultdict
 from random import Random

@@ -3,8 +3,6 @@
 Faults of different kinds overlap. Only one worker is down at a time, because ticks are left out while none runs.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from campaigns.cluster.cluster import ClusterSettings

@@ -1,7 +1,5 @@
 """The file in which the site's processes note what they do. Both the site and the campaign import this module."""
 
-from __future__ import annotations
-
 import json
 import multiprocessing
 import os

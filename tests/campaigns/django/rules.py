@@ -1,7 +1,5 @@
 """The promises of Django's tasks, as rules for the journal and the database at the end of a run."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field

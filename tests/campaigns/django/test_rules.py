@@ -1,7 +1,5 @@
 """The rules of the django campaign find each violation, and accept what is allowed."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A Django site on PostgreSQL, with two web processes and two workers."""
 
-from __future__ import annotations
-
 import json
 import os
 import time

@@ -1,7 +1,5 @@
 """Faults of the hosts that nodes run on: cut and slow links, full disks and wrong clocks. They need `own_hosts`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final
 

@@ -4,8 +4,6 @@ A node is held by one fault at a time, so that it is not killed by one and pause
 have cut stays cut until both have ended.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 import traceback

@@ -1,7 +1,5 @@
 """A broker joins the cluster, takes over replicas, gives them back and leaves, while other faults continue."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Mapping, Sequence
 from contextlib import suppress

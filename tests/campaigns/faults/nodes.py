@@ -1,7 +1,5 @@
 """Faults of the nodes' processes. Most combine a disruption, such as `killed`, with a target, such as `a_leader`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from typing import Any

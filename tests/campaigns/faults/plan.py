@@ -4,8 +4,6 @@ The target of a fault is chosen only when the fault begins, with the fault's own
 broker leads then". Every kind occurs once before any is repeated, so that even a short run has most of them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass, replace
 from random import Random

@@ -1,7 +1,5 @@
 """The two ways to time faults: overlapping by a plan, or one at a time with a check after each."""
 
-from __future__ import annotations
-
 import itertools
 import math
 import time

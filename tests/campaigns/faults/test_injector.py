@@ -1,7 +1,5 @@
 """Faults hold a node one at a time, their cuts add up, their errors are reported, and schedules limit them."""
 
-from __future__ import annotations
-
 import math
 import threading
 from collections.abc import Callable

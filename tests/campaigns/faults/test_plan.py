@@ -1,7 +1,5 @@
 """A plan depends only on its seed, and has every kind of fault."""
 
-from __future__ import annotations
-
 import itertools
 from collections import Counter
 from dataclasses import replace

@@ -4,8 +4,6 @@ The same seed sends the same requests. For each fault, the shortest request that
 is 1. `python -m campaigns.fuzz.real_cluster` attacks real processes over TLS instead.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 from time import perf_counter

@@ -1,7 +1,5 @@
 """An attack on one cluster. It opens many connections at a time, called visits, until enough requests were sent."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import itertools

@@ -1,7 +1,5 @@
 """Runs the attacks of one kind of client in phases, and prints their outcome."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from time import perf_counter

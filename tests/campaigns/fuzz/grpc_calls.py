@@ -1,7 +1,5 @@
 """Sends messages with hostile values to the broker's gRPC services. Protobuf encodes them, so they are well-formed."""
 
-from __future__ import annotations
-
 import asyncio
 import traceback
 from collections.abc import AsyncIterator, Callable

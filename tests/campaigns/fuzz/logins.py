@@ -4,8 +4,6 @@ The broker's nonce is fixed here, so that the client's last message can be compu
 password, which is slow by design, takes one step instead of thousands.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import hmac

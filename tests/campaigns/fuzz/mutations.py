@@ -1,7 +1,5 @@
 """Mutates requests at random: their bytes, lengths, counts and order. Pure."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Sequence
 from random import Random

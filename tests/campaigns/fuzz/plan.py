@@ -1,7 +1,5 @@
 """Plans what hostile clients send. A visit is one connection, and depends only on the seed and its number."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from enum import Enum

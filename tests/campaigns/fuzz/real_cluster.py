@@ -3,8 +3,6 @@
 The exit code is 1 if the broker has logged an error, or if a well-behaved client was not served.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import itertools

@@ -4,8 +4,6 @@ Most values are plausible, so that a request gets deep into its handler: names t
 out, short times. Some are at the limits of their type.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import typing
 from collections.abc import Callable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Finds the shortest requests that cause a fault, each attempt on a cluster that nobody else attacks."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Generator, Sequence
 from dataclasses import replace

@@ -3,8 +3,6 @@
 Attackers connect to the broker's listener without a network. Whatever a broker should never do is noted as a violation.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import traceback

@@ -1,7 +1,5 @@
 """A few thousand requests of each attacker; `python -m campaigns.fuzz` sends millions."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -3,8 +3,6 @@
 It checks that the broker answers each request once, in order, or closes the connection.
 """
 
-from __future__ import annotations
-
 import asyncio
 import struct
 from collections import deque

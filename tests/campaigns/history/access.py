@@ -4,8 +4,6 @@ A refusal does not prove that a record is not in the log: an earlier attempt may
 revocation, and its response lost. But a record that was both sent and refused during the revocation must never be read.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

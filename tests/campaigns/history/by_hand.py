@@ -1,7 +1,5 @@
 """Builds histories for tests, one operation per call, with automatic times and defaults for everything else."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 

@@ -5,8 +5,6 @@ The rules are those of Jepsen's kafka workload, plus our own for order, replicas
 example because nobody read everything at the end, the verdict says so and is not ok.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass

@@ -6,8 +6,6 @@ read may therefore see any commit that began before the read ended, unless an ac
 the read began. Concurrent commits of two members may take effect in either order.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -10,8 +10,6 @@ clients had stopped, so each must reach the high watermark of that time.
 Finally, __consumer_offsets must hold the offsets that the coordinators reported at the end.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable, Mapping, Sequence
 

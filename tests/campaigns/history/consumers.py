@@ -7,8 +7,6 @@ it. If a record in the gap was acknowledged but never read, it is a lost write i
 The logs must keep all records, because retention or compaction would look like skips.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field

@@ -5,8 +5,6 @@ transaction. A copy names its transaction and its source record. So the output a
 transaction, and the checker need not trust any library.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import StrEnum
 from typing import TYPE_CHECKING, Any, Final, NamedTuple

@@ -1,7 +1,5 @@
 """Counts how transactions ended during each kind of fault, which shows what a run has tested. Pure."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """The anomalies that a history can show, with Jepsen's names where Jepsen has one."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import dataclass
 from enum import StrEnum

@@ -21,8 +21,6 @@ The checker relies on these rules:
 The file has JSON lines: a header, and then one entry per line. Each line is flushed, so a crash loses nothing.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass

@@ -5,8 +5,6 @@ not seen after it. A consumer that starts at offset 0 is far behind for no fault
 after it has caught up once.
 """
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_left
 from collections.abc import Iterator, Mapping

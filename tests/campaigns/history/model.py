@@ -5,8 +5,6 @@ Sends with unknown outcomes are appended at once, later or never. Logs have gaps
 or share a group. Commits are lost or take effect late.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from random import Random
 

@@ -4,8 +4,6 @@ Each takes a complete history, which ends with a final poll and the replicas, an
 changed history, or None if there is no place for its anomaly.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from random import Random

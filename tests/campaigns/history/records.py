@@ -3,8 +3,6 @@
 Millions of values must fit into memory, so they are stored as rows in column arrays.
 """
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_right
 from collections.abc import Iterable

@@ -4,8 +4,6 @@ They are read after all faults have ended and all replicas are in sync. One may 
 that were never acknowledged or read. Everything else must have the same offset, epoch and bytes on all of them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from campaigns.history.findings import AnomalyName, Findings

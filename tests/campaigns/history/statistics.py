@@ -1,7 +1,5 @@
 """Counts what happened in a run, for the report, and checks that the history keeps its own rules."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Formats the statistics of a history for the report. Pure."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from campaigns.history.copying import Ending

@@ -1,7 +1,5 @@
 """Writes of a user whose permission to write is taken away and given back."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """For each anomaly of records, a handwritten history that shows only it, and similar histories that are valid."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

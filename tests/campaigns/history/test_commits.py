@@ -1,7 +1,5 @@
 """For each anomaly of committed offsets, a handwritten history that shows only it, and similar valid histories."""
 
-from __future__ import annotations
-
 import pytest
 
 from campaigns.history.by_hand import HandMade, assert_fine, only, sent

@@ -1,7 +1,5 @@
 """Replicas of a compacted topic: what cleaning may take away and what it may not, and what groups had committed."""
 
-from __future__ import annotations
-
 import struct
 
 import pytest

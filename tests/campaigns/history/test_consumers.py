@@ -1,7 +1,5 @@
 """For each anomaly of a consumer's position, a handwritten history that shows only it, and similar valid histories."""
 
-from __future__ import annotations
-
 from campaigns.history.by_hand import assert_fine, only, sent
 from campaigns.history.findings import AnomalyName
 from campaigns.history.history import Position, Rebalance

@@ -1,7 +1,5 @@
 """The file of a history: what was written is read again, and damage is reported."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from random import Random

@@ -1,7 +1,5 @@
 """Random histories of a correct log pass, and each anomaly that is planted in them is found."""
 
-from __future__ import annotations
-
 from collections import Counter
 from random import Random
 

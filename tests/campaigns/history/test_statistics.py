@@ -1,7 +1,5 @@
 """The statistics of small handwritten histories."""
 
-from __future__ import annotations
-
 from campaigns.history.by_hand import SECOND_NS, HandMade
 from campaigns.history.checker import check
 from campaigns.history.history import Entry, Fault, Operation, Polled, Position, Sent

@@ -1,7 +1,5 @@
 """The table of a campaign says what its history says."""
 
-from __future__ import annotations
-
 from campaigns.history.checker import check
 from campaigns.history.copying import Ending, Transaction
 from campaigns.history.history import Entry, Fault, Operation, Polled, Sent

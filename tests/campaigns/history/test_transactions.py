@@ -1,7 +1,5 @@
 """Anomalies of transactions, each in a history that shows nothing else. Partition 0 is copied to partitions 1 and 2."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pytest

@@ -10,8 +10,6 @@ The last reader that reached the end defines what the output holds, and the othe
 a transaction is reported once: its records are not also counted as lost or duplicated.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@ Switching off a special case for a client library counts as a hole, too. The exi
 its hole, which includes a test that is skipped, cannot start, hangs, or also fails while the hole is closed.
 """
 
-from __future__ import annotations
-
 import argparse
 import compileall
 import shutil

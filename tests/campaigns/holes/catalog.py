@@ -1,7 +1,5 @@
 """For each security hole in README.md, the small changes to Klamm's code that open it again."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 

@@ -1,7 +1,5 @@
 """For each special case in `broker/kafka/client_library.py`, a small change to the code that switches it off."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from klamm.broker.kafka.client_library import CLIENT_CASES

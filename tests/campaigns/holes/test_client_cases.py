@@ -1,7 +1,5 @@
 """The index of the special cases for client libraries fits the code, the tests, and the switches in client_cases.py."""
 
-from __future__ import annotations
-
 import ast
 import re
 from functools import cache

@@ -1,7 +1,5 @@
 """The catalog of holes still fits the code, and each hole in README.md has a test."""
 
-from __future__ import annotations
-
 import ast
 import os
 import re

@@ -1,7 +1,5 @@
 """Runs each everyday task of docs/testing/index.md with each client library, and prints the slowest time of each."""
 
-from __future__ import annotations
-
 import argparse
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The tested service writes an invoice for each order. `python -m campaigns.kit_tasks.billing LIBRARY` runs it."""
 
-from __future__ import annotations
-
 import json
 import sys
 import threading

@@ -1,7 +1,5 @@
 """The same few calls with each client library. The settings are the defaults, except for those in `CONSUMER`."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Callable, Coroutine

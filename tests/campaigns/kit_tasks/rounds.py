@@ -3,8 +3,6 @@
 A round includes the start and the end of the service and the cleanup of the cluster, but not the cluster's start.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Generator
 from itertools import cycle

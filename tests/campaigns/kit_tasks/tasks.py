@@ -3,8 +3,6 @@
 `python -m campaigns.kit_tasks` runs them all, and tests/integration/testing/test_tasks.py runs some of them.
 """
 
-from __future__ import annotations
-
 import atexit
 import sys
 from collections.abc import Callable, Iterator

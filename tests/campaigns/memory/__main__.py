@@ -9,8 +9,6 @@ An attack is repeated until each figure has enough samples. On Linux, one core i
 phases, so that the writes are slowed by what the server does for it, and not by the attacker's own work.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import multiprocessing

@@ -3,8 +3,6 @@
 An attack takes all that it can get, and puts its connections into `keep`. They stay open until its process ends.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import socket

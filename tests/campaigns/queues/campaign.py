@@ -1,7 +1,5 @@
 """The faults and the checker of the queues campaign."""
 
-from __future__ import annotations
-
 import signal
 from typing import Final
 

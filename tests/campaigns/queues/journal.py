@@ -6,8 +6,6 @@ acknowledged), `postponing` (before a release with a delay is sent) and `returne
 made is delivered).
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from itertools import pairwise

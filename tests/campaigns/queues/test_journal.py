@@ -1,7 +1,5 @@
 """The queues campaign notices jobs that are lost, delivered again, early or stalled."""
 
-from __future__ import annotations
-
 import pytest
 
 from campaigns.queues.journal import events_of, violations

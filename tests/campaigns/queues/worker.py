@@ -3,8 +3,6 @@
 It prints its journal (journal.py) until its input ends.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 import threading

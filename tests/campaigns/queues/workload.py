@@ -1,7 +1,5 @@
 """A producer of jobs, and one worker each of the SDK, confluent-kafka and Java, which all belong to one share group."""
 
-from __future__ import annotations
-
 import math
 import sys
 import threading

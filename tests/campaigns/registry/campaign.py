@@ -1,7 +1,5 @@
 """The faults and the final check of the registry campaign."""
 
-from __future__ import annotations
-
 import signal
 from random import Random
 from typing import Final

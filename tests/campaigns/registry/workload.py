@@ -3,8 +3,6 @@
 Each writer owns a subject. It sends each request to a random instance, and at once reads the subject back from another.
 """
 
-from __future__ import annotations
-
 import json
 import ssl
 import subprocess

@@ -4,8 +4,6 @@ Only the seconds that Klamm reports may be lost. Nothing may count as done witho
 written afterwards may be skipped or misread.
 """
 
-from __future__ import annotations
-
 import argparse
 import shutil
 import sys

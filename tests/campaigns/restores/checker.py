@@ -5,8 +5,6 @@ and the service may repeat its work once after it. Neither may leave an order or
 New records take the offsets of lost ones, so the id in its key identifies a record.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import replace

@@ -3,8 +3,6 @@
 Their bootstrap addresses never change. They are relays, which stand for names in DNS.
 """
 
-from __future__ import annotations
-
 import json
 import signal
 import sys

@@ -3,8 +3,6 @@
 This copier also looks at groups more often than every ten seconds, so that a short lag is enough to tempt it.
 """
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 from typing import Final

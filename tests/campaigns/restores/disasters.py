@@ -1,7 +1,5 @@
 """The three events of the campaign. Each begins and ends with one site that serves and one that is down."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import re

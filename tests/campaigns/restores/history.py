@@ -4,8 +4,6 @@ All times are microseconds of the wall clock. The id of an order, a job or an en
 and its content follows from that id. So ids stay unique when a program restarts, and any record can be checked alone.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Final, NamedTuple

@@ -4,8 +4,6 @@ They handle no errors, so whatever their libraries raise ends the process. Each 
 output: `ID TIME`, and for an order also `PARTITION OFFSET`. The writers end when their input is closed.
 """
 
-from __future__ import annotations
-
 import itertools
 import json
 import logging

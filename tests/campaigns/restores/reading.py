@@ -1,7 +1,5 @@
 """Reads the history of a campaign from the journals, the last cluster and the sink's table."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """A site has a secure cluster with a registry and a bucket. Its methods are the steps of an operator."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import time

@@ -1,7 +1,5 @@
 """The checker accepts what the pages allow after a disaster, and finds each anomaly."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """The faults and the checker of the service campaign."""
 
-from __future__ import annotations
-
 import signal
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence

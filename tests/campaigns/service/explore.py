@@ -3,8 +3,6 @@
 `--asyncio` takes the service with concurrency in place of the blocking one, and `--batches` the one for lists.
 """
 
-from __future__ import annotations
-
 import argparse
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """One copy of the service. Its arguments are one of `COPIES`, and the settings of its connection as JSON."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

@@ -1,7 +1,5 @@
 """A steady stream of orders, some of which cannot be billed, and four copies of the service."""
 
-from __future__ import annotations
-
 import json
 import sys
 import threading

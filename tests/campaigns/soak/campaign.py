@@ -3,8 +3,6 @@
 No fault restarts the first broker, the first controller or the first registry, so that a slow leak adds up there.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from copy import copy
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The checks of the other campaigns, and those that only a long run needs."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from contextlib import suppress

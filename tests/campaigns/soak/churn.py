@@ -3,8 +3,6 @@
 The soak runs these rounds against real processes, and `test_churn.py` in a simulated cluster.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 import ssl

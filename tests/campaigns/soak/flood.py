@@ -1,7 +1,5 @@
 """Bursts of new names that fill the first broker's largest tables. The rounds of churn are too slow for that."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import AsyncExitStack

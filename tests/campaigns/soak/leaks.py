@@ -4,8 +4,6 @@ A process that ran from start to end is judged by its own trend after a warm-up.
 again is compared with its earlier lives at the same age.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from statistics import median

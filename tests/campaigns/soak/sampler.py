@@ -4,8 +4,6 @@ SIGUSR1 makes a node or a client program log its numbers of tasks, objects and e
 a new life, with series of its own.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

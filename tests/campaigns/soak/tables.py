@@ -1,7 +1,5 @@
 """Says which of the nodes' tables have filled, which have levelled off, and which were still growing. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Nothing is left in the nodes' memory or on their disks of topics, groups and clients that have come and gone."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 from collections import Counter

@@ -1,7 +1,5 @@
 """Which processes are judged by their own trend, and which are compared with their earlier lives."""
 
-from __future__ import annotations
-
 from campaigns.soak.leaks import TOLERANCES, find_leaks, last_span_s, levels, warm_up_s
 from campaigns.soak.sampler import METRICS
 from campaigns.soak.tables import as_text

@@ -1,7 +1,5 @@
 """What the sampler reads from /proc and from the census in a log."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from pathlib import Path

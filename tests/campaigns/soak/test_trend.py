@@ -1,7 +1,5 @@
 """The trend test finds synthetic leaks, and ignores series that only fluctuate."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 

@@ -7,8 +7,6 @@ exceeds a tolerance. Both must still hold without the largest single step: a hea
 No test can tell a random walk from a leak. A rise below the tolerance is not seen, so longer runs find slower leaks.
 """
 
-from __future__ import annotations
-
 import itertools
 import math
 import statistics

@@ -1,7 +1,5 @@
 """The workloads of the other campaigns at a slow pace, all on one cluster, and names that come and go (`churn.py`)."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import time

@@ -1,7 +1,5 @@
 """Sends every request to Klamm and to Apache Kafka, and writes docs/reference/access-by-request.md. Needs Java."""
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 from contextlib import closing

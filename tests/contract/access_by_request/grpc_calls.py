@@ -1,7 +1,5 @@
 """Every gRPC method that a broker has for clients, with a valid request and the permissions that it needs."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from contract.access_by_request.row import (

@@ -3,8 +3,6 @@
 The fields are those of kio's messages. Fields that are left out have their default, or are empty.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from datetime import timedelta
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Sends everything to an Apache Kafka whose users and ACLs are the same."""
 
-from __future__ import annotations
-
 from benchmarks.apache_kafka import ApacheKafka
 from contract.access_by_request.kafka_requests import KAFKA_REQUESTS
 from contract.access_by_request.over_kafka import Listener, outcomes

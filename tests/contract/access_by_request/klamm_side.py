@@ -1,7 +1,5 @@
 """Sends everything to a broker of Klamm, over Kafka's protocol and over gRPC."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from contract.access_by_request import over_grpc, over_kafka

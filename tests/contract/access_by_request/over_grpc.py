@@ -4,8 +4,6 @@ A login over gRPC is a call of its own (`Login`), and its token goes with all ot
 has no token. The best that it can do is to make one itself.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Iterator, Mapping

@@ -1,7 +1,5 @@
 """Sends every request over Kafka's protocol: without a login, with a wrong password, and with growing permissions."""
 
-from __future__ import annotations
-
 import asyncio
 import struct
 from collections.abc import AsyncIterator, Mapping, Sequence

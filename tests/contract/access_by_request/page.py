@@ -1,7 +1,5 @@
 """The tables of docs/reference/access-by-request.md, and what Apache Kafka answered to the same requests."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Creates what the requests are about, and a user for each state of each row, through any cluster's Kafka protocol."""
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import hashlib

@@ -1,7 +1,5 @@
 """One line of docs/reference/access-by-request.md: a request, and exactly the permissions that it needs."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Set
 from dataclasses import dataclass
 from typing import Any, Final, NamedTuple

@@ -6,8 +6,6 @@ The services follow the table's advice, and otherwise only shorten timers. A fau
 skipped. The three that run on a JVM need a JDK and Maven, and get only five kinds of faults because each start is slow.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path

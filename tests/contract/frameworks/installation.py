@@ -1,7 +1,5 @@
 """Installs pinned versions of stream engines and task queues, each apart from the others and from Klamm."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Runs Apache Kafka's own tests against Klamm, and compares the results with expectations.toml. See tests/README.md."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 from collections import deque

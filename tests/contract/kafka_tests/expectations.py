@@ -1,7 +1,5 @@
 """Reads expectations.toml, and compares the results of a class with it."""
 
-from __future__ import annotations
-
 import tomllib
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ LocalCluster gives all brokers the same settings, and starts them together. Kafk
 add them one by one. So this class uses the parts of LocalCluster, including the launcher that makes a start cheap.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Final

@@ -4,8 +4,6 @@ The Java side is in contract/java/kafka_tests. Three of its classes have the nam
 class path. They replace the places where Kafka's harnesses start servers. The tests themselves are unchanged.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 import tempfile

@@ -1,7 +1,5 @@
 """The list of Kafka's failing tests is complete in itself, and every result that differs from it is reported."""
 
-from __future__ import annotations
-
 import tomllib
 
 import pytest

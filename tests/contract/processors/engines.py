@@ -1,7 +1,5 @@
 """Runs the files of programs/, and does to them what docs/operations/disaster-recovery.md asks of an operator."""
 
-from __future__ import annotations
-
 import json
 import os
 import select

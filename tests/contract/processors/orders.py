@@ -1,7 +1,5 @@
 """The input of the processors. Each order is a unique word, because offsets are used again after a disaster."""
 
-from __future__ import annotations
-
 import itertools
 import threading
 from collections import Counter

@@ -4,8 +4,6 @@ Each function saves a cluster while orders keep arriving. It returns another fun
 once the cluster is dead, and returns the cluster that then serves.
 """
 
-from __future__ import annotations
-
 import shutil
 import time
 from collections.abc import Callable

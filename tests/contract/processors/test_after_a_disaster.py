@@ -4,8 +4,6 @@ The orders are named for when they are sent: "kept" before the backup, "recent" 
 "new" after the recovery. All processors go through each disaster together, and the tests then look at the outcome.
 """
 
-from __future__ import annotations
-
 import subprocess
 from collections import Counter
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """The totals of docs/use/recipes.md go on after a restart, even on a machine that lacks the state."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

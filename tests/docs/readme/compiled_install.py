@@ -1,7 +1,5 @@
 """The compiled install of docs/install.md, in a new environment. `.ci/run compiled` runs it."""
 
-from __future__ import annotations
-
 import sys
 import sysconfig
 from importlib.machinery import EXTENSION_SUFFIXES

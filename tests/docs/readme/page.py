@@ -1,7 +1,5 @@
 """The commands and programs that the README shows."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Final

@@ -1,7 +1,5 @@
 """Where each command of the README is run, and what it must print. A new command needs a line here."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 

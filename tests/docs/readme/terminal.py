@@ -1,7 +1,5 @@
 """The terminal of a new user: a copy of the source, an empty home folder, and nothing of the tests' environment."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -1,7 +1,5 @@
 """A new user follows the README, in a new clone and a new virtual environment. Needs the package index."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

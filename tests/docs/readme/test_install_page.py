@@ -1,7 +1,5 @@
 """Each way to install that docs/install.md shows, in a new environment. Needs the package index."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import shutil

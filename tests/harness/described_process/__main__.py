@@ -3,8 +3,6 @@
 With `--stay` it runs until a signal ends it.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import random

@@ -1,7 +1,5 @@
 """A producer and a consumer of the SDK or of confluent-kafka, behind the one interface that `Traffic` needs."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, NamedTuple, Protocol

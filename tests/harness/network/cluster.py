@@ -3,8 +3,6 @@
 A `LocalCluster` would not do: its nodes share one address, and have shorter timeouts than the defaults.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

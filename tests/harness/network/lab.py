@@ -5,8 +5,6 @@ The process that creates the lab is the host CLIENT. The namespaces have no name
 the machine's network, and nothing is left when their processes have ended.
 """
 
-from __future__ import annotations
-
 import ctypes
 import fcntl
 import itertools

@@ -3,8 +3,6 @@
 A client library would choose the broker itself, and its connections would suffer from the faults.
 """
 
-from __future__ import annotations
-
 import io
 import socket
 from collections.abc import Mapping, Sequence

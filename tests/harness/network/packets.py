@@ -1,7 +1,5 @@
 """The few parts of IPv4, TCP, UDP and DNS that the relay reads and writes (RFC 791, 9293, 768 and 1035). Pure."""
 
-from __future__ import annotations
-
 import socket
 import struct
 from collections.abc import Mapping

@@ -3,8 +3,6 @@
 The kernel's netem and nftables could do most of this, but many kernels for containers and virtual machines lack them.
 """
 
-from __future__ import annotations
-
 import heapq
 import itertools
 import math

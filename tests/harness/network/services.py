@@ -1,7 +1,5 @@
 """Two programs of the SDK that process the topic of a `Traffic` during faults: in transactions, and as a queue."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """Steady writes and reads during faults: how long they waited, and whether a record was lost, doubled or reordered."""
 
-from __future__ import annotations
-
 import itertools
 import math
 import threading

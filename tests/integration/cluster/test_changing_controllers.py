@@ -1,7 +1,5 @@
 """Controllers are added, replaced and removed while brokers use them (KIP-853), in real processes."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import socket

@@ -1,7 +1,5 @@
 """Combined mode with real nodes: three processes form a whole cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A compacted topic on real brokers: it is cleaned in the background during writes, while a broker is killed."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

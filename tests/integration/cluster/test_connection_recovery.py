@@ -1,7 +1,5 @@
 """Every kind of gRPC connection follows a name to its new address, notices a silent peer, and survives a slow link."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Real controller processes, and how brokers talk to them."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import socket

@@ -1,7 +1,5 @@
 """A node of a local cluster can be cut off from the others while it runs: the others go on, and it can do no harm."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor

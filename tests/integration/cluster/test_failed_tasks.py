@@ -1,7 +1,5 @@
 """A bug in a background task stops no node, but the log and the status name it."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

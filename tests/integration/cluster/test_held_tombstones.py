@@ -1,7 +1,5 @@
 """A tombstone stays until the groups of its partition have read it."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """A large record on real brokers: through both listeners, to a follower, into a backup and back."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import closing
 from pathlib import Path

@@ -1,7 +1,5 @@
 """LocalCluster with real nodes: start, produce, kill, pause, restart and stop, after which nothing is left running."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

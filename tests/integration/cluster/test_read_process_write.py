@@ -4,8 +4,6 @@ Each record has its own consumer, which begins where the last committed transact
 processed twice, if an offset is shown too early, too late, or not at all.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator
 

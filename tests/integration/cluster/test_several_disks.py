@@ -1,7 +1,5 @@
 """A real node with two workers and two log directories: replicas move while a client writes, and a disk goes away."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Brokers whose event loop is held up, as by a busy disk. They run on the test's own loop, which the test blocks."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Transactions through real processes, as librdkafka sees them: all or nothing, whoever is killed in between."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from itertools import count
 

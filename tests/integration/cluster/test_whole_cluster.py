@@ -2,8 +2,6 @@
 recreated.
 """
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Three combined nodes with two workers each, as on three machines: over TCP, with certificates."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

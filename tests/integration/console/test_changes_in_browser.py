@@ -1,7 +1,5 @@
 """A form does what is on the screen, even in a stale tab. It needs Chromium."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 
 import pytest

@@ -1,7 +1,5 @@
 """The console's pages with a real cluster, asked as browsers ask, and as other web sites might."""
 
-from __future__ import annotations
-
 import asyncio
 import csv
 import json

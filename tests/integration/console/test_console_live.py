@@ -1,7 +1,5 @@
 """The console breaks the nodes of a local cluster, says what follows, and shows the past."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import subprocess

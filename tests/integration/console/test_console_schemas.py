@@ -1,7 +1,5 @@
 """The console's schema pages with a real registry, and records that are written and read with its schemas."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

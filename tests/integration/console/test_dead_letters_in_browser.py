@@ -1,7 +1,5 @@
 """Dead letters in a real browser: all of them are shown and readable, and single ones can be ticked."""
 
-from __future__ import annotations
-
 import pytest
 from harness.console_tab import console_tab, needs_chromium
 from klamm.client import Admin, Consumer, NewTopic, Producer, TopicPartition

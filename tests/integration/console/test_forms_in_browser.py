@@ -1,7 +1,5 @@
 """The console's forms, lags and live views in a real browser. It needs Chromium."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

@@ -3,8 +3,6 @@
 With PICTURES=DIRECTORY, it also saves the pictures of the documentation there.
 """
 
-from __future__ import annotations
-
 import io
 import json
 import math

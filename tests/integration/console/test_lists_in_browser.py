@@ -1,7 +1,5 @@
 """The console's tables, key figures and charts in a real browser. It needs Chromium."""
 
-from __future__ import annotations
-
 import json
 import re
 from datetime import UTC, datetime

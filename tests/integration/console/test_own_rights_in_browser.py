@@ -1,7 +1,5 @@
 """The console warns before visitors lock themselves out of the ACLs. It needs Chromium."""
 
-from __future__ import annotations
-
 from harness.console_tab import console_tab, needs_chromium
 from klamm.deploy.local import LocalCluster
 from klamm.deploy.machine.client_settings import settings_path

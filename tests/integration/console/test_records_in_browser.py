@@ -1,7 +1,5 @@
 """The page "Messages" in a real browser: pages of results, single records, and Live. It needs Chromium."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """The console's search and its saved files in a real browser. It needs Chromium."""
 
-from __future__ import annotations
-
 import csv
 import json
 import re

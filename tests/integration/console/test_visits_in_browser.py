@@ -1,7 +1,5 @@
 """What a visit must survive in a real browser: many tabs, Back, a new password and Ctrl-C. It needs Chromium."""
 
-from __future__ import annotations
-
 import json
 import signal
 from urllib.parse import urljoin

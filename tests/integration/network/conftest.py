@@ -1,7 +1,5 @@
 """Each test in this folder runs in a process of its own, in a network of its own, where it can create a `Lab`."""
 
-from __future__ import annotations
-
 import pytest
 from harness.network.lab import lab_obstacle
 from harness.own_network import is_in_own_network, ran_in_own_network

@@ -1,7 +1,5 @@
 """A node that catches up over a narrow link does not hold up the writes of topics that are in sync."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from confluent_kafka import Producer

@@ -1,7 +1,5 @@
 """Brokers stay in service when the active controller loses its links or its connections to them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

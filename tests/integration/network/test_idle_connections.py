@@ -1,7 +1,5 @@
 """A NAT forgets idle connections, unless the broker keeps them alive."""
 
-from __future__ import annotations
-
 import socket
 import struct
 import time

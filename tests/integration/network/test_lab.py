@@ -1,7 +1,5 @@
 """The test network causes the faults that it promises, and its traffic notices a lost record."""
 
-from __future__ import annotations
-
 import socket
 import subprocess
 import sys

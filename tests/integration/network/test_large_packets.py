@@ -1,7 +1,5 @@
 """A path that loses only large packets, as after a wrong MTU."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Nodes that are far apart, and a client behind a very narrow link."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from pathlib import Path

@@ -3,8 +3,6 @@
 All of them carry on through each fault, and no acknowledged record is lost, doubled or reordered.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

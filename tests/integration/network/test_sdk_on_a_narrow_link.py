@@ -1,7 +1,5 @@
 """The SDK writes and reads records that take longer on the link than its timeouts allow for a response."""
 
-from __future__ import annotations
-
 import logging
 import os
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A short outage ends no stream on which a caller only waits for data, as followers and consumers do."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The status names a broken link, although TLS keeps the command from asking the controllers itself."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -4,8 +4,6 @@ A server is a folder that takes the place of `/`. `systemctl` runs the ExecStart
 and the creation of the venv do nothing: the server has this environment's `klamm`.
 """
 
-from __future__ import annotations
-
 import getpass
 import re
 import shlex

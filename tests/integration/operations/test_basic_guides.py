@@ -1,7 +1,5 @@
 """The guides to producing, consuming and retention in docs/use/, on a real cluster."""
 
-from __future__ import annotations
-
 import shlex
 import subprocess
 from pathlib import Path

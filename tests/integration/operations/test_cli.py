@@ -1,7 +1,5 @@
 """`klamm up`, `status`, `down`, `clean` and the node commands, run as a user types them."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

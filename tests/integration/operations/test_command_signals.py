@@ -1,7 +1,5 @@
 """`klamm consume` ends in good order when it gets a signal, and a second one ends a command that waits."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 

@@ -1,7 +1,5 @@
 """`klamm configs` sets the defaults of a whole cluster, as docs/reference/configuration.md shows."""
 
-from __future__ import annotations
-
 import json
 
 from harness.klamm_command import run_klamm

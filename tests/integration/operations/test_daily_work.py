@@ -1,7 +1,5 @@
 """The commands of the pages for operators do what they say, on a cluster that loses a broker for good."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Follows docs/operations/disaster-recovery.md. The steps of `klamm recover` are on another page."""
 
-from __future__ import annotations
-
 import re
 import shutil
 from pathlib import Path

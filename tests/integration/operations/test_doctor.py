@@ -1,7 +1,5 @@
 """Warnings about clients in an ordinary cluster: the log, the metric, `klamm doctor` and the console."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import socket

@@ -1,7 +1,5 @@
 """Settings change in a real node with a worker and TLS: by the SDK, the command, the console, and a restore."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

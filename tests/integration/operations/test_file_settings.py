@@ -1,7 +1,5 @@
 """A setting of the whole cluster in the file of a real broker reaches the controllers, and clients see its effect."""
 
-from __future__ import annotations
-
 import pytest
 from confluent_kafka import KafkaError, KafkaException
 from confluent_kafka.admin import AdminClient, NewTopic

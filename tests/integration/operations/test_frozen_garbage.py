@@ -3,8 +3,6 @@
 The nodes here never collect garbage, which is the worst that `node/process/garbage.py` can do to them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

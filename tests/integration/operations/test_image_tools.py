@@ -1,7 +1,5 @@
 """The image's tools do what first-run scripts ask of them, at a listener with TLS, logins and ACLs."""
 
-from __future__ import annotations
-
 import shlex
 import sys
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """What Prometheus and container platforms learn from the nodes of a cluster."""
 
-from __future__ import annotations
-
 import urllib.error
 import urllib.request
 from collections import defaultdict

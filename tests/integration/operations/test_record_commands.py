@@ -1,7 +1,5 @@
 """`klamm consume`, `produce` and `topics trim` on a real cluster, and the recipes of docs/use/command-line.md."""
 
-from __future__ import annotations
-
 import json
 import shlex
 import subprocess

@@ -1,7 +1,5 @@
 """The file that Apache Kafka comes with starts a node, with the commands of docs/reference/configuration.md."""
 
-from __future__ import annotations
-
 import shlex
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Three nodes with TLS, a backup and a restore, by the samples of the documentation and in their order."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import secrets

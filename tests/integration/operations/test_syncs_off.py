@@ -1,7 +1,5 @@
 """The notice about brokers that do not sync."""
 
-from __future__ import annotations
-
 from harness.klamm_command import run_klamm
 from klamm.client import Admin, ConfigResource
 from klamm.testing import Kit, LocalCluster

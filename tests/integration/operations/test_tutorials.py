@@ -1,7 +1,5 @@
 """A reader follows docs/tutorials/first-cluster.md and docs/tutorials/learn-replication.md, and sees what they show."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import signal

@@ -4,8 +4,6 @@ Its arguments are the bootstrap servers and the URL of the registry. Each client
 as "commit 7" once that step is acknowledged. They die with the power, because a later write could hide a lost one.
 """
 
-from __future__ import annotations
-
 import itertools
 import os
 import sys

@@ -1,7 +1,5 @@
 """Real brokers on imitated disks that hang or are slow. `pytest -s` shows how long the clients have waited."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager

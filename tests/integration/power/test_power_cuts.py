@@ -1,7 +1,5 @@
 """Clusters on a real ext4 file system that loses power while their clients are being acknowledged."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Delayed records and docs/use/delays.md, with real brokers."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from contextlib import closing

@@ -1,7 +1,5 @@
 """`Admin.ensure_queue` on three real brokers: its defaults, what it leaves alone, races, and permissions."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 from uuid import uuid4

@@ -1,7 +1,5 @@
 """`consumer_timeout_ms` of a share consumer ends its loop at an empty queue, and never in an outage."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Retention by time deletes finished jobs, and neither unfinished ones nor dead letters."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from dataclasses import replace

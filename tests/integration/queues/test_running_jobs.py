@@ -1,7 +1,5 @@
 """A running job keeps its lock for as long as its worker's connection lives (rules S10 and S11)."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import sys

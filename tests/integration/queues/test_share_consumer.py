@@ -1,7 +1,5 @@
 """The SDK's share consumers, `klamm consume --share` and docs/use/queues.md, with real brokers."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import pickle

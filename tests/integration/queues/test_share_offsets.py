@@ -1,7 +1,5 @@
 """The offsets of share groups through real brokers: the admin client, coordinators and the leaders of partitions."""
 
-from __future__ import annotations
-
 from uuid import uuid4
 
 import pytest

@@ -1,7 +1,5 @@
 """`klamm backup` and `klamm restore` between two clusters."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import time

@@ -1,7 +1,5 @@
 """What can keep records from a backup or a restore: retention, compaction, elections, lost files. None is silent."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import time

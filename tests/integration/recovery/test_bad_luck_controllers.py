@@ -2,8 +2,6 @@
 other two controllers continue.
 """
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import subprocess

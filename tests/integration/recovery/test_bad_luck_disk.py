@@ -2,8 +2,6 @@
 other replicas take over or repair it.
 """
 
-from __future__ import annotations
-
 import functools
 import os
 import resource

@@ -1,7 +1,5 @@
 """A broker's small files torn, lost or swapped, and data folders that are in use or belong to another broker."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A topic that is a copy, on a real cluster: large batches, Kafka's clients, and where operators see it."""
 
-from __future__ import annotations
-
 import asyncio
 from urllib.request import urlopen
 

@@ -1,7 +1,5 @@
 """With a single replica, damage cannot be repaired. Then no command may call the cluster or the topic healthy."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """All disks of a cluster are full at once: each broker has a small file system of its own."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from pathlib import Path

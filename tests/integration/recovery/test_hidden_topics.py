@@ -1,7 +1,5 @@
 """`klamm migrate plan` fails if its user may not describe all chosen topics of the source."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 from klamm.deploy.local import LocalCluster

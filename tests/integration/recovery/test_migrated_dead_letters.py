@@ -1,7 +1,5 @@
 """`klamm migrate` takes the dead-letter topic of a queue along with the topics that the queue reads."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Every store keeps the promises of `Store`, and a real broker works with real S3 servers."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import subprocess

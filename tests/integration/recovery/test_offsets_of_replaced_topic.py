@@ -1,7 +1,5 @@
 """A transaction can be under way while a promoted copy replaces the topic that it has read."""
 
-from __future__ import annotations
-
 from uuid import uuid4
 
 import pytest

@@ -1,7 +1,5 @@
 """Builds with different rules run side by side and open each other's folders, and an upgrade gets finalized."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

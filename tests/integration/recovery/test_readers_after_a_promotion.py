@@ -1,7 +1,5 @@
 """Services, workers and transactions that keep running through a forced promotion skip no new record (rule 51)."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from contextlib import closing

@@ -1,7 +1,5 @@
 """`klamm recover` with real processes and real folders (rule 43)."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

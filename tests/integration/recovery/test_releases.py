@@ -7,8 +7,6 @@ The date does not matter. Records and offsets never expire here, and the certifi
 transaction and the delay of a record cannot be turned off, so both ended a minute after the archive was written.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """`klamm restore URL` with real processes and a bucket in a folder (rules B13 and B14)."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import shutil

@@ -1,7 +1,5 @@
 """A registry gives no lost schema id again, even if it keeps running or the backup lacked its topic (rule 51)."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from datetime import UTC, datetime

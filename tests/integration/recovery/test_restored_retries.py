@@ -1,7 +1,5 @@
 """A retry of a job is no new event after a restore either."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

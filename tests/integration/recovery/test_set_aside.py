@@ -1,7 +1,5 @@
 """An operator gets back, with the `klamm` command, the records that an unclean election has cost."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

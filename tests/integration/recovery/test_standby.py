@@ -1,7 +1,5 @@
 """A standby follows its primary, takes over, and hands back (docs/operations/standby.md)."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

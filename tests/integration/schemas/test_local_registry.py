@@ -1,7 +1,5 @@
 """The schema registry of a LocalCluster and of `klamm up`."""
 
-from __future__ import annotations
-
 import contextlib
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """`klamm registry` on a secure cluster, set up as docs/operations/registry.md says, with confluent-kafka."""
 
-from __future__ import annotations
-
 import base64
 import json
 import re

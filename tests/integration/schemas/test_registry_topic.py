@@ -1,7 +1,5 @@
 """The schema registry's topic on real brokers: its settings and its loss."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """`klamm schemas`, records with schemas, backups of them, and confluent-kafka's serializers in the SDK."""
 
-from __future__ import annotations
-
 import asyncio
 import csv
 import json

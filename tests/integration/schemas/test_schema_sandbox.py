@@ -1,7 +1,5 @@
 """Hostile schemas and records harm only themselves, and no process of the sandbox is left behind."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import subprocess

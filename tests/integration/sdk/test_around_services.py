@@ -3,8 +3,6 @@
 tests/simulator/tests/test_table_view.py tests the rules that both views share.
 """
 
-from __future__ import annotations
-
 import gc
 import sqlite3
 import sys

@@ -1,7 +1,5 @@
 """The SDK against real brokers that are killed and stopped: no acked record is lost, duplicated or out of order."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable

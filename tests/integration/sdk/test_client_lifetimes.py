@@ -1,7 +1,5 @@
 """Clients that are started again, dropped, forked, or run under gevent."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """A program that reads, processes and writes in transactions, while transactions are aborted and brokers are killed."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from random import Random

@@ -1,7 +1,5 @@
 """gRPC keeps a socket open for as long as an object of one of its calls exists."""
 
-from __future__ import annotations
-
 import gc
 
 import grpc.aio

@@ -1,7 +1,5 @@
 """The command and the console with the dead letters of a service, which can write whatever it likes into them."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The programs in examples/ do what they say, also when they are run again. test_explorer.py runs examples/shop."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

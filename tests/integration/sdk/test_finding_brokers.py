@@ -1,7 +1,5 @@
 """A new client finds the cluster while a broker is down, and from the ports for Kafka clients."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The samples of docs/use/grpc.md, with grpcurl and with Node.js."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

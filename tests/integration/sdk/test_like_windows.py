@@ -1,7 +1,5 @@
 """Under an imitation of Windows, clients work, and what would start a server says that it needs WSL."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """A loop with default settings that sends a result for each record loses none, whatever fails."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from harness.sample_project import run_pytest

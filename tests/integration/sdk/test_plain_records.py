@@ -1,7 +1,5 @@
 """Plain records over gRPC: any broker serves any partition, also while leaders move."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack

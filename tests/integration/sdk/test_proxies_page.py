@@ -1,7 +1,5 @@
 """The configurations of docs/operations/network-faults.md work with the real proxies."""
 
-from __future__ import annotations
-
 import logging
 import os
 import shutil

@@ -1,7 +1,5 @@
 """The programs of docs/use/recipes.md. tests/contract/processors/test_running_totals.py runs the last one."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from datetime import UTC, datetime

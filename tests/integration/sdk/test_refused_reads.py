@@ -1,7 +1,5 @@
 """A consumer raises the errors that no retry would fix. Without a group, only its reads can meet them."""
 
-from __future__ import annotations
-
 import pytest
 from harness.waiting import WAIT_S
 from klamm.client import Consumer, Producer, SaslAuthenticationFailedError, TopicPartition

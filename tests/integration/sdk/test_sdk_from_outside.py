@@ -1,7 +1,5 @@
 """The SDK reaches brokers in containers through their listener GRPC_EXTERNAL."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any

@@ -3,8 +3,6 @@
 tests/simulator/tests/test_services.py tests the rules that both consumers share.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """The spans that a real OpenTelemetry SDK gets from producers and consumers."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """The programs of docs/use/transactions.md write one invoice for each order, however often they are stopped."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """ACLs, users and quotas on a running cluster: set with `klamm`, seen by Kafka's clients, and effective."""
 
-from __future__ import annotations
-
 import json
 import shlex
 from collections.abc import Iterator

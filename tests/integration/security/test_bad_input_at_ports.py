@@ -1,7 +1,5 @@
 """Malformed and hostile traffic at a node's ports: the node survives, serves others, and its memory does not grow."""
 
-from __future__ import annotations
-
 import random
 import socket
 import threading

@@ -1,7 +1,5 @@
 """Passwords are rotated and revoked on a running cluster, with the commands of docs/security/passwords.md."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 import subprocess

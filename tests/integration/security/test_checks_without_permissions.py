@@ -1,7 +1,5 @@
 """What the checks before writing and deleting do for a user who lacks a permission that they rely on."""
 
-from __future__ import annotations
-
 import json
 import uuid
 

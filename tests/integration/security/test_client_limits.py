@@ -1,7 +1,5 @@
 """A real broker notices by itself that gRPC holds too much of a user's unfinished requests."""
 
-from __future__ import annotations
-
 import httpx
 from campaigns.memory import attacks
 from klamm.client import Producer

@@ -1,7 +1,5 @@
 """Real processes refuse to ignore stored ACLs by mistake. The simulator has the cases that depend on timing."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -3,8 +3,6 @@
 The rows for Django are tested in tasks/test_django.py, which has the environment for it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 import signal

@@ -1,7 +1,5 @@
 """Each way in which a node with a small memory limit behaves differently, with real clients and in both modes."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -1,7 +1,5 @@
 """The metrics of a local cluster with ACLs need the token that the cluster has made."""
 
-from __future__ import annotations
-
 import httpx
 from klamm.client import Admin, NewTopic
 from klamm.deploy.local import LocalCluster

@@ -1,7 +1,5 @@
 """On one machine, nobody but its user can pose as a node, and what clients can reach serves no nodes."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterator
 

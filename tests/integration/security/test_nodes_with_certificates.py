@@ -1,7 +1,5 @@
 """Three combined nodes over TCP, with certificates as docs/security/index.md describes them."""
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

@@ -1,7 +1,5 @@
 """Two nodes with a file of Apache Kafka: a Java store, users in JAAS, and a protected listener between brokers."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import time

@@ -1,7 +1,5 @@
 """No secret leaves the nodes, and the one that signs login tokens can be replaced."""
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import re

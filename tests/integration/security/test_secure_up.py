@@ -1,7 +1,5 @@
 """`klamm up --secure` prints how to log in and writes the settings to files. Other commands log in automatically."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The problems of a standby controller reach the status, although only nodes may ask a secured controller."""
 
-from __future__ import annotations
-
 import pytest
 from harness.waiting import wait_for
 from klamm.client import Admin

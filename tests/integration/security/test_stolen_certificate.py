@@ -1,7 +1,5 @@
 """A stolen client certificate is locked out with the command of docs/security/passwords.md."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Iterator

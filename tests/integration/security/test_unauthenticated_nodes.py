@@ -1,7 +1,5 @@
 """With ACLs, a node without certificates or passwords accepts no other node, unless its file allows that."""
 
-from __future__ import annotations
-
 import socket
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The samples of docs/use/change-data.md, and sinks of change data beside a real broker."""
 
-from __future__ import annotations
-
 import importlib
 from collections.abc import Iterator
 from pathlib import Path

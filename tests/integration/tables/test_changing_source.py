@@ -1,7 +1,5 @@
 """When its source changes, a table stays equal to it, or Klamm says what differs."""
 
-from __future__ import annotations
-
 import uuid
 from collections.abc import Callable
 from contextlib import nullcontext

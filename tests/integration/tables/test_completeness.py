@@ -1,7 +1,5 @@
 """A scan or a sink has all the records that it promises, or it fails."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """What a sink does with a backlog: how large its commits are, and which files they read."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any

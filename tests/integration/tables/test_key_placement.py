@@ -1,7 +1,5 @@
 """The SDK, `klamm produce`, `write` and the console keep each key of a compacted topic in its partition."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 

@@ -1,7 +1,5 @@
 """After a schema has changed, the sink's table has the values that a scan has."""
 
-from __future__ import annotations
-
 import io
 import json
 from collections.abc import Iterator

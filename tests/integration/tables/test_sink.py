@@ -1,7 +1,5 @@
 """Sinks beside a real broker. test_sink_table.py tests the table alone, and campaigns/sink.py kills sinks."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import logging

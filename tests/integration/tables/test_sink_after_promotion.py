@@ -1,7 +1,5 @@
 """One table follows its topic to a standby and back."""
 
-from __future__ import annotations
-
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing

@@ -1,7 +1,5 @@
 """A table has records that a restore loses, and new records get their offsets (rule 51)."""
 
-from __future__ import annotations
-
 import shutil
 import threading
 from concurrent.futures import ThreadPoolExecutor

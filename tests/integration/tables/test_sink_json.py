@@ -1,7 +1,5 @@
 """Plain JSON in the sink's table, in a folder and without brokers."""
 
-from __future__ import annotations
-
 import json
 import tempfile
 import uuid

@@ -1,7 +1,5 @@
 """The table of a sink, in a folder and without brokers."""
 
-from __future__ import annotations
-
 import datetime
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Both kinds of source read the same rows from a real broker."""
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Callable, Iterator
 from functools import partial

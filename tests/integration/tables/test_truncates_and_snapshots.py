@@ -1,7 +1,5 @@
 """A truncate or a repeated snapshot removes the rows that the database has lost, and no others."""
 
-from __future__ import annotations
-
 import uuid
 from collections import Counter
 from collections.abc import Callable

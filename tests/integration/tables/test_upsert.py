@@ -1,7 +1,5 @@
 """The table of an upsert, in a folder and without brokers."""
 
-from __future__ import annotations
-
 import time
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping

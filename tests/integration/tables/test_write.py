@@ -1,7 +1,5 @@
 """`write` against a real cluster and registry: scans and Confluent's deserializers read what it has written."""
 
-from __future__ import annotations
-
 import json
 import random
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The connection that the task frameworks share."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from datetime import UTC, datetime, timedelta
 from typing import Any

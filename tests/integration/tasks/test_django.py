@@ -3,8 +3,6 @@
 Django 6 needs a newer Python than Klamm does, so the site runs in an environment of its own.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """The broker for Dramatiq, with Dramatiq's own workers and with gunicorn."""
 
-from __future__ import annotations
-
 import os
 import re
 import runpy

@@ -1,7 +1,5 @@
 """Sends of the task frameworks while brokers are down."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing

@@ -3,8 +3,6 @@
 A function serves until `stop` is set, and raises if a record cannot be written. `running` then runs it again.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import threading

@@ -1,7 +1,5 @@
 """Programs that each make one mistake with a real client. A function is named after the warning that it must get."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

@@ -1,7 +1,5 @@
 """The kit's bucket, and what the commands, the console and the metrics show of a tiered topic."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -4,8 +4,6 @@ With ALL_CLIENT_WARNINGS=1, this runs every mistake, and every correct program u
 few run: tests/unit/testing/client_warnings/ has the details of each rule.
 """
 
-from __future__ import annotations
-
 import gc
 import os
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """A test's commits do not depend on earlier tests that used the same topic name."""
 
-from __future__ import annotations
-
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from harness.librdkafka import FREQUENT_METADATA

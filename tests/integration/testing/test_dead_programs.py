@@ -1,7 +1,5 @@
 """The sessions of a killed program end, and those of others stay, whatever happens to their coordinators."""
 
-from __future__ import annotations
-
 import os
 import signal
 import threading

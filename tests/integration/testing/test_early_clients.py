@@ -1,7 +1,5 @@
 """Clients without an address that are older than the test, and have found another cluster in the environment."""
 
-from __future__ import annotations
-
 import pytest
 from harness.free_ports import free_range
 from klamm.client import Admin, Consumer, KafkaError, Producer, ShareConsumer

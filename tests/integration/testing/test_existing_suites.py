@@ -1,7 +1,5 @@
 """Suites that know nothing of Klamm: a fixed port, testcontainers, `klamm run`, and the settings of `klamm up`."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Programs, interrupting faults and the explorer, with a real cluster."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

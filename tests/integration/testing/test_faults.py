@@ -1,7 +1,5 @@
 """Faults injected into the requests of real Kafka clients, on the cluster that the fixture `klamm` shares."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

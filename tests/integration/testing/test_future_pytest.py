@@ -1,7 +1,5 @@
 """A version of pytest that lacks a private name breaks the explorer, and nothing else."""
 
-from __future__ import annotations
-
 import re
 import shutil
 from pathlib import Path

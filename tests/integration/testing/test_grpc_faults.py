@@ -1,8 +1,6 @@
 """Faults and recorded requests at the gRPC listener. tests/integration/testing/test_sdk_under_faults.py has the SDK's
 reactions to them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import grpc

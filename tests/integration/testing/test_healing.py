@@ -1,7 +1,5 @@
 """Whatever a test has done to its cluster, `reset` makes it as new."""
 
-from __future__ import annotations
-
 import pytest
 from klamm.client import Admin, ConfigResource, Consumer, Producer
 from klamm.client.admin.security import ClientQuota

@@ -1,7 +1,5 @@
 """The addresses that the plugin promises work whatever a test does to its interpreter, and leave nothing behind."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

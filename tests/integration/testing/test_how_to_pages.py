@@ -1,7 +1,5 @@
 """The Python samples of the pages about faults, time, the explorer and warnings, with the tutorial's service."""
 
-from __future__ import annotations
-
 import re
 import sqlite3
 from contextlib import closing

@@ -1,7 +1,5 @@
 """In a test cluster, a topic that is created on first use is missing at first, as in Kafka."""
 
-from __future__ import annotations
-
 from confluent_kafka import KafkaError, Producer
 from harness.waiting import WAIT_S
 from klamm.client import Admin

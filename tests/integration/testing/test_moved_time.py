@@ -1,7 +1,5 @@
 """`klamm.time`, `group.evict` and `group.rebalance`, with real clients on the shared cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import subprocess

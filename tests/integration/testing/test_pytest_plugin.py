@@ -1,7 +1,5 @@
 """The fixtures that other projects use, in a test session of their own with a small cluster."""
 
-from __future__ import annotations
-
 import pytest
 
 pytest_plugins = ["pytester"]

@@ -3,8 +3,6 @@
 Their pages are docs/testing/queues.md and docs/use/queues.md.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -1,7 +1,5 @@
 """Faults and moved time stay out of real clusters, and a test cluster says that it is one."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The kit's schema registry: its start, seeding and decoding, faults, cleaning, and docs/testing/queues.md."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

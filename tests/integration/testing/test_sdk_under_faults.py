@@ -5,8 +5,6 @@ blocking clients. ALL_FAULTS=1 tries all, also with the async clients. That take
 wait for a time-out.
 """
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import os

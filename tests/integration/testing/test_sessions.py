@@ -1,7 +1,5 @@
 """The fixtures and the configuration of the plugin, in test sessions of their own."""
 
-from __future__ import annotations
-
 import pytest
 
 pytest_plugins = ["pytester"]

@@ -1,7 +1,5 @@
 """The cluster that starts ahead: who gets it, and that nothing of it is left."""
 
-from __future__ import annotations
-
 import os
 import re
 import signal

@@ -1,7 +1,5 @@
 """A group, a queue and a job that stand still, as the status and the metrics of real brokers show them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from harness.kit_monitoring import metric

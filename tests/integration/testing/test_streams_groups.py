@@ -1,7 +1,5 @@
 """Streams groups as tests and operators see them: the kit, `klamm groups`, the console, metrics and backups."""
 
-from __future__ import annotations
-
 import asyncio
 import urllib.request
 from datetime import timedelta

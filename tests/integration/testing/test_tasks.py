@@ -1,7 +1,5 @@
 """The tasks of tests/campaigns/kit_tasks/ are short and work. Some run here, once and each with another library."""
 
-from __future__ import annotations
-
 import ast
 import subprocess
 import sys

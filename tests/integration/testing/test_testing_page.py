@@ -1,7 +1,5 @@
 """The files of docs/testing/index.md are one project, whose tests pass without a warning."""
 
-from __future__ import annotations
-
 from importlib.util import find_spec
 
 import pytest

@@ -1,7 +1,5 @@
 """The kit's topics and groups, on the cluster that the fixture `klamm` shares."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import threading

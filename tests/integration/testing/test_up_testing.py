@@ -1,7 +1,5 @@
 """`klamm up --testing`, and the commands and the kit that use such a cluster from other processes."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import signal

@@ -1,7 +1,5 @@
 """Warnings about clients in a project's own session of pytest."""
 
-from __future__ import annotations
-
 import pytest
 from harness.sample_project import assert_shows
 from harness.samples import sample

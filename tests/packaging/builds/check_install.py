@@ -3,8 +3,6 @@
 `make wheels` and cibuildwheel run it for each wheel, and tests/smoke/test_build.py runs it for the build under test.
 """
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from itertools import islice

@@ -1,7 +1,5 @@
 """The engine and the image that run.py provides."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import closing

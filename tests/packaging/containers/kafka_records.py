@@ -1,7 +1,5 @@
 """Writes and reads some records with kafka-python."""
 
-from __future__ import annotations
-
 from harness.waiting import WAIT_MS, WAIT_S
 from kafka import KafkaConsumer, KafkaProducer
 

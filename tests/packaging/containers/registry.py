@@ -1,7 +1,5 @@
 """What a program does with the schema registry of a container."""
 
-from __future__ import annotations
-
 import httpx
 from harness.waiting import WAIT_S, wait_for
 

@@ -7,8 +7,6 @@ Debian 12. DOCKER_HOST and Docker's current context are never used.
 The image has pure Python. For the compiled one, set KLAMM_COMPILE to 1.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import platform

@@ -1,7 +1,5 @@
 """The compose files, with the commands of docs/operations/containers.md."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """The image by itself: without any setting it is a cluster, for this machine and for other containers."""
 
-from __future__ import annotations
-
 import uuid
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack

@@ -1,7 +1,5 @@
 """A node with a limit of 256 MiB slows its clients down. It is not killed, and it disconnects none of them."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

@@ -1,7 +1,5 @@
 """Programs that use testcontainers: with its own KafkaContainer, and with ours."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from pathlib import Path

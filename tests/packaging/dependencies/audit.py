@@ -7,8 +7,6 @@ pip-audit alone would not do. Behind a cache of packages that has no advisories,
 found" and ends with 0. So it is first asked about a version that is known to be vulnerable.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import subprocess

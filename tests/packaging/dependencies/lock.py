@@ -1,7 +1,5 @@
 """Updates the versions and hashes of the image's packages and the release's tools, so that they fit pyproject.toml."""
 
-from __future__ import annotations
-
 import argparse
 import runpy
 import subprocess

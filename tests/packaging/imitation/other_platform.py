@@ -1,7 +1,5 @@
 """What the imitations of macOS and Windows share. Their `sitecustomize` modules use it in every Python process."""
 
-from __future__ import annotations
-
 import sys
 from types import ModuleType
 

@@ -1,7 +1,5 @@
 """Gives each test a namespace in the Kubernetes that KLAMM_TEST_KUBECONFIG names, and never in any other."""
 
-from __future__ import annotations
-
 import os
 import secrets
 import subprocess

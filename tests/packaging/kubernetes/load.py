@@ -4,8 +4,6 @@ As a program, it takes the address of a broker, and answers each line of its inp
 It runs in a pod of Klamm's image, so it cannot import other modules of the tests.
 """
 
-from __future__ import annotations
-
 import sys
 import threading
 import time

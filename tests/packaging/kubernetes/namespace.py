@@ -1,7 +1,5 @@
 """The namespace of one test in a real Kubernetes, with one cluster of Klamm in it."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -4,8 +4,6 @@ It has the same load as test_life_cycle.py, which reports that pause for an upgr
 a broker and a controller, and the next one stops after the chart's minReadySeconds.
 """
 
-from __future__ import annotations
-
 import argparse
 import time
 

@@ -4,8 +4,6 @@ KLAMM_TEST_KUBECONFIG names the kubeconfig of a cluster to use; tests/README.md 
 builds the image and starts a private cluster with node.sh. KUBECONFIG and ~/.kube/config are never used.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import subprocess

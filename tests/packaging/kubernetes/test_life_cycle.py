@@ -3,8 +3,6 @@
 A client writes all the time. After each step, it reads every acknowledged record again.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 import time

@@ -1,7 +1,5 @@
 """The chart with TLS, logins and ACLs, with the commands of the pages on Kubernetes."""
 
-from __future__ import annotations
-
 import base64
 
 import pytest

@@ -1,7 +1,5 @@
 """Other ways to run Klamm in Kubernetes: with own certificates, a bucket, clients outside, or without Helm."""
 
-from __future__ import annotations
-
 import re
 import ssl
 import time

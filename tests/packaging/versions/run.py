@@ -6,8 +6,6 @@ a Python from conda-forge if this machine lacks it. Each run has an environment 
 Klamm installed as its users would install it. For every Python, all that `make test` installs must have wheels.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import re

@@ -1,7 +1,5 @@
 """All brokers lose power at once, and one of them stays dead for longer than the controllers wait for it (rule 37)."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Final
 

@@ -1,8 +1,6 @@
 """A client that gives compaction something to forget: it writes keys and opens a transaction, and a moment later it
 deletes the keys and ends the transaction. Then it fills segments, so that the tombstones and the marker can go."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from functools import partial

@@ -4,8 +4,6 @@ This is the simulator's own bookkeeping: it reads the bytes on the disks, and be
 a broker. A batch is intact if its CRC is right and a leader has appended its records at these offsets in this epoch.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Container, Iterable, Iterator, Mapping
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """The faults of runs with damage. Files are chosen by listing the folders, so that new kinds of files are hit too."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Sequence
 from random import Random

@@ -4,8 +4,6 @@ The premise: another replica has an intact copy of each record that is destroyed
 folder at a time. Each method returns False, and does nothing, if the premise would no longer hold.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from fnmatch import fnmatch
 from itertools import pairwise

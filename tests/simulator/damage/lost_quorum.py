@@ -1,7 +1,5 @@
 """Most controllers lose their folders, or get old copies of them, and the operator runs `klamm recover` (rule 43)."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from random import Random
 from typing import Final

@@ -1,7 +1,5 @@
 """The simulated operator does what error messages and the status say, and nothing else."""
 
-from __future__ import annotations
-
 import asyncio
 from itertools import count
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The kinds of damage, each as sequences of faults (`faults.py` beside this file) that a seed chooses from."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 from random import Random
 from typing import Final

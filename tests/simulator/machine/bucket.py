@@ -1,7 +1,5 @@
 """An object store in memory, which all simulated brokers share, with the faults that real stores have."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import AsyncIterator, Callable

@@ -5,8 +5,6 @@ write to a finished call, `EOF` at the end of a stream. tests/simulator/tests/te
 against both.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections import deque

@@ -1,7 +1,5 @@
 """The server side of gRPC over the simulated network: it replaces `grpc.aio.server`, as far as Klamm uses it."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping

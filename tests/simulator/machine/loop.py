@@ -3,8 +3,6 @@
 The hashes of tasks and futures count up, so that sets of them have the same order in every run.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections import deque

@@ -7,8 +7,6 @@ A link can also be narrow, so that a message takes time in proportion to its siz
 wrong MTU. TCP would send such a message again and again, so it holds up its connection like a cut. Others still work.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import hashlib

@@ -4,8 +4,6 @@ aiokafka keeps topics, partitions and brokers in sets, and their order decides w
 a set of strings differs between processes, so two runs of one seed would differ.
 """
 
-from __future__ import annotations
-
 import asyncio
 import importlib
 from collections.abc import Iterable, Iterator

@@ -4,8 +4,6 @@ A context variable names the process. Tasks, timers and callbacks inherit it fro
 owner. The tasks of a killed process never run again, not even their `finally`.
 """
 
-from __future__ import annotations
-
 import contextvars
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final

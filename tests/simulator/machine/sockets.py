@@ -1,7 +1,5 @@
 """Listening sockets and new connections in the simulated network, as asyncio's servers and clients use them."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

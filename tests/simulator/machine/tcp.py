@@ -5,8 +5,6 @@ is told to pause writing. There is no keepalive: while a direction is cut, its b
 protocols' task. tests/simulator/tests/test_simulated_tcp.py runs the same tests against this and the kernel's TCP.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import socket

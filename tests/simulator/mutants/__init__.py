@@ -1,7 +1,5 @@
 """Planted bugs (mutants). A seed or a scripted test must find each of them (`python -m simulator.mutants`)."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from simulator.mutants import (

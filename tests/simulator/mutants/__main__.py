@@ -1,7 +1,5 @@
 """Plants each bug, and checks that a seed or a scripted test finds it. The exit code is 1 if a bug survives."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 from concurrent.futures import as_completed

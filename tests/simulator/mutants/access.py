@@ -1,7 +1,5 @@
 """Bugs in the checks of what a client may do."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from klamm.broker.access.partitions import ClientPartitions

@@ -1,7 +1,5 @@
 """Bugs in tiered topics and in the copy that a bucket has. They are hunted in the world with a bucket."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from klamm.broker.bucket.downloads import Downloads

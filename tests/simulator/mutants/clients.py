@@ -1,7 +1,5 @@
 """Bugs in the SDK's producer that brokers cannot make up for."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from klamm.client.produce.partition_queue import PartitionQueue

@@ -1,7 +1,5 @@
 """Planted bugs in what goes when its time is over: tombstones and markers (rule 41), and old records (rule 42)."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from klamm.broker.replication.coordinated_compaction import CoordinatedCompaction

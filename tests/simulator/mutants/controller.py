@@ -1,7 +1,5 @@
 """Bugs in the controllers' decisions: ISR changes, elections, registrations, reassignments."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from klamm.broker.replication.rules.leader import LeaderState

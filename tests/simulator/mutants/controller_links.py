@@ -1,7 +1,5 @@
 """Bugs in how brokers and controllers deal with a link or a connection that fails between them."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from klamm.broker.detection.controller_search import ControllerSearch

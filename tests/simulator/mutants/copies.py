@@ -1,7 +1,5 @@
 """Bugs in the appends to a topic that is a copy. They are hunted in the worlds of copies."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from klamm.broker.replication import copies

@@ -1,7 +1,5 @@
 """Bugs in the delivery of delayed records. They are hunted in the small world of delays."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from klamm.broker.delays.ladder import Step

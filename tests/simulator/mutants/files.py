@@ -1,7 +1,5 @@
 """Planted bugs in what a broker does with damaged files when it starts (rule 40)."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from klamm.broker.log.checkpoints.checkpointer import Checkpointer

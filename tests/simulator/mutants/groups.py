@@ -1,7 +1,5 @@
 """Bugs in consumer groups: lost offsets, and partitions with two owners."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from klamm.broker.coordination import loader as shard_loader

@@ -1,7 +1,5 @@
 """Mutants of what keeps a follower from deleting committed records (rule 36)."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from klamm.broker.log.folder.set_aside import SetAsideFolders

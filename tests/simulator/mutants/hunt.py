@@ -1,7 +1,5 @@
 """Plants a mutant, and looks for a seed or a scripted test that fails with it and passes without it."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import signal

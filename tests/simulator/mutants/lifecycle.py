@@ -1,7 +1,5 @@
 """Bugs in how a broker starts and stops."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from klamm.broker.detection.controller_search import ControllerSearch

@@ -1,7 +1,5 @@
 """Bugs in the log: epochs, producers, recovery, retention, failing disks, and compaction."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from klamm.broker.log import partition_log

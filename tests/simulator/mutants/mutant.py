@@ -5,8 +5,6 @@ that do not occur exactly once are an error. So a mutant whose function has chan
 nothing.
 """
 
-from __future__ import annotations
-
 import ast
 import inspect
 import sys
@@ -141,7 +139,6 @@ def _compiled(source: str, function: FunctionType, owner: Any, name: str) -> Any
     in_class = not isinstance(owner, ModuleType)
     if in_class:
         source = f"class {owner.__name__}:\n" + textwrap.indent(source, "    ")
-    # The compiler inherits this file's `from __future__ import annotations`.
     code = compile(ast.parse(source), f"<mutant of {function.__qualname__}>", "exec")
     names: dict[str, Any] = {}
     exec(code, function.__globals__, names)

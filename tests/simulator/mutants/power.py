@@ -1,7 +1,5 @@
 """Mistakes that show only when all machines lose power."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from klamm.broker.log.storage.log_storage import LogStorage

@@ -1,7 +1,5 @@
 """Bugs in the refusal of controllers that are behind the brokers, and in `klamm recover`."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from klamm.broker.membership.metadata_follower import MetadataFollower

@@ -1,7 +1,5 @@
 """Bugs in the search for damaged batches, and in their repair."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from klamm.broker.log.folder.scrubber import LogScrubber

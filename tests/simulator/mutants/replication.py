@@ -1,7 +1,5 @@
 """Bugs in replication: high watermark, ISR, epochs, and how a follower treats its leader's answers."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from klamm.broker.log.writing.batch_writer import BatchWriter

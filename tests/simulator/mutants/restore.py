@@ -1,7 +1,5 @@
 """Bugs in the restore points of a cluster's backup, and in `klamm restore` from a bucket."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from klamm.broker.cuts.leader import LeaderCuts

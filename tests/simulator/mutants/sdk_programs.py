@@ -1,7 +1,5 @@
 """Bugs in the SDK's consumer that ordinary programs meet. They are hunted in the world of such programs."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from klamm.client.consume.callers import Callers

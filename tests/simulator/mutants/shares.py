@@ -1,7 +1,5 @@
 """Bugs in share groups. They are hunted in the small world of share groups, where a seed is several short histories."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from klamm.broker.groups.share import state_keeper

@@ -1,7 +1,5 @@
 """Bugs in the copier's cuts. They are hunted in the small world of a standby."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from klamm.migration.cuts import Cuts

@@ -1,7 +1,5 @@
 """Bugs by which the status calls a cluster healthy that is not, or names the wrong cause (rule 44)."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from klamm.broker.membership.lifecycle import BrokerLifecycle

@@ -1,7 +1,5 @@
 """Bugs in streams groups: tasks with two owners or none, stale commits and maps, and state that moves for nothing."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from klamm.broker.groups.streams import codec, current_assignment, heartbeats

@@ -1,7 +1,5 @@
 """Reads and writes tests/simulator/mutants/README.md, which says what has found each planted bug."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from pathlib import Path

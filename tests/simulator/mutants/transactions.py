@@ -4,8 +4,6 @@ had.
 They are hunted in the small world of transactions, where a seed is several short histories.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from klamm.broker.coordination.waiting_commits import WaitingCommits

@@ -6,8 +6,6 @@ This module connects them to the world, and raises the first broken rule. `liste
 also breaks others: 3 and 5 for rule 10, any for rule 28.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from klamm.broker.coordination.keys import partition_of

@@ -6,8 +6,6 @@ What the rules say is not asked of the code under test. It follows from the meta
 up to the offset that the broker acts on, and from the few forms that the rules have in a run (`access_faults.py`).
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any

@@ -1,7 +1,5 @@
 """The exception and the report of an oracle that saw a broken rule of docs/internals/rules.md."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

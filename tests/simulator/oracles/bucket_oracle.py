@@ -4,8 +4,6 @@ The truth is what leaders have appended. An unclean election forks it, so each l
 batches of the epoch that its log continues, and then its own.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections import Counter
 from collections.abc import Callable, Iterator

@@ -16,8 +16,6 @@ registration on: until then, the others cannot know of the loss and rightly coun
 all its topics, a power cut excuses nothing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple

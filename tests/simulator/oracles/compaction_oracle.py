@@ -11,8 +11,6 @@ Records of aborted transactions may always go, and replace nothing. Those that a
 yet.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any, NamedTuple
 

@@ -1,7 +1,5 @@
 """Rules D1 to D3: watches all movers. The value of a delayed job begins with "delayed" and its due time."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable
 from typing import TYPE_CHECKING, Any

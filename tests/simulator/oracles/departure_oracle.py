@@ -5,8 +5,6 @@ exceptions: a broker that could not reach the controllers for as long as it may 
 the ISR are all stopping too, because none of them may take over.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -4,8 +4,6 @@
 21  a group's fetched offsets are those last acked when the request was made, or later ones
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 

@@ -5,8 +5,6 @@
 22  in one generation no partition has two owners
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from weakref import WeakKeyDictionary

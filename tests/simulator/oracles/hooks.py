@@ -3,8 +3,6 @@
 Install the hooks after everything else that the run replaces (mutants), so that they see the code that really runs.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """Connects the oracles to the code under test: which method reports what to which oracle."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any

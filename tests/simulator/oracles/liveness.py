@@ -1,7 +1,5 @@
 """Checks that a cluster has recovered: what must be true some time after all faults have ended."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from klamm.broker.coordination.shard import ShardState

@@ -9,8 +9,6 @@
 27  a batch that was appended without an error is in the file
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container, Sequence
 
 from klamm.proto.identifiers import TopicIdPartition

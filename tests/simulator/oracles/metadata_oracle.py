@@ -10,8 +10,6 @@
 27  a leader whose disk is full is replaced only by a broker that has space
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from klamm.cluster.image import MetadataImage, PartitionImage

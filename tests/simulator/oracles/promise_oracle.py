@@ -7,8 +7,6 @@
 17  a record of an idempotent producer is there once
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Mapping, Sequence
 from typing import NamedTuple
 

@@ -8,8 +8,6 @@
 `RaftOracle` looks at the controllers from time to time; only this oracle sees states that last for a moment.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any, Final, Protocol
 

@@ -4,8 +4,6 @@ A term has one leader, committed entries never change, a leader has all of them,
 votes twice, and a restarted controller has what was on its disk.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 

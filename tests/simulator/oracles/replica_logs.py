@@ -4,8 +4,6 @@ A log here outlives its broker's process, as the disk does. It keeps the records
 removed: it is the history of the replica, and only a truncation shortens it.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
 from copy import deepcopy

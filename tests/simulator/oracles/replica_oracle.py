@@ -8,8 +8,6 @@
 17  a replica remembers of each producer exactly what is in its log: no less, and nothing that was truncated
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Any, Protocol
 

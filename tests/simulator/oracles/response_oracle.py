@@ -8,8 +8,6 @@
 23  the last stable offset is not past the high watermark
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from simulator.oracles.breach import Report

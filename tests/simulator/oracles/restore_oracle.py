@@ -3,8 +3,6 @@
 It also watches under which prefixes each cluster puts and deletes (rule B13).
 """
 
-from __future__ import annotations
-
 import struct
 from collections import defaultdict
 from dataclasses import dataclass, field

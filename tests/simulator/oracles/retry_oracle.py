@@ -1,7 +1,5 @@
 """Rule D5: follows released jobs through the ladder. A copy is known by its value and by its generation."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Sequence

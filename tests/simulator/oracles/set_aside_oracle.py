@@ -1,7 +1,5 @@
 """Rule 36: a follower cuts no record below its high watermark of which its disk has no copy that a power cut spares."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 

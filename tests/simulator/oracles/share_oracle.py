@@ -5,8 +5,6 @@ account of locks and counts. A record is known by its place and its value, since
 again.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass

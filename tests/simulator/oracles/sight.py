@@ -1,7 +1,5 @@
 """Read access for the oracles: the memory of a world's processes, and their disks."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import count
 

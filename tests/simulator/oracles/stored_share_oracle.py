@@ -1,7 +1,5 @@
 """Rules S3 and S5: what the leaders of share partitions write to their coordinator, and what they load from it."""
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Sequence

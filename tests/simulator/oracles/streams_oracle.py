@@ -1,7 +1,5 @@
 """Checks the rules of streams groups (K1 to K6), for the topologies of `harness.streams_groups.word_count`."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 

@@ -1,7 +1,5 @@
 """What a node does and reports while other nodes are away."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Permissions of clients that change while they write and read."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from random import Random
 

@@ -1,7 +1,5 @@
 """A backup in a directory has the records and the offsets of one cut, and waits for no open transaction."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """A backup in a directory goes on when topics are deleted, and stays right when compaction removes tombstones."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`AsyncConsumer.run_batches` on a simulated cluster. The blocking consumer shares its loop."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """Whole clusters in which links break or nodes die, and what the nodes then report (rule 44)."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from random import Random

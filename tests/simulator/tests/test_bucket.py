@@ -1,7 +1,5 @@
 """A cluster with a bucket keeps its rules under random faults. `make simulate` runs many more histories."""
 
-from __future__ import annotations
-
 import pytest
 from simulator.worlds.bucket import play
 

@@ -1,7 +1,5 @@
 """Brokers check their bucket, and do nothing in one that is not the cluster's."""
 
-from __future__ import annotations
-
 import asyncio
 from unittest.mock import patch
 

@@ -1,7 +1,5 @@
 """The oracle and the operator of the world `bucket` raise no false alarm, above all after a recovery."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import closing

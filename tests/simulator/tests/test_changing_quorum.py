@@ -3,8 +3,6 @@
 A failure names its seed; `KLAMM_SEED=n` runs only that seed.
 """
 
-from __future__ import annotations
-
 import pytest
 from simulator.worlds.changing_quorum import play
 from simulator.worlds.quorum import SEEDS_A_TEST, seeds

@@ -1,7 +1,5 @@
 """A classic group under random faults. A failure prints its seed; `KLAMM_SEED=n` runs only that seed."""
 
-from __future__ import annotations
-
 import os
 
 import pytest

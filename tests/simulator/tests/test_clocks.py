@@ -1,7 +1,5 @@
 """Whole clusters with wrong clocks: what is deleted, what is refused, and what the active controller reports."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable

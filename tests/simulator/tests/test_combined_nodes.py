@@ -3,8 +3,6 @@
 Each hands over the partitions that it leads, and finds a majority of the controllers for it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from random import Random

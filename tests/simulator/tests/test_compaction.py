@@ -5,8 +5,6 @@ part of it or nothing. Where two replicas hold a record at an offset, it is the 
 records that no later record replaces.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from typing import Any, NamedTuple

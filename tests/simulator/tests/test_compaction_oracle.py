@@ -1,7 +1,5 @@
 """The simulator's oracle of compaction: each rule fails where it should, and only there."""
 
-from __future__ import annotations
-
 import pytest
 from klamm.proto.identifiers import TopicId, TopicIdPartition
 from simulator.oracles.breach import Findings

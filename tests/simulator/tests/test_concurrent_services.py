@@ -1,7 +1,5 @@
 """`AsyncConsumer.run` with `concurrency`, on a simulated cluster."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import nullcontext, suppress
 from random import Random

@@ -1,7 +1,5 @@
 """Rule 22 for KIP-848 groups: a partition has one owner at a time, whatever happens to members and coordinators."""
 
-from __future__ import annotations
-
 import pytest
 from simulator.worlds.consumer_group import play
 

@@ -1,7 +1,5 @@
 """A copy equals its source under random faults. `make simulate` runs many more histories."""
 
-from __future__ import annotations
-
 import pytest
 from simulator.worlds.copies import play
 

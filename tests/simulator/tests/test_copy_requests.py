@@ -1,7 +1,5 @@
 """A topic that is a copy, as the SDK sees it in a simulated cluster."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 

@@ -1,7 +1,5 @@
 """What replication and elections do with the table of links, in whole clusters with the default timeouts."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from functools import partial

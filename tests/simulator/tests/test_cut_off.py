@@ -1,7 +1,5 @@
 """A broker that is cut off sends its clients away. One whose controllers are down does not."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Runs with damaged files and wrong clocks. `run_script` shows how to write one for a certain situation."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 from random import Random

@@ -1,7 +1,5 @@
 """Backups of a simulated cluster whose files are damaged: a restore goes on, and the next backup repairs them."""
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

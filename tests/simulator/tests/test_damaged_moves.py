@@ -1,7 +1,5 @@
 """In a whole cluster: no move takes away the last intact copy of a record."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

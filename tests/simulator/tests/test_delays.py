@@ -1,7 +1,5 @@
 """No delayed job is early, lost or stalled under random faults. `make simulate` runs many more histories."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Brokers whose files differ act on the safest values, and the controllers name them."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

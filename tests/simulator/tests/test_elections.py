@@ -1,7 +1,5 @@
 """Whole clusters in which logs are compared: after power failures, with old copies, and around a cut-off leader."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from random import Random

@@ -1,7 +1,5 @@
 """A run fails if a node's task does, although the node itself survives that."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """min.insync.replicas from the files of nodes, while brokers and controllers fail and start again."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

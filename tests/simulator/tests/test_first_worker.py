@@ -1,7 +1,5 @@
 """The first worker of a queue that nobody has set up, if the setup is refused or interrupted."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from typing import Any

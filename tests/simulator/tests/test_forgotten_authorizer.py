@@ -1,7 +1,5 @@
 """While ACLs are stored, a node whose file lacks authorizer.class.name does not start."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

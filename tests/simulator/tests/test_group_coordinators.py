@@ -9,8 +9,6 @@ never one that nobody committed. (A coordinator that was deposed and does not kn
 has begun; Apache Kafka's returns the offsets from before it was deposed.)
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """A broker and a controller lose their link or their connection, while both keep running."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 

@@ -1,7 +1,5 @@
 """Workers of the SDK in a whole cluster, with one attempt for each job: whatever the cluster does, none is archived."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """A whole simulated cluster whose clients all speak Kafka's protocol: aiokafka over the simulated TCP."""
 
-from __future__ import annotations
-
 import pytest
 from simulator.kafka_run import play, run_kafka_clients
 

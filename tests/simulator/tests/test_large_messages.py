@@ -1,7 +1,5 @@
 """A leader that loses only large messages gives way. One whose followers are slow, or at fault themselves, stays."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from itertools import permutations

@@ -1,7 +1,5 @@
 """One partition through many leader changes, in short random histories (`worlds/one_partition.py`)."""
 
-from __future__ import annotations
-
 import pytest
 from simulator.worlds.one_partition import draw, play, shortest
 

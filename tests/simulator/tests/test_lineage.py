@@ -1,7 +1,5 @@
 """Clusters that were restored from one another share a bucket, and destroy nothing that another needs (rule B13)."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from typing import Any

@@ -1,7 +1,5 @@
 """What the simulator's oracles hear of the code under test."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from unittest.mock import ANY, MagicMock
 

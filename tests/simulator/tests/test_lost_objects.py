@@ -1,7 +1,5 @@
 """Objects that the bucket has lost are noticed and replaced, and erased records leave it (rules B6 and B11)."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Brokers with a small memory limit."""
 
-from __future__ import annotations
-
 import asyncio
 from unittest.mock import Mock
 

@@ -1,7 +1,5 @@
 """Planted bugs: each still matches the code, changes it, and restores it afterwards."""
 
-from __future__ import annotations
-
 import inspect
 from pathlib import Path
 from types import FunctionType

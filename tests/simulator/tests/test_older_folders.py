@@ -1,7 +1,5 @@
 """Nodes that start from older copies of their folders leave the bucket alone until `klamm recover`."""
 
-from __future__ import annotations
-
 import asyncio
 from random import Random
 from unittest.mock import AsyncMock, PropertyMock, patch

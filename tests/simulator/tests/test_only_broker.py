@@ -1,7 +1,5 @@
 """The SDK stays at the address where a cluster's only broker has answered, whatever that broker advertises."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

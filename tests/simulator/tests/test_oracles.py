@@ -4,8 +4,6 @@ An oracle that cannot fail is worth nothing. Logs and commitments are here; meta
 clients are in test_oracles_of_nodes.py.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 from uuid import UUID

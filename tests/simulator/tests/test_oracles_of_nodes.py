@@ -1,7 +1,5 @@
 """The oracles of metadata, quorum, responses, groups, clients: each fails where it should, and only there."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import Any

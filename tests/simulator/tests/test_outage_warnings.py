@@ -1,7 +1,5 @@
 """During an outage, each kind of client soon says why it waits, and does not repeat itself."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Coroutine

@@ -1,7 +1,5 @@
 """A leader is cut off while a producer has batches in flight to it, and the producer continues with the next leader."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Whole clusters in which all machines lose power."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

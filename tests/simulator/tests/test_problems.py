@@ -1,7 +1,5 @@
 """In an intact cluster: problems reach the status whichever node fails, and `klamm verify` compares real replicas."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

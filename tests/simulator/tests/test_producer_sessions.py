@@ -1,7 +1,5 @@
 """A transactional producer of the SDK whose process, host or connection fails in the middle of a transaction."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Any

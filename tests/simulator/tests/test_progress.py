@@ -1,7 +1,5 @@
 """Each bound on progress can fail: a bug that only holds the cluster up is found during the run, before any healing."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from contextlib import ExitStack

@@ -1,7 +1,5 @@
 """The small objects of a quiet partition are merged, and nothing is lost on the way (rule B15)."""
 
-from __future__ import annotations
-
 import asyncio
 from random import Random
 from typing import Final, cast

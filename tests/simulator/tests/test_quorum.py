@@ -1,7 +1,5 @@
 """Raft's rules under random faults, over many seeds. A failure names its seed; `KLAMM_SEED=n` runs only that seed."""
 
-from __future__ import annotations
-
 import pytest
 from simulator.worlds.quorum import SEEDS_A_TEST, QuorumWorld, play, seeds
 

@@ -1,7 +1,5 @@
 """The simulator's oracle of controllers' journals, votes and words: it fails where it should, and only there."""
 
-from __future__ import annotations
-
 import pytest
 from simulator.oracles.breach import Findings
 from simulator.oracles.quorum_oracle import QuorumOracle

@@ -4,8 +4,6 @@ In each test, 4 records are kept and 3 are lost. The producers come back first, 
 so that an old position is in range again.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Controllers that are lost, or come back as old copies, and `klamm recover` (rule 43), in a simulated cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A store may refuse to delete single objects, or list slowly. The sweep then does what it can, and is reported."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable
 

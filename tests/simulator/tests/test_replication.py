@@ -3,8 +3,6 @@
 A failure prints its seed; `KLAMM_SEED=n pytest tests/simulator/tests` runs only that seed, `KLAMM_SEEDS=n` runs more.
 """
 
-from __future__ import annotations
-
 import os
 
 import pytest

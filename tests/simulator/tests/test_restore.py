@@ -1,7 +1,5 @@
 """A restore in a simulated cluster keeps offsets, resumes, and leaves topics with other records alone."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any

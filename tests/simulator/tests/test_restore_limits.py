@@ -1,7 +1,5 @@
 """What a restore from a directory leaves out, and what it refuses, unless it is told otherwise."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from datetime import datetime, timedelta

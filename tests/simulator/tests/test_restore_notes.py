@@ -1,7 +1,5 @@
 """A restore notes its ends, and continues there (rule 51)."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from pathlib import Path

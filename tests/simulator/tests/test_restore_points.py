@@ -1,7 +1,5 @@
 """The backup of a simulated cluster in its bucket, and its restore (rules B13 and B14)."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import time

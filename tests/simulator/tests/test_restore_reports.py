@@ -1,7 +1,5 @@
 """A restore from a directory says which groups lose records, and which records the retention is going to delete."""
 
-from __future__ import annotations
-
 import os
 import time
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """A seed gives the same run, byte for byte: a second time in one process, and in a process with other string hashes."""
 
-from __future__ import annotations
-
 import functools
 import hashlib
 import itertools

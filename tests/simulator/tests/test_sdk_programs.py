@@ -1,7 +1,5 @@
 """Ordinary programs lose no record and make progress. `make simulate WORLD=programs` runs many more histories."""
 
-from __future__ import annotations
-
 import pytest
 from simulator.worlds.sdk_programs import play
 

@@ -1,7 +1,5 @@
 """What a failing or slow call costs a service with `concurrency`, on a simulated cluster."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from contextlib import nullcontext, suppress

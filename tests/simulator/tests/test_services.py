@@ -1,7 +1,5 @@
 """`AsyncConsumer.run` on a simulated cluster, where outages and slow handlers take no real time."""
 
-from __future__ import annotations
-
 import asyncio
 from itertools import pairwise
 

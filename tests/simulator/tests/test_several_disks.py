@@ -1,7 +1,5 @@
 """In a whole cluster: a disk costs only its own replicas, and no empty log takes the place of a last copy."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """No job is lost under random faults: short histories of a share group. `make simulate` runs many more."""
 
-from __future__ import annotations
-
 import pytest
 from simulator.worlds.shares import play
 

@@ -1,7 +1,5 @@
 """The simulated gRPC does what grpc.aio does, as far as Klamm relies on it: each expectation is held against both."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 from collections.abc import AsyncIterator, Awaitable, Callable

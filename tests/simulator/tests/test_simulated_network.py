@@ -1,7 +1,5 @@
 """The simulated network by itself: late messages, narrow links, and paths that lose large messages."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from random import Random

@@ -1,7 +1,5 @@
 """The simulated TCP does what the kernel's does, as asyncio's protocols see it: both are held to each expectation."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from collections.abc import Callable

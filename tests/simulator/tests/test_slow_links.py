@@ -1,7 +1,5 @@
 """A cluster with slow links elects, replicates and commits."""
 
-from __future__ import annotations
-
 import asyncio
 from unittest.mock import Mock, patch
 

@@ -1,7 +1,5 @@
 """A lagging standby can be promoted at any moment. `make simulate` runs many more histories."""
 
-from __future__ import annotations
-
 from unittest.mock import patch
 
 import pytest

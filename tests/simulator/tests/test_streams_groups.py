@@ -1,7 +1,5 @@
 """The rules of streams groups, whatever happens to members, topics and coordinators."""
 
-from __future__ import annotations
-
 import pytest
 from simulator.worlds.streams_group import play
 

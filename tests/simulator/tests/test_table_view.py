@@ -1,7 +1,5 @@
 """`AsyncTableView` on a simulated cluster. The blocking view has the same follower."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import weakref

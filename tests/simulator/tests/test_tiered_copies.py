@@ -1,7 +1,5 @@
 """A copy can be tiered. `make simulate WORLD=tiered_copies` runs many more histories."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """After `klamm recover`, the metadata may know less than the bucket has, until the leader has listed its objects."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Tiered topics in a simulated cluster, as clients and operators see them."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 import itertools

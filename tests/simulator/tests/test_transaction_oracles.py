@@ -1,7 +1,5 @@
 """The oracles of transactions: each reports what it should, and nothing else."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable
 from types import SimpleNamespace

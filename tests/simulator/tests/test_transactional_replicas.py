@@ -1,7 +1,5 @@
 """Replicas under transactions and random faults: no transaction stays open, none is torn, and readers see the rest."""
 
-from __future__ import annotations
-
 import os
 
 import pytest

@@ -3,8 +3,6 @@
 `KLAMM_SEED=17 .venv/bin/python -m pytest FILE` repeats only this seed; KLAMM_SEEDS=n runs more.
 """
 
-from __future__ import annotations
-
 import os
 
 import pytest

@@ -1,7 +1,5 @@
 """A consumer with `until_end` finishes the records of its start, and no others."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import AsyncExitStack
 from typing import Any

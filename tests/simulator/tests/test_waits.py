@@ -1,7 +1,5 @@
 """The stopwatch of the progress bounds counts only the time in which a wait lasts and can end."""
 
-from __future__ import annotations
-
 from simulator.oracles.breach import Findings
 from simulator.oracles.progress.waits import NEVER, Wait, Waits
 

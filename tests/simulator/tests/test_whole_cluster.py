@@ -1,7 +1,5 @@
 """A few seeds of the whole simulated cluster; `make simulate` runs a thousand."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Replicas under random faults, while partitions move between the workers of one broker."""
 
-from __future__ import annotations
-
 import os
 
 import pytest

@@ -1,7 +1,5 @@
 """Runs a client and a server over grpc.aio and over the simulated gRPC, which must behave the same."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable

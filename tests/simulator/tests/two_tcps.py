@@ -1,7 +1,5 @@
 """Runs two processes over the kernel's TCP and over the simulated TCP, which must behave the same."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from random import Random

@@ -8,8 +8,6 @@ they are recovered. At last all disks are lost, and a cluster that is restored f
 records.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator

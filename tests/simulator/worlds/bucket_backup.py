@@ -1,7 +1,5 @@
 """A simulated cluster that backs itself up to its bucket, for scripted tests of backups and restores."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Any
 

@@ -4,8 +4,6 @@ Controllers join with an empty disk, are added and removed, lose their disk and 
 are the same: one leader per term, and committed entries stay, whatever the voters are.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from klamm.controller.raft.contract import NotRaftLeaderError, RaftRole, VoterChangeError

@@ -5,8 +5,6 @@ outcome stays unknown. A coordinator can end at any moment; the next one starts 
 committed and a random part of the rest.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """A client of a classic group: joins, syncs, heartbeats, retries, and makes the assignment when it leads."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 

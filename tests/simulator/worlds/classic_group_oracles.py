@@ -1,7 +1,5 @@
 """Checks a classic group at every step, whatever fails: rule 22, and the rules that it depends on."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 from klamm.broker.groups.group_request import GroupState, HeartbeatRequest, JoinResult, SyncResult

@@ -4,8 +4,6 @@ Only their surroundings are simulated: clocks, network, disks, the kernel that k
 source of randomness. One seed decides them all.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc

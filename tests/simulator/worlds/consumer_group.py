@@ -4,8 +4,6 @@ Requests of one member are never reordered: a connection is answered in order, a
 another one. KIP-848 has no sequence number by which a coordinator could detect this.
 """
 
-from __future__ import annotations
-
 import random
 from dataclasses import dataclass, field, replace
 from uuid import UUID

@@ -4,8 +4,6 @@ The source has gaps, empty batches and transactions, and its start sometimes ove
 copy is compacted. `make simulate WORLD=copies` runs many seeds.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Coroutine
 from dataclasses import replace

@@ -4,8 +4,6 @@ Movers and their logs are real. The ladder has three levels, and all its times a
 Some histories have only planned changes.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from random import Random

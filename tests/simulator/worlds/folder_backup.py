@@ -1,7 +1,5 @@
 """Backs up a topic of a simulated cluster to a folder and restores it, for scripted tests."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from pathlib import Path

@@ -7,8 +7,6 @@ states which the whole cluster seldom does, such as a new leader whose log is em
 A history is a list of steps, and each step is valid in any state. So removing steps can reduce a failing history.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from random import Random

@@ -1,7 +1,5 @@
 """Clients that are being acknowledged just as the power fails, and the check that nothing is lost (rule 3)."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections.abc import Callable

@@ -8,8 +8,6 @@ leader epoch or producer id, and no epoch of a transactional producer. A fenced 
 topic with flush.messages=1, as the schema registry has, stays once anybody has seen it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine
 from random import Random

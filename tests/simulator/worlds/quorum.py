@@ -6,8 +6,6 @@ that was acknowledged to a client is never lost. When the faults have ended, the
 under load must succeed at the first try.
 """
 
-from __future__ import annotations
-
 import heapq
 import json
 import os

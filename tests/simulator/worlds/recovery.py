@@ -4,8 +4,6 @@ The oracles of the large world take the metadata log for one history that only g
 acknowledged record must be on every replica in the end, once, and no process may end.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from random import Random

@@ -1,7 +1,5 @@
 """One run of the replicas' world: producers, readers and random faults, while its oracles watch."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Coroutine
 from random import Random

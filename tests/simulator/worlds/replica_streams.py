@@ -1,7 +1,5 @@
 """Replication streams between the brokers of the replicas' world, which the seed delays, blocks and breaks."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from random import Random

@@ -3,8 +3,6 @@
 One state machine stands for the quorum of controllers, and brokers can be cut off from it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from random import Random

@@ -1,7 +1,5 @@
 """Checks the rules of replication (docs/internals/rules.md) on the replicas' world, while it runs and at its end."""
 
-from __future__ import annotations
-
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.replication.partition import Partition
 from klamm.cluster.image import MetadataImage, PartitionImage

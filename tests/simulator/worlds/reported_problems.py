@@ -1,7 +1,5 @@
 """A simulated cluster with the topic `orders`, for scripted tests of the problems that its brokers report."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Any

@@ -4,8 +4,6 @@ Brokers are killed, paused and cut off, and the bucket misbehaves. Sometimes a r
 In the end all disks are lost, and other and fewer brokers take over. `make simulate WORLD=restore` runs many seeds.
 """
 
-from __future__ import annotations
-
 import asyncio
 import copy
 import itertools

@@ -4,8 +4,6 @@ They loop, are slow, share a consumer among tasks, change their subscription and
 All of them rely on automatic commits. The simulator has no threads, so they use the asyncio class.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Coroutine
 from contextlib import suppress

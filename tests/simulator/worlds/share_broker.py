@@ -4,8 +4,6 @@ forwarder.
 Only the links between them are simulated.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any

@@ -1,7 +1,5 @@
 """The clients of the world of share groups: a producer of jobs, and members that do anything that members may do."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from functools import partial

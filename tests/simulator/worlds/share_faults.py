@@ -1,7 +1,5 @@
 """The faults that the world of share groups has besides those of the world of transactions."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial

@@ -1,7 +1,5 @@
 """A member with long jobs, which follows its partition from leader to leader as the gateway does (rule S10)."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from functools import partial

@@ -6,8 +6,6 @@ Faults strike between any two writes. In some histories the jobs are written in 
 Run one history with `play(seed)`; it raises the first broken rule.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections.abc import Awaitable, Callable, Iterator

@@ -4,8 +4,6 @@ At the primary, a transactional program bills orders, and delayed jobs move thro
 two requests of the copier. After each change of the standby, the oracle checks what a promotion would leave.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress
 from functools import partial

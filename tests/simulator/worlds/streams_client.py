@@ -1,7 +1,5 @@
 """Instances of a Kafka Streams application and their threads, as far as a streams group sees them."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Any
 

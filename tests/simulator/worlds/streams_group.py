@@ -4,8 +4,6 @@ The coordinator moves between any two writes, its log is compacted, and requests
 When the faults have ended the group must become Stable, and an instance that restarts must get its tasks back.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from itertools import count

@@ -1,7 +1,5 @@
 """The table of the worlds that `make simulate` runs, and in which planted bugs are hunted."""
 
-from __future__ import annotations
-
 import gc
 import logging
 import math

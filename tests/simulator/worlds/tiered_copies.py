@@ -4,8 +4,6 @@ The source is that of `copies.py`, and all its records are older than the copy's
 have dropped the history, and consumers must get the source's records: from the copy, and after its promotion.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from random import Random

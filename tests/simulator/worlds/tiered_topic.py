@@ -1,7 +1,5 @@
 """A simulated cluster with a bucket and one tiered topic, for scripted tests."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager

@@ -3,8 +3,6 @@
 Only the network between them is simulated. The controllers are a single state machine, as in `replicas.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, Any, Final, TypeVar

@@ -8,8 +8,6 @@ They speak both protocols. With version 1 a producer keeps its epoch from one tr
 partition before it writes there. With version 2 (KIP-890) it gets a new epoch at the end of each transaction.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import replace

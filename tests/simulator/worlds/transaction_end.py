@@ -1,7 +1,5 @@
 """What must be true of the world of transactions when all clients are gone and everything is at rest."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final

@@ -1,7 +1,5 @@
 """The faults of the world of transactions. Each strikes once, between two writes of the brokers."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Final

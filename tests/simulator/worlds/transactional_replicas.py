@@ -3,8 +3,6 @@
 The world with the real coordinator is `transactions.py`. Here a test decides when an answer comes.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from typing import Any

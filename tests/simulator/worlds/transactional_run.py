@@ -5,8 +5,6 @@ So this world reaches the races between question, marker and append thousands of
 coordinator (`transactions.py`) seldom does.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Coroutine, Sequence
 from random import Random

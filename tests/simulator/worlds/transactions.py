@@ -7,8 +7,6 @@ Faults strike between any two writes: each waits for a number of appended batche
 A history takes some tens of milliseconds. Run one with `play(seed)`; it raises the first broken rule.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import time

@@ -1,7 +1,5 @@
 """The error of a background task is logged and reported, and then the task starts again, ends, or stops its node."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from itertools import pairwise

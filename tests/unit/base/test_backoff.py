@@ -1,7 +1,5 @@
 """Pauses between retries double up to their limit, and start again after a success."""
 
-from __future__ import annotations
-
 from functools import partial
 from random import Random
 

@@ -1,7 +1,5 @@
 """The rule for what clients can make a server hold."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Text loses the characters that could control a terminal, and keeps those that languages need."""
 
-from __future__ import annotations
-
 import pytest
 from klamm.base.escaping import printable
 

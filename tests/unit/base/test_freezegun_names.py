@@ -1,7 +1,5 @@
 """The installed version of freezegun has the private names that Klamm uses."""
 
-from __future__ import annotations
-
 import datetime
 import time
 

@@ -1,7 +1,5 @@
 """Work goes on when the one who waits for it is cancelled."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 from typing import Any

@@ -1,7 +1,5 @@
 """A timeout stays short during a failover, grows for a peer that is slow, and is short again once the peer is fast."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from types import SimpleNamespace

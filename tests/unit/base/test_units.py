@@ -1,7 +1,5 @@
 """Durations and sizes with units."""
 
-from __future__ import annotations
-
 import pytest
 from klamm.base.units import plain_value, readable_value
 

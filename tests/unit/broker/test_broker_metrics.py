@@ -1,7 +1,5 @@
 """From where a broker takes the end of a partition, for the lag of the groups that it coordinates."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The exit code of a broker that cannot start: after 1 systemd starts it again, 2 needs an operator."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from pathlib import Path

@@ -3,8 +3,6 @@
 The one exception is the port of a gRPC server that was bound but never started; see `GrpcPorts.stop`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import os

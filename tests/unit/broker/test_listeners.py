@@ -1,7 +1,5 @@
 """How the listeners of a broker are protected: what its file may say, and what is refused."""
 
-from __future__ import annotations
-
 import ssl
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """What the coordinator of a queue reports when its jobs are deleted."""
 
-from __future__ import annotations
-
 import asyncio
 from unittest.mock import AsyncMock, Mock
 

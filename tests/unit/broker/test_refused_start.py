@@ -1,7 +1,5 @@
 """A broker that cannot or must not start in its log folder changes nothing there, not even what it would repair."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """How a broker stops: in which order, and when it may mark its logs as cleanly closed."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import socket

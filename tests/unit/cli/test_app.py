@@ -1,7 +1,5 @@
 """The klamm command as a user types it, without a running cluster."""
 
-from __future__ import annotations
-
 import json
 import os
 import socket

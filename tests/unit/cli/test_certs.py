@@ -1,7 +1,5 @@
 """`klamm certs` makes files that nodes accept, tells what to do with them, and never overwrites a key."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Which registry a command talks to, and which of them gets a password."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The client commands of `klamm` (topics, produce, consume, brokers, dump-log), against a fake cluster."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

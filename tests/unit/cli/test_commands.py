@@ -1,7 +1,5 @@
 """Other spellings of commands and options mean the same as Klamm's own."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

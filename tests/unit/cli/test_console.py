@@ -1,7 +1,5 @@
 """What `klamm console` says when it starts."""
 
-from __future__ import annotations
-
 import pytest
 from harness.klamm_command import run_klamm
 

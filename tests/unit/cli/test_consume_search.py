@@ -1,7 +1,5 @@
 """`klamm consume` with --key, --where, --latest and --output, against a fake cluster."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

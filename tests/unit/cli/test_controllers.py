@@ -1,7 +1,5 @@
 """`klamm controller list`, `add` and `remove`: what they ask for, and what they print."""
 
-from __future__ import annotations
-
 import json
 from unittest.mock import MagicMock, Mock
 from uuid import UUID

@@ -1,7 +1,5 @@
 """A fault that is printed as a command is read back as the same fault."""
 
-from __future__ import annotations
-
 from typing import Any, get_args
 
 import pytest

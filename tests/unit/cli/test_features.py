@@ -1,7 +1,5 @@
 """`klamm features` shows the level of metadata.version, and asks for a safe downgrade by default."""
 
-from __future__ import annotations
-
 from unittest.mock import MagicMock
 
 import pytest

@@ -1,7 +1,5 @@
 """`klamm --help` is fast because it imports no heavy modules, and a terminal of 80 columns shows all of it."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

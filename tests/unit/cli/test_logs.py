@@ -1,7 +1,5 @@
 """`klamm logs` on the folder of a cluster that is not running."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

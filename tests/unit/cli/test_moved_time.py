@@ -1,7 +1,5 @@
 """Durations as `klamm time advance` takes them."""
 
-from __future__ import annotations
-
 import pytest
 import typer
 from klamm.cli.moved_time import parse_duration

@@ -1,7 +1,5 @@
 """The commands that move partitions (`rebalance`, `broker drain`, ...): what they print, and their exit codes."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

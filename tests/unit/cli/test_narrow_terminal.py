@@ -1,7 +1,5 @@
 """Every table at 80 columns, with long names and long hosts: nothing is cut, and what must not be too wide is not."""
 
-from __future__ import annotations
-
 from typing import Any
 from uuid import UUID
 

@@ -1,7 +1,5 @@
 """`klamm node`: the samples, and what `start` and `format` refuse. tests/integration/operations runs real nodes."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import tomllib

@@ -1,7 +1,5 @@
 """Profiles, and which cluster a command talks to."""
 
-from __future__ import annotations
-
 import json
 import os
 import stat

@@ -1,7 +1,5 @@
 """What `klamm quotas` makes of its arguments. tests/integration/security/test_access.py runs it against a cluster."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 from typing import Any
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """Which files `klamm recover` takes from the folder of a local cluster."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from unittest.mock import MagicMock
 

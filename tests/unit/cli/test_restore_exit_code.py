@@ -1,7 +1,5 @@
 """`klamm restore` fails if it knows that something is missing."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from unittest.mock import AsyncMock
 

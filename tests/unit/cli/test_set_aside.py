@@ -1,7 +1,5 @@
 """`klamm set-aside`, over the real admin client and gRPC calls of a broker whose folder is on a fake disk."""
 
-from __future__ import annotations
-
 import json
 from types import SimpleNamespace
 from typing import Any

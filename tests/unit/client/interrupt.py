@@ -1,7 +1,5 @@
 """Simulates Ctrl-C: raises KeyboardInterrupt at each point where Python checks for signals, one point per run."""
 
-from __future__ import annotations
-
 import _weakrefset
 import gc
 import sys

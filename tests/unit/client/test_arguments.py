@@ -1,7 +1,5 @@
 """What editors and type checkers are told about the clients' arguments is what the clients accept."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

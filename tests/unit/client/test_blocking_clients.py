@@ -2,8 +2,6 @@
 background loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc

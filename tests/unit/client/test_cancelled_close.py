@@ -1,7 +1,5 @@
 """An asyncio client closes completely, however its task is cancelled."""
 
-from __future__ import annotations
-
 import asyncio
 
 import anyio

@@ -1,7 +1,5 @@
 """The arguments of producers and consumers: defaults, bootstrap servers, and errors that name the wrong argument."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The asyncio consumer against a fake cluster over real sockets."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Where a group begins if it chooses nothing, what it does outside of the log, and when a loop's timeout counts."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

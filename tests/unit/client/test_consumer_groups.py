@@ -1,7 +1,5 @@
 """Consumers in groups, against a fake cluster over real sockets. The group is the broker's own state machine."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from typing import Any

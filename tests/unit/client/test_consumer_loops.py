@@ -1,7 +1,5 @@
 """Programs that loop over a consumer: slowly, in several tasks, and until something stops them half-way."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc

@@ -1,7 +1,5 @@
 """A `ConsumerRecord` can be used like kafka-python's named tuple, in both builds."""
 
-from __future__ import annotations
-
 import copy
 import pickle
 

@@ -1,7 +1,5 @@
 """Where a consumer begins, and what happens to its positions when it starts, seeks and changes its subscription."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import Iterator

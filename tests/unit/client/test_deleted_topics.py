@@ -1,7 +1,5 @@
 """A deleted topic does not hold up the commits of a transaction or a service on their other topics."""
 
-from __future__ import annotations
-
 import asyncio
 from unittest.mock import patch
 

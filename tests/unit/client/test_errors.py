@@ -1,7 +1,5 @@
 """Programs for aiokafka and kafka-python find their names in the SDK, and catch the errors that they expect."""
 
-from __future__ import annotations
-
 from importlib import import_module
 from typing import Any
 

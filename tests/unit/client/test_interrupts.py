@@ -1,7 +1,5 @@
 """Ctrl-C, or another exception from a signal handler, at any point: no record is lost, and no lock stays held."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc

@@ -1,7 +1,5 @@
 """ruff bans executors in the SDK, but cannot see a method of an event loop. `client/threads.py` has the reason."""
 
-from __future__ import annotations
-
 from harness.repository import ROOT
 
 

@@ -1,7 +1,5 @@
 """The consumer pauses the garbage collector for a moment, and always turns it on again."""
 
-from __future__ import annotations
-
 import gc
 import subprocess
 import sys

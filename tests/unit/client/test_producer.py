@@ -1,7 +1,5 @@
 """The asyncio producer against a fake cluster over real sockets."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from dataclasses import replace

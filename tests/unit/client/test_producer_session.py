@@ -1,7 +1,5 @@
 """The call that a transactional producer keeps open, so that its coordinator knows that the process lives."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 from collections.abc import Awaitable, Callable

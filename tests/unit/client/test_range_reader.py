@@ -1,7 +1,5 @@
 """`read` and `async_read` return all of a range or raise."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Ranges of offsets and times, as users write them."""
 
-from __future__ import annotations
-
 import pytest
 from klamm.client.record_range import END, START, Position, parse_offset_range
 from klamm.client.structs import EARLIEST, LATEST

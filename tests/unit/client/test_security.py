@@ -1,7 +1,5 @@
 """The arguments for TLS and logins: what is accepted, what is refused, and what is never shown."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

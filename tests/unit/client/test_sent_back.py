@@ -1,7 +1,5 @@
 """Dead letters that are sent back or discarded one by one."""
 
-from __future__ import annotations
-
 from klamm.client import OffsetAndMetadata
 from klamm.client.sent_back import Progress
 

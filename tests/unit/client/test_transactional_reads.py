@@ -1,7 +1,5 @@
 """A consumer whose offsets are committed by transactions: what counts as read, whatever happens between two polls."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 

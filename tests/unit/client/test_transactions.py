@@ -1,7 +1,5 @@
 """Transactional producers, and consumers that read what they commit, against a fake cluster over real sockets."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import pickle

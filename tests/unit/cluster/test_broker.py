@@ -1,7 +1,5 @@
 """What the metadata say of a broker."""
 
-from __future__ import annotations
-
 import pytest
 from klamm.broker.rpc.description import describe_broker
 from klamm.cluster.broker import BrokerRegistration, Endpoint

@@ -1,7 +1,5 @@
 """The difference between two metadata images, and what one broker must do because of it."""
 
-from __future__ import annotations
-
 from harness.metadata_cluster import cluster_of
 from klamm.cluster.delta import BrokerDelta, LocalPartition, MetadataDelta, changed_remote_logs
 from klamm.cluster.image import MetadataImage

@@ -1,7 +1,5 @@
 """Whether the controllers have what a broker has seen."""
 
-from __future__ import annotations
-
 import pytest
 from klamm.cluster.history import TENURES_MAX, History, Tenure
 from klamm.proto.metadata_pb2 import MetadataPosition

@@ -2,8 +2,6 @@
 from its records.
 """
 
-from __future__ import annotations
-
 from uuid import UUID
 
 import pytest

@@ -1,7 +1,5 @@
 """Which states of a partition are valid, and which state may follow which."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The limits on the size of batches and records."""
 
-from __future__ import annotations
-
 import pytest
 from klamm.cluster.features import METADATA_VERSION
 from klamm.cluster.records import CONFIG_RESOURCE_BROKER

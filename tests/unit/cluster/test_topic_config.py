@@ -1,7 +1,5 @@
 """Topic settings: every key, its default, and the error for a wrong value."""
 
-from __future__ import annotations
-
 from dataclasses import fields
 
 import pytest

@@ -1,7 +1,5 @@
 """The names that a topic may have."""
 
-from __future__ import annotations
-
 import pytest
 from klamm.cluster.topic_names import collision_key, topic_name_error
 

@@ -1,7 +1,5 @@
 """The console says in words what has changed between two views of a cluster."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The console asks about groups in portions, and a group that cannot be described does not affect the others."""
 
-from __future__ import annotations
-
 import asyncio
 from unittest.mock import AsyncMock, Mock
 

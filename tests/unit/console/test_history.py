@@ -1,7 +1,5 @@
 """The history of the charts: true rates, gaps where they are not known, and its limits."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """What visitors can make the console hold, with the server that `klamm console` runs."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from typing import Any

@@ -1,7 +1,5 @@
 """The order, the filter and the addresses of the console's tables."""
 
-from __future__ import annotations
-
 import pytest
 from klamm.console.lists import Column, Table, numeric, searched
 from klamm.console.site import ROWS_MAX

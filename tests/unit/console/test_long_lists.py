@@ -1,7 +1,5 @@
 """Clusters with thousands of partitions: the console shows a part of them, and says so."""
 
-from __future__ import annotations
-
 import pytest
 from klamm.console.site import ROWS_MAX, rows_of
 from klamm.console.watch.view import PartitionView

@@ -1,7 +1,5 @@
 """The live page says what does not work now, and what to do."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 from unittest.mock import AsyncMock

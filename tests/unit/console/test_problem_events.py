@@ -1,7 +1,5 @@
 """The timeline tells of damage, repair and waiting."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Which records the console finds, in which order, and what it saves of them."""
 
-from __future__ import annotations
-
 import asyncio
 import csv
 import io

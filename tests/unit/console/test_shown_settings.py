@@ -1,7 +1,5 @@
 """The order and the units of settings."""
 
-from __future__ import annotations
-
 import pytest
 from klamm.client.structs import ConfigEntry
 from klamm.cluster.topic_config import TOPIC_CONFIG_KEYS

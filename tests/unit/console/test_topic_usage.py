@@ -1,7 +1,5 @@
 """The list of topics does not ask thousands of groups again for each sort or filter."""
 
-from __future__ import annotations
-
 import asyncio
 from unittest.mock import AsyncMock
 

@@ -1,7 +1,5 @@
 """Who may use the console, and for how long."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from pathlib import Path

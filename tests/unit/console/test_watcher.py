@@ -1,7 +1,5 @@
 """What the watcher makes of answers that come at different moments."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, cast
 

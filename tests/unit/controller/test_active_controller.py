@@ -1,7 +1,5 @@
 """An active controller's term: when it accepts commands, what it stamps them with, and how it reports their outcome."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import replace

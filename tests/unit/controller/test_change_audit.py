@@ -1,7 +1,5 @@
 """Every change leaves a line with the principal, the address and the names, and no line has a secret."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from typing import Any

@@ -1,7 +1,5 @@
 """A controller's configuration file: accepted values, defaults, and errors for a wrong file."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

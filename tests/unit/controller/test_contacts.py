@@ -1,7 +1,5 @@
 """Which brokers each controller hears, and when the active one should hand over to a standby."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection, Iterable, Mapping
 from typing import Any

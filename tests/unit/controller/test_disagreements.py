@@ -1,7 +1,5 @@
 """Nodes whose files disagree: what is in force, and whom the controllers name."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 

@@ -1,7 +1,5 @@
 """Whether a controller without data is a new one, according to the others."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Sequence

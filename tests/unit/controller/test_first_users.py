@@ -1,7 +1,5 @@
 """`--add-scram` (KIP-900): what it takes and refuses, and that a new cluster begins with these users."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

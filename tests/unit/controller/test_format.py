@@ -1,7 +1,5 @@
 """`klamm node format` takes the same configuration files as the nodes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from klamm.controller.format import main

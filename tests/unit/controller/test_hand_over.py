@@ -1,7 +1,5 @@
 """An active controller whose own node is in maintenance hands over; every other one stays."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection
 

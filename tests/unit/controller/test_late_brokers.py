@@ -1,7 +1,5 @@
 """A new cluster waits for as many brokers as it has voters."""
 
-from __future__ import annotations
-
 import pytest
 from harness.metadata_cluster import cluster_of
 from klamm.controller.late_brokers import expect_brokers, with_replication_advice

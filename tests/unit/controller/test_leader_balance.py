@@ -1,7 +1,5 @@
 """Preferred leaders get their partitions back when they are in sync and alive, and only then."""
 
-from __future__ import annotations
-
 import asyncio
 from uuid import UUID
 

@@ -1,7 +1,5 @@
 """When a broker is dead: every move of the state machine, and the moment of death after a script of events."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pytest

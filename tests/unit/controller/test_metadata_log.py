@@ -2,8 +2,6 @@
 split snapshots.
 """
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

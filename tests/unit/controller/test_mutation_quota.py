@@ -1,7 +1,5 @@
 """controller_mutation_rate counts partitions, refuses new clients, and slows down old ones."""
 
-from __future__ import annotations
-
 from klamm.cluster.image import MetadataImage
 from klamm.cluster.records import client_quota_record
 from klamm.cluster.security.quotas import CONTROLLER_MUTATION_RATE, USER

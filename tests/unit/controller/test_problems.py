@@ -1,7 +1,5 @@
 """The active controller joins its own problems and those of the brokers."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """The active controller decides each command once, and the journal carries the result."""
 
-from __future__ import annotations
-
 import asyncio
 import zlib
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """A controller that cannot or must not start in its data folder changes nothing there."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The controller's gRPC service: following the metadata from any offset, and describing the quorum."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager

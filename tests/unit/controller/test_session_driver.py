@@ -1,7 +1,5 @@
 """How heartbeats, broken streams and silence fence and unfence brokers, through the log and in virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 

@@ -1,7 +1,5 @@
 """The sessions of brokers: heartbeats, silence and broken streams, on a clock that the test moves."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 import pytest

@@ -1,7 +1,5 @@
 """The default timeouts grow with the number of partitions, and those that an operator has set do not."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 import pytest

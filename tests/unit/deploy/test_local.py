@@ -1,7 +1,5 @@
 """How LocalCluster handles processes, ports and folders, tested with fake nodes."""
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Iterator

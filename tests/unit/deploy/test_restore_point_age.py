@@ -1,7 +1,5 @@
 """`klamm restore --check` fails for a backup that has stopped, and passes for that of an idle cluster."""
 
-from __future__ import annotations
-
 import pytest
 from klamm.broker.tiering.restore_points import IDLE_EVERY_MS
 from klamm.controller.recovery.plan import RecoveryError

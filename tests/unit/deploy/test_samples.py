@@ -1,7 +1,5 @@
 """The nodes accept the sample configuration files, with certificates as `klamm certs` makes them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The names of requests to the schema registry, and the faults that can be aimed at them."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

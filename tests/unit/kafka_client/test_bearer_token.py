@@ -1,7 +1,5 @@
 """The client gets tokens for OAUTHBEARER with the properties of Kafka's Java client."""
 
-from __future__ import annotations
-
 import base64
 import threading
 from http.server import BaseHTTPRequestHandler, HTTPServer

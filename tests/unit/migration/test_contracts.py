@@ -1,7 +1,5 @@
 """What the plan of a move says about the rules in the source's registry."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Which topics a promotion pauses at the source, and which it resumes when it fails."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 import pytest

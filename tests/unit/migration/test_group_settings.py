@@ -1,7 +1,5 @@
 """The settings of groups follow the source, and never lend anybody the copier's permissions."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

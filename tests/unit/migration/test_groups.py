@@ -1,7 +1,5 @@
 """Copied offsets are deleted only if the source has deleted them, and nobody needs them on Klamm."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 import pytest

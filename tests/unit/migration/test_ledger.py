@@ -1,7 +1,5 @@
 """The copier follows only what nobody has changed on Klamm."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from types import SimpleNamespace
 from typing import Any

@@ -1,7 +1,5 @@
 """The status names the cause of a problem before its effects."""
 
-from __future__ import annotations
-
 from klamm.migration.overview import TopicStatus, problems_of
 
 

@@ -1,7 +1,5 @@
 """One partition is copied between two logs in memory, while responses get lost and the source changes."""
 
-from __future__ import annotations
-
 from random import Random
 from types import SimpleNamespace
 from typing import Any

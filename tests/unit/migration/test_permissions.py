@@ -1,7 +1,5 @@
 """After a promotion, following only some changes of ACLs lets nobody in whom both clusters have kept out."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from unittest.mock import Mock
 

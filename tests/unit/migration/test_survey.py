@@ -1,7 +1,5 @@
 """Which settings a copy gets, and which topics cannot be copied because of their names."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 from uuid import UUID
 

@@ -1,7 +1,5 @@
 """Which copies are tiered, and how much space the plan expects for them."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A node's list of problems: what replaces what, and how it is bounded."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

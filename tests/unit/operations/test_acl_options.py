@@ -1,7 +1,5 @@
 """`klamm acls` understands the options of kafka-acls, and refuses what would have no effect."""
 
-from __future__ import annotations
-
 import pytest
 from klamm.operations.acl_options import (
     AclOptionError,

@@ -1,7 +1,5 @@
 """What a backup keeps of passwords: for its owner only, and only as long as users have them."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The status of a cluster: what counts as a problem, and how to wait until there is none."""
 
-from __future__ import annotations
-
 import re
 import time
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Which records are too old for a topic."""
 
-from __future__ import annotations
-
 import pytest
 from klamm.operations.expiry import AgeLimit
 

@@ -1,7 +1,5 @@
 """Which JSON values a filter selects."""
 
-from __future__ import annotations
-
 import re
 import time
 

@@ -1,7 +1,5 @@
 """Whether a broker may stop, what it leads, and how it leaves the cluster."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 import pytest

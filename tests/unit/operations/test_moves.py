@@ -1,7 +1,5 @@
 """Plans to move partitions, the moves themselves, and their throttle."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """The lag of a group, and resets of its offsets."""
 
-from __future__ import annotations
-
 import asyncio
 from unittest.mock import AsyncMock, Mock
 

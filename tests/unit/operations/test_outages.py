@@ -1,7 +1,5 @@
 """What clients cannot do now, and which nodes must come back."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import pytest

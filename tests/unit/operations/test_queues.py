@@ -1,7 +1,5 @@
 """The rules for queues that need no cluster: dead letters, sums, and offsets after a restore."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from contextlib import contextmanager

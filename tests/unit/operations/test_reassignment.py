@@ -1,7 +1,5 @@
 """The plans for moving partitions, as pure functions."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

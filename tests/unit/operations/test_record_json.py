@@ -1,7 +1,5 @@
 """Records as lines of JSON."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """What the nodes report reaches the status: from the controller, or from the node itself."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

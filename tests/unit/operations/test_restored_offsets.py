@@ -1,7 +1,5 @@
 """What a restore commits for a group whose offset lies outside of the restored log."""
 
-from __future__ import annotations
-
 import asyncio
 from unittest.mock import AsyncMock
 

@@ -1,7 +1,5 @@
 """What a shorter retention would delete, and the question that commands ask about it."""
 
-from __future__ import annotations
-
 from unittest.mock import MagicMock
 
 import pytest

@@ -1,7 +1,5 @@
 """The deletion of the oldest records while the cluster changes, against a fake cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """Removing the allows of a user never opens a resource, and keeps no more than it must."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

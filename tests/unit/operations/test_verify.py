@@ -1,7 +1,5 @@
 """`klamm verify` on real logs: what may differ between replicas, and what may not."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Why the partitions of a topic refuse writes."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Subscriptions and assignments of the classic consumer protocol: kafka-python's bytes, and safe against any others."""
 
-from __future__ import annotations
-
 import struct
 
 import pytest

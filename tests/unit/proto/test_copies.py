@@ -1,7 +1,5 @@
 """Which topics a copy continues."""
 
-from __future__ import annotations
-
 from uuid import UUID
 
 from klamm.cluster.topic_config import validate

@@ -1,7 +1,5 @@
 """When a copy needs attention."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The codec of Kafka's primitive types: it reads what it writes, and hostile bytes raise only WireError."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable
 from typing import Any, NamedTuple

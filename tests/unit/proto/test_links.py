@@ -1,7 +1,5 @@
 """When failed probes count as a broken link."""
 
-from __future__ import annotations
-
 import pytest
 from klamm.proto.identifiers import GRPC_MESSAGE_BYTES_MAX
 from klamm.proto.links import (

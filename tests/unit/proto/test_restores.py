@@ -1,7 +1,5 @@
 """The note that a restore leaves in a topic's settings."""
 
-from __future__ import annotations
-
 import pytest
 from klamm.proto.restores import (
     Restore,

@@ -1,7 +1,5 @@
 """The HTTP API, with the real formats."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import re

@@ -1,7 +1,5 @@
 """What a client with a few permissions must not be able to do to the others."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """What the registry writes to the audit trail."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterator
 

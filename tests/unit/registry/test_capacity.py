@@ -1,7 +1,5 @@
 """The limit on all that a registry holds."""
 
-from __future__ import annotations
-
 import pytest
 from harness.registry_api import RegistryApi, User, record
 from harness.schemas_topic import SchemasTopic

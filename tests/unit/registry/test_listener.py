@@ -1,7 +1,5 @@
 """The bounds on the registry's connections, and its stop."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable

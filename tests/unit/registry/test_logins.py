@@ -1,7 +1,5 @@
 """How logins are remembered and rate-limited, and what is refused before a request reaches the API."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 from contextlib import suppress

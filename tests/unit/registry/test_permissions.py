@@ -1,7 +1,5 @@
 """Which ACLs apply to a subject, and how long the brokers' answers count."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from typing import Any

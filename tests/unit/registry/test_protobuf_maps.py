@@ -1,7 +1,5 @@
 """The indexes of a record name the same message in every form that the registry serves for its id."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import re

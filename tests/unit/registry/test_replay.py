@@ -1,7 +1,5 @@
 """Topics that other registries have written, and records that make no sense."""
 
-from __future__ import annotations
-
 import json
 import uuid
 

@@ -1,7 +1,5 @@
 """The registry's properties file."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

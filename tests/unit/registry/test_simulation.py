@@ -3,8 +3,6 @@
 Each client owns a subject and keeps a plain model of it. `REGISTRY_SEEDS=1000` runs more seeds.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

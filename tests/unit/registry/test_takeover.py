@@ -1,7 +1,5 @@
 """What users of Confluent's registry rely on: rollbacks, GUIDs, imports of odd schemas, and the search of contexts."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import uuid

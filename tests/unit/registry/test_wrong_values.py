@@ -1,7 +1,5 @@
 """The registry refuses a change after which a reader gives a field the wrong value, although Confluent's accepts it."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """Copies one registry into another. Both run in this process."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterator
 

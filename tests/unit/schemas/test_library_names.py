@@ -1,7 +1,5 @@
 """fastavro and grpcio-tools still have the inner modules that schemas/ uses, each in one file."""
 
-from __future__ import annotations
-
 from importlib import import_module
 
 import pytest

@@ -1,7 +1,5 @@
 """How `klamm schemas verify` names a record that does not fit."""
 
-from __future__ import annotations
-
 from klamm.schemas.record_decoder import Misfit
 
 

@@ -1,7 +1,5 @@
 """JSON that would register as a schema that allows everything, and the exact text of a schema."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """The Protobuf table in docs/reference/schema-compatibility.md is true, and differences name the field and the fix."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Protobuf sources that Confluent's registry accepts and protoc does not: undefined options, and wrong imports."""
 
-from __future__ import annotations
-
 import base64
 import re
 from dataclasses import replace

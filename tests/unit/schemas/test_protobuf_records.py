@@ -1,7 +1,5 @@
 """Protobuf records become JSON and back, and errors name the field but no value."""
 
-from __future__ import annotations
-
 import base64
 from typing import Any
 

@@ -3,8 +3,6 @@
 KLAMM_SCHEMA_EXAMPLES sets the number of pairs.
 """
 
-from __future__ import annotations
-
 import copy
 import os
 from collections import Counter

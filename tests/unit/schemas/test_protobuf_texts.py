@@ -1,7 +1,5 @@
 """Protobuf schemas are compiled safely, and printed without loss."""
 
-from __future__ import annotations
-
 import base64
 import importlib
 import os

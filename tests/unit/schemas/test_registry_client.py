@@ -1,7 +1,5 @@
 """The client, the resolver and the framing, against a server whose responses the test chooses."""
 
-from __future__ import annotations
-
 import json
 import socket
 import threading

@@ -1,7 +1,5 @@
 """Data contracts: Klamm applies no rule, so its writers refuse a subject that has some, and its readers warn."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import threading

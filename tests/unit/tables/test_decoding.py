@@ -1,7 +1,5 @@
 """Records with many schemas, and bad ones, become rows. The registry runs in this process."""
 
-from __future__ import annotations
-
 import io
 import json
 import pickle

@@ -1,7 +1,5 @@
 """pyiceberg still has the private names that tables/iceberg/library_names.py uses."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The columns that are read with the cursor hold the same values as the records of aiokafka's codec."""
 
-from __future__ import annotations
-
 from random import Random
 
 from harness.generated_records import generated

@@ -1,7 +1,5 @@
 """A scan has no fraction that a float has rounded."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """Ranges, `latest`, `split`, files and the progress bar, on a topic in memory."""
 
-from __future__ import annotations
-
 import csv
 import io
 import json

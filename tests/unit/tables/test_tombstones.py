@@ -1,7 +1,5 @@
 """Which removed tombstones an upsert can do without."""
 
-from __future__ import annotations
-
 import pyarrow as pa
 from harness.raw_records import Record, raw_batch
 from klamm.tables.iceberg.tombstones import BEGINNING, Beginning, has_all_offsets

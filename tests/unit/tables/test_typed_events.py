@@ -3,8 +3,6 @@
 The registry, the topic and the table are in this process. docs/reference/tables.md says which values may be text.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import logging

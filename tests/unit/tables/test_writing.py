@@ -1,7 +1,5 @@
 """What `write` refuses before it contacts a cluster, and the casts that all formats share."""
 
-from __future__ import annotations
-
 from datetime import date, datetime
 from decimal import Decimal
 from typing import Any

@@ -1,7 +1,5 @@
 """The death of a process affects its own clients, and neither other processes nor its successor."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from klamm.testing.client_owners import ClientOwners, Looks, Transaction

@@ -1,7 +1,5 @@
 """Lost, doubled and misordered results are found, and named in the user's words."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The installed versions of pytest and testcontainers have the private names that the kit uses."""
 
-from __future__ import annotations
-
 import pytest
 from klamm.testing.explorer import pytest_names
 

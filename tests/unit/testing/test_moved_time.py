@@ -1,7 +1,5 @@
 """What `klamm.time` takes, whom it counts as gone, and what it waits for."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 from typing import Any
 

@@ -1,7 +1,5 @@
 """What pytest's configuration and the mark say is understood, or refused with an example."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

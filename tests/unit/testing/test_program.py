@@ -1,7 +1,5 @@
 """Programs are restarted after a crash, reported in a crash loop, and leave no process behind. No cluster is needed."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import re

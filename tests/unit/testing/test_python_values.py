@@ -1,7 +1,5 @@
 """Python's own values are seeded and decoded as serializers do it, and none changes silently."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass
 from datetime import UTC, date, datetime, time, timedelta, timezone

@@ -1,7 +1,5 @@
 """The values that a test seeds become bytes, and a record gives them back."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A relay at a fixed port serves all of "localhost", or refuses to start."""
 
-from __future__ import annotations
-
 import socket
 from contextlib import closing
 

@@ -1,7 +1,5 @@
 """The traceback of a mistake in a call of the kit or of LocalCluster ends at the user's line."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """A wait counts as stalled only when the successors are at work and no records move."""
 
-from __future__ import annotations
-
 from klamm.faults.seen_request import SeenRequest
 from klamm.testing.takeover import Takeover
 

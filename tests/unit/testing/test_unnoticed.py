@@ -1,7 +1,5 @@
 """A check that fails out of the test's sight, or never runs, is a problem."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import threading

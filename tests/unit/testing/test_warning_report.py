@@ -1,7 +1,5 @@
 """What warnings about clients do to a test whose cluster cannot be asked for them."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 import pytest

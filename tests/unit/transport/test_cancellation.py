@@ -1,7 +1,5 @@
 """Tasks end though gRPC drops their cancellation."""
 
-from __future__ import annotations
-
 import asyncio
 from random import Random
 from typing import Any, cast

@@ -1,7 +1,5 @@
 """Every kind of channel reaches every kind of server, and nothing else in the source opens a channel or a port."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import struct

@@ -1,7 +1,5 @@
 """The connections that Klamm's listeners accept have TCP's keepalive."""
 
-from __future__ import annotations
-
 import socket
 import sys
 from collections.abc import Callable

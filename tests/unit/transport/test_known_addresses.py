@@ -1,7 +1,5 @@
 """A node reaches another one at its last known address, but only while the name servers do not answer."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import threading

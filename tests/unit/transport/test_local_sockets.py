@@ -1,7 +1,5 @@
 """Nodes on one machine can send large messages at once, and can end their connections."""
 
-from __future__ import annotations
-
 import select
 import socket
 import subprocess

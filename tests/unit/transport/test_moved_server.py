@@ -1,7 +1,5 @@
 """A channel to a host name finds a server that has moved while the channel was not in use."""
 
-from __future__ import annotations
-
 import asyncio
 
 import grpc

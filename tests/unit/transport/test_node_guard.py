@@ -1,7 +1,5 @@
 """Over TCP, nodes accept each other's certificates, refuse strangers', and carry on when certificates change."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import time

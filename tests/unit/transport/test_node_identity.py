@@ -1,7 +1,5 @@
 """A certificate is good for its own node's calls, and each call between nodes has a rule."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

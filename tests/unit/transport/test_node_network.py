@@ -1,7 +1,5 @@
 """Nodes on one machine reach each other through sockets that nobody else can use."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import tempfile

@@ -1,7 +1,5 @@
 """Nodes that have the security settings of a file of Apache Kafka serve each other, and no stranger."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """The sizes that suit a link, and the frames in which large messages cross it."""
 
-from __future__ import annotations
-
 import asyncio
 import struct
 from typing import Any

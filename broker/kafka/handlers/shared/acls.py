@@ -1,7 +1,5 @@
 """Converts between Kafka's fields of access control entries and filters, and the messages that controllers take."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from .....proto.security_pb2 import AccessControlEntry, AccessControlFilter

@@ -1,7 +1,5 @@
 """The bit fields of authorized operations (KIP-430): what the client that asks may do with a resource. Pure."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from .....cluster.security.acls import CLUSTER_NAME, SUPPORTED_OPERATIONS, ResourceType

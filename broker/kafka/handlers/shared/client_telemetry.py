@@ -1,7 +1,5 @@
 """Constants of client telemetry (KIP-714). The broker requests no metrics, and keeps no state for clients. Pure."""
 
-from __future__ import annotations
-
 from typing import Final
 from uuid import UUID
 

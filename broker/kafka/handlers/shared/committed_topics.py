@@ -1,7 +1,5 @@
 """The topics of the requests that commit and fetch offsets, whose newest versions name them by id."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Protocol
 

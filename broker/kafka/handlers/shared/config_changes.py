@@ -1,7 +1,5 @@
 """Alters settings for both AlterConfigs and IncrementalAlterConfigs."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

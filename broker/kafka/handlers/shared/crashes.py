@@ -1,7 +1,5 @@
 """Delays requests that may follow the crash of another broker, until this one has noticed the crash too."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from ...context import RequestContext

@@ -3,8 +3,6 @@
 Their APIs are listed nevertheless: tools derive a cluster's release from the first API that it lacks.
 """
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from typing import Final
 

@@ -4,8 +4,6 @@ Terraform, Strimzi and others remove each own setting of a topic that their decl
 they compare values as text. So Klamm's marks are described as static, and doubles are spelled as Kafka spells them.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import replace
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """Decodes Fetch requests without kio, because consumers send thousands of them a second. Pure."""
 
-from __future__ import annotations
-
 import struct
 from dataclasses import dataclass
 from typing import Final, NamedTuple

@@ -10,8 +10,6 @@ changes. The request decides which context it gets:
     otherwise            an error for the whole request
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Final
 

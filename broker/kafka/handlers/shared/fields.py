@@ -1,7 +1,5 @@
 """Converts between the fields of Kafka's messages and our types: times, ids, and the values for "none". Pure."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 from uuid import UUID
 

@@ -1,7 +1,5 @@
 """The error for a request that a full group coordinator refuses, in responses that have no room for a message."""
 
-from __future__ import annotations
-
 from .....proto.errors import ErrorCode
 
 

@@ -1,7 +1,5 @@
 """A member's partitions, as the descriptions of consumer groups (KIP-848) and share groups (KIP-932) list them."""
 
-from __future__ import annotations
-
 from .....cluster.image import MetadataImage
 from .....proto.identifiers import TopicId
 from ....groups.group_request import Partitions

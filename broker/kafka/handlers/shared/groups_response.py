@@ -1,7 +1,5 @@
 """Encodes responses that describe or list groups, one group at a time, because there may be any number of them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from .....node.process.time_slice import TimeSlice

@@ -4,8 +4,6 @@ The SDK skips batches with `RETRY_FLAG` itself. Kafka's clients do not know the 
 leave of such a batch.
 """
 
-from __future__ import annotations
-
 from .....proto.records.batch import RETRY_FLAG, Buffer, batches, empty_batch
 from .....proto.records.transaction_marker import closing_marker
 

@@ -3,8 +3,6 @@
 They save the client a metadata request (KIP-951).
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

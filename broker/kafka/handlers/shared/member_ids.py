@@ -1,7 +1,5 @@
 """The member id in the response to a heartbeat of a consumer group or a share group."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from ...client_library import ClientLibrary

@@ -4,8 +4,6 @@ A metadata image shares unchanged objects with the image before it. So the bytes
 topic is the same object and the same brokers are alive. The general encoder would visit each partition every time.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field

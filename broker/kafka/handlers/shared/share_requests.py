@@ -1,7 +1,5 @@
 """What ShareFetch and ShareAcknowledge have in common: the session, the acknowledgements, the frame of the response."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Collection, Sequence
 from itertools import groupby

@@ -4,8 +4,6 @@ Epoch 0 opens a session, -1 closes it, and every other request must have the nex
 connection that has used it last, and when its member has sent nothing for too long. Its records are released then.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 

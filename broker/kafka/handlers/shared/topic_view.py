@@ -4,8 +4,6 @@ Clients see only the endpoints that brokers have under the name of the client's 
 that is fenced, is hidden from them, and its replicas count as offline.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from .....cluster.image import BrokerRegistration, Endpoint, MetadataImage, PartitionImage

@@ -1,7 +1,5 @@
 """Translates transaction errors into codes that the version of a request has."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from .....proto.errors import ErrorCode

@@ -12,8 +12,6 @@ not read it (rule 41). A batch without records stays, empty, if the state of a p
 `transaction_filter.py` says what happens to transactions.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import Final, NamedTuple

@@ -6,8 +6,6 @@ min.cleanable.dirty.ratio of it is dirty, or when its oldest dirty record is old
 Unlike in Kafka, the age of a dirty segment counts too, so timestamps in the future do not postpone that.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

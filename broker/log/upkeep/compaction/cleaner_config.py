@@ -1,7 +1,5 @@
 """The `log.cleaner.*` settings of a broker, as in Kafka: whether it compacts logs, and how fast."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

@@ -8,8 +8,6 @@ It works in slices of a few milliseconds and pauses between them while the broke
 never waits long for the interpreter.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack

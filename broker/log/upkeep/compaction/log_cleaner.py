@@ -13,8 +13,6 @@ waits for its repair. One whose intact batches cannot be decoded is left alone u
 served.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Sequence

@@ -13,8 +13,6 @@ for every record that it takes, and clears it for the latest ones at its end. A 
 bit, and stays.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from hashlib import blake2b
 from typing import Final

@@ -7,8 +7,6 @@ compacted past it (rule 41). The marker that holds the last epoch of a producer 
 producer, because it keeps earlier epochs away.
 """
 
-from __future__ import annotations
-
 from array import array
 from collections.abc import Iterable, Iterator
 

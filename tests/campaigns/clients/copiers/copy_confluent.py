@@ -1,7 +1,5 @@
 """Copies with confluent-kafka, which speaks the older protocol of transactions (KIP-98)."""
 
-from __future__ import annotations
-
 import os
 import sys
 import threading

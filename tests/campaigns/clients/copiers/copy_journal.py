@@ -10,8 +10,6 @@ Copier.java writes the same lines:
 A transaction without a line that begins with "commit" cannot have been committed.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator, Mapping
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Copies with the SDK, as docs/use/transactions.md shows it."""
 
-from __future__ import annotations
-
 import sys
 
 from klamm.client import Consumer, KafkaTimeoutError, Producer, ProducerFencedError, TransactionAbortableError

@@ -5,8 +5,6 @@ Failures of the cluster do not stop it. Exit code 1 means a bug in the library o
 same with Kafka's own client.
 """
 
-from __future__ import annotations
-
 import faulthandler
 import json
 import sys

@@ -1,7 +1,5 @@
 """Runs one copier for each library on the clients' host, and collects their journals."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Readers of the copiers' output, with read_committed. One follows the copiers, and one reads everything at the end."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Iterable, Iterator, Mapping

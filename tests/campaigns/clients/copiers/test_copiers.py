@@ -1,7 +1,5 @@
 """What a copier has asked for is known whenever it is killed, and its copies say what they were made from."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The topics of the copiers, and what a copy looks like. Copier.java writes the same."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -4,8 +4,6 @@ At the end, the copiers must copy what is left, no transaction may stay open, an
 the last record.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence

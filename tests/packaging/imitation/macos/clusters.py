@@ -1,7 +1,5 @@
 """What users do with a cluster, for a run under the imitation of macOS. It passes without the imitation, too."""
 
-from __future__ import annotations
-
 import os
 import socket
 import urllib.request

@@ -1,7 +1,5 @@
 """The imitation refuses what macOS refuses. Without this, the other tests could pass because it does nothing."""
 
-from __future__ import annotations
-
 import errno
 import os
 import resource

@@ -4,8 +4,6 @@
 system that ignores case, or a laptop's sleep.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import resource

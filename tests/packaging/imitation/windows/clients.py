@@ -1,7 +1,5 @@
 """Runs under the imitation of Windows, started by tests/integration/sdk/test_like_windows.py, whose cluster it uses."""
 
-from __future__ import annotations
-
 import importlib
 import os
 import runpy

@@ -10,8 +10,6 @@ This module feeds the bookkeeping (`damage/copies.py`), and tells the other orac
 a replica alone for as long as its segments are damaged, and no longer.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Any
 

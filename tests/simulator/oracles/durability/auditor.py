@@ -1,8 +1,6 @@
 """Reads old records from all replicas, as consumers do. The other clients only read at the ends of the logs, so most
 damage would meet no reader. The oracles see the responses."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from random import Random

@@ -1,7 +1,5 @@
 """Rule 45, after the healing: every replica has an intact copy of each committed record, and serves it."""
 
-from __future__ import annotations
-
 from collections.abc import Container
 from typing import TYPE_CHECKING
 

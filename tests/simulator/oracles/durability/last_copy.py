@@ -3,8 +3,6 @@
 A copy counts wherever it is on a broker's disk, also if it was set aside, unless its name says that it is deleted.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any, Final
 

@@ -3,8 +3,6 @@
 This holds in every run, also in those without damage.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 from klamm.broker.membership import lifecycle

@@ -4,8 +4,6 @@ A response holds only records that a leader has appended there. It leaves out no
 right to remove: so no deleted key comes back. Under read_committed it shows exactly the committed ones.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 from klamm.broker.replication import offset_lookup

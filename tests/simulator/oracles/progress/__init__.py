@@ -5,8 +5,6 @@ needs is healthy (`health.py`), and must then end within its bound (`bounds.py`)
 controllers, partitions, coordinators. So no bound has to allow for a delay that an earlier one limits.
 """
 
-from __future__ import annotations
-
 from itertools import chain
 from typing import TYPE_CHECKING
 

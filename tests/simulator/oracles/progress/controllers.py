@@ -1,7 +1,5 @@
 """Progress of the controllers (rules 31 and 32): a healthy majority elects an active one, which stays, and commits."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from itertools import combinations

@@ -1,7 +1,5 @@
 """Progress of groups (rule 34) and of transactions (rule 35), wherever the partitions that they need can commit."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator
 from itertools import count
 from typing import Any, Final

@@ -5,8 +5,6 @@ healthy. The exceptions follow from faults of disks: a replica that has failed m
 off a disk that was full for up to a minute.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection
 from itertools import combinations

@@ -1,7 +1,5 @@
 """Progress of the status (rule 44): whatever a broker knows to be wrong reaches the active controller."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from klamm.controller.problems import cluster_report

@@ -1,7 +1,5 @@
 """The stopwatch of all progress bounds. It knows nothing of the world."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """The invariants of transactions on the whole cluster: connects their oracles to its logs, metadata and ledger."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING, Final
 

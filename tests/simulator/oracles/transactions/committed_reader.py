@@ -1,7 +1,5 @@
 """How a consumer with isolation.level=read_committed takes the answer to a fetch apart (KIP-98). Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

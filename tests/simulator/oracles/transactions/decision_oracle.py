@@ -7,8 +7,6 @@ T22  the highest epoch never reaches a client
 T30  an id is forgotten only when it has no transaction
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Connects the oracles of logs and decisions to the code under test: every append of a leader is told to them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 from typing import Any, Final

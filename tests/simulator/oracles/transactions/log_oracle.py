@@ -8,8 +8,6 @@ T17  the last stable offset never falls within a leader epoch, never passes the 
 T20  a producer with an open transaction is never forgotten
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any
 

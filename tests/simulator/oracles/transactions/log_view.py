@@ -4,8 +4,6 @@
 reads a whole log, and tells of each record whether it was committed. Pure.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from enum import Enum
 from typing import NamedTuple

@@ -2,8 +2,6 @@
 record that counts. It is the order of the records that decides, and not that of the markers. Pure.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from klamm.broker.groups.records import (

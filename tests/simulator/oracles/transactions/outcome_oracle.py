@@ -12,8 +12,6 @@ T18  a consumer that keeps reading a partition gets every committed record, in o
 The rules on reads are those of Jepsen's checker for Kafka.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 

@@ -4,8 +4,6 @@ key      version int16 (0), transactional id string
 value    version int16 (0, or 1 with flexible types), then the fields below; null is a tombstone
 """
 
-from __future__ import annotations
-
 from enum import IntEnum
 from typing import Final, NamedTuple
 

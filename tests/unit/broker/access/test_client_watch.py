@@ -1,7 +1,5 @@
 """What every broker notices about its clients, and the limits of what it keeps."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterable
 

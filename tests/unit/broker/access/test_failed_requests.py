@@ -1,7 +1,5 @@
 """A coordinator whose requests keep failing in an unexpected way shows in the status."""
 
-from __future__ import annotations
-
 import asyncio
 from unittest.mock import AsyncMock, Mock
 

@@ -1,7 +1,5 @@
 """Consumer groups as one client may use them: permissions are asked again after a wait, and parts are refused alone."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -5,8 +5,6 @@ both answers must be the same, except for the name. With all permissions, they d
 topic.
 """
 
-from __future__ import annotations
-
 import asyncio
 import struct
 from collections.abc import Coroutine

@@ -1,7 +1,5 @@
 """The listeners reach records only through `access/`. An import contract cannot see this: they need no import."""
 
-from __future__ import annotations
-
 import ast
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A client's permissions are checked at each request and again after each wait, for every resource in the request."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Problems name only the topics that a client may describe."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 from typing import Any

@@ -1,7 +1,5 @@
 """A client may send only as many entries as its permissions explain, at both listeners, and they are counted first."""
 
-from __future__ import annotations
-
 import asyncio
 import struct
 from collections.abc import AsyncIterator

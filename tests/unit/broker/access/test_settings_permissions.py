@@ -1,7 +1,5 @@
 """AlterConfigs is not enough for settings that decide who logs in, what is audited, or where brokers write."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 from typing import Any

@@ -1,7 +1,5 @@
 """Under a small memory limit, consumers take turns instead of losing their connections."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from contextlib import AsyncExitStack

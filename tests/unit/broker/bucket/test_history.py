@@ -1,7 +1,5 @@
 """Lists and reads of a long history: few requests, bounded memory, and never a gap."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine
 from functools import partial, wraps

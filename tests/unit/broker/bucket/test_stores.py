@@ -1,7 +1,5 @@
 """The settings of a bucket, and how its stores fail. test_object_stores.py tests real stores."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

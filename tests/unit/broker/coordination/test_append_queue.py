@@ -1,7 +1,5 @@
 """Which writes share an append while the scheduler spreads their requests over many iterations of the event loop."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from functools import partial

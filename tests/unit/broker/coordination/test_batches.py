@@ -1,7 +1,5 @@
 """Which batches of a coordinator's log are replayed."""
 
-from __future__ import annotations
-
 import pytest
 from klamm.broker.coordination.batches import Producer, batch_size_bytes, batches_to_replay, decode_batch, encode_batch
 from klamm.broker.coordination.effects import StateRecord

@@ -1,7 +1,5 @@
 """Requests that come late: only their connection tells them from current ones."""
 
-from __future__ import annotations
-
 from klamm.broker.coordination.client_connection import ClientConnection, LastConnection
 
 OLD, NEW, LATER = ClientConnection(1, 10), ClientConnection(2, 20), ClientConnection(3, 40)

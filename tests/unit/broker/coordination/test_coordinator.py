@@ -2,8 +2,6 @@
 (`harness/counters.py`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import re

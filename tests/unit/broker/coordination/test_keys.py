@@ -1,7 +1,5 @@
 """Which partition a key belongs to, and how long a key may be."""
 
-from __future__ import annotations
-
 import pytest
 from klamm.broker.coordination import keys
 from klamm.broker.coordination.keys import KEY_BYTES_MAX, fits, java_hash, partition_of

@@ -1,7 +1,5 @@
 """The real replicated log under a coordinator, where it differs from the model that the other tests use."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any

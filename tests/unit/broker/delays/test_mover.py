@@ -1,7 +1,5 @@
 """Movers over one broker's real logs. Failures of brokers are left to the simulator."""
 
-from __future__ import annotations
-
 import os
 import tracemalloc
 from random import Random

@@ -1,7 +1,5 @@
 """The tracker finds the active controller again after a failure, and cancels the work that used the previous one."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

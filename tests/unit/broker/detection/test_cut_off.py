@@ -1,7 +1,5 @@
 """A broker that hears no controller learns from its links whether it is cut off, or the controllers are down."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass
 from unittest.mock import Mock

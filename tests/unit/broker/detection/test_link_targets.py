@@ -1,7 +1,5 @@
 """Which nodes a broker probes."""
 
-from __future__ import annotations
-
 import pytest
 from harness.metadata_cluster import cluster_of
 from klamm.broker.detection.link_targets import link_targets

@@ -1,7 +1,5 @@
 """What a broker's replication and heartbeats learn from its table of links, and which probes they ask for."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

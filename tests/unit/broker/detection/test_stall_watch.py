@@ -1,7 +1,5 @@
 """The thread that reports stalls outlives its own errors."""
 
-from __future__ import annotations
-
 import asyncio
 from unittest.mock import Mock
 

@@ -1,7 +1,5 @@
 """Each action as a client sees it on the wire, with a real log and a real control server behind the listener."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator
 from datetime import timedelta

@@ -1,7 +1,5 @@
 """How calls at the gRPC listener are recorded and refused."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from typing import Any

@@ -1,7 +1,5 @@
 """Errors and descriptions for the APIs that go through kio's messages, without a broker."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Callable

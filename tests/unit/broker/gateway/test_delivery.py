@@ -1,7 +1,5 @@
 """Records on their way from a real leader to a client: the memory that they take, and jobs that never arrive."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from types import SimpleNamespace

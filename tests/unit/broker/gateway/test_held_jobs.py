@@ -1,7 +1,5 @@
 """The jobs that a stream holds, when responses are lost, records come again and leaders move (rules S10 and S11)."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import nullcontext
 from types import SimpleNamespace

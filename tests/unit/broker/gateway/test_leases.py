@@ -1,7 +1,5 @@
 """What becomes of acquired records that are no jobs, and of acknowledgements beside one that is refused."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping, Sequence
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """A stream of jobs shares responses, and takes no more than its client reads."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable
 

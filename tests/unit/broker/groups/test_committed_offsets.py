@@ -1,7 +1,5 @@
 """A group's pending and committed offsets, and which of them expire."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

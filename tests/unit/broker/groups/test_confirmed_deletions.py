@@ -1,7 +1,5 @@
 """A request to delete offsets or a group reports them as gone only if no later coordinator can have them (rule 21)."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 

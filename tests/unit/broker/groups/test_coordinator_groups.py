@@ -1,7 +1,5 @@
 """Group members through the coordinator: loading, failover, time-outs, changes of group type, and shutdown."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, Callable, Coroutine
 from dataclasses import replace

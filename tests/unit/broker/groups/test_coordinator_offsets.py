@@ -1,7 +1,5 @@
 """Offsets through the coordinator: commit, fetch, deletion and expiry, and when each may be answered (rule 21)."""
 
-from __future__ import annotations
-
 import asyncio
 import struct
 from collections.abc import Callable, Coroutine

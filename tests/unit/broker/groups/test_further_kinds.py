@@ -5,8 +5,6 @@ share group (KIP-932). `StreamsLike` has offsets, expires, and gives up its id w
 (KIP-1071).
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Awaitable, Callable, Iterator, Sequence

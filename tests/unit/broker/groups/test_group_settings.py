@@ -1,7 +1,5 @@
 """A consumer group goes by its own settings."""
 
-from __future__ import annotations
-
 from dataclasses import fields
 
 import pytest

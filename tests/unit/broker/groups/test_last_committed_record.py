@@ -5,8 +5,6 @@ deletions of offsets, groups and topics, moves of the coordinator between any tw
 expiry and log compaction. After each step the coordinator's answers are compared with what the log says.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """Which commits of offsets in transactions must be repeated, because they may be late."""
 
-from __future__ import annotations
-
 from klamm.broker.coordination.client_connection import SENDERS_MAX, Attempt, ClientConnection
 from klamm.broker.groups.late_commits import KEPT_MS, PRODUCERS_MAX, LateCommits
 from klamm.proto.identifiers import ProducerId

@@ -1,7 +1,5 @@
 """Offsets in a log that Apache Kafka has written: transactions, their markers, and what the cleaner leaves of them."""
 
-from __future__ import annotations
-
 import asyncio
 import struct
 from pathlib import Path

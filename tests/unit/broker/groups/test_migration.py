@@ -1,7 +1,5 @@
 """Groups that move from the classic protocol to that of KIP-848 and back while they have members."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Callable, Coroutine, Mapping, Sequence

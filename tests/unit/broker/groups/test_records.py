@@ -1,7 +1,5 @@
 """The records of __consumer_offsets: written byte for byte as Kafka does, and read in every version."""
 
-from __future__ import annotations
-
 import struct
 
 import pytest

@@ -1,7 +1,5 @@
 """After a restore, groups of every kind have no members, and their epochs continue above the lost ones (rule 51)."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 import pytest

@@ -5,8 +5,6 @@ sends it to members only once the log has committed it. tests/simulator/tests/te
 under random faults.
 """
 
-from __future__ import annotations
-
 import pytest
 from harness.classic_groups import LATER, SESSION_MS, Shell, join, new_member, settle, stable, sync
 from klamm.broker.groups.group_request import GroupState, JoinResult

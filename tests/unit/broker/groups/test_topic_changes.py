@@ -1,7 +1,5 @@
 """A change of topics wakes the groups that it concerns, and no others."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import ExitStack, contextmanager

@@ -1,7 +1,5 @@
 """Offsets that are committed in transactions, through the coordinator: when they count, and who may commit them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Any

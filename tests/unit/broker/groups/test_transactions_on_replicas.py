@@ -1,7 +1,5 @@
 """Offsets in transactions over the real replicas of a broker, where they differ from the model of the other tests."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Groups that nobody uses keep their offsets, leave the metrics after a week, and can be deleted by their age."""
 
-from __future__ import annotations
-
 import asyncio
 
 from harness.coordinator import CoordinatorUnderTest, commit_request, fetch_request, transactional

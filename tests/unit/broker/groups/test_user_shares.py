@@ -1,7 +1,5 @@
 """No user can fill a group coordinator for the others, whatever it stores there."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """A connection that closes right after it has sent its token leaves no coroutine that was never awaited."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 from types import SimpleNamespace

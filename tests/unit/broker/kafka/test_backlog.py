@@ -1,7 +1,5 @@
 """How many waiting connections are accepted together."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from contextlib import ExitStack

@@ -1,7 +1,5 @@
 """Libraries are told apart by the names that they give in ApiVersions."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

@@ -1,7 +1,5 @@
 """Connections of the Kafka listener over real sockets: order of answers, limits, and misbehaving clients."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import socket

@@ -1,7 +1,5 @@
 """Klamm's decoder reads what kio's writer wrote, and refuses truncated or damaged bytes."""
 
-from __future__ import annotations
-
 import struct
 import tracemalloc
 from collections.abc import Sequence

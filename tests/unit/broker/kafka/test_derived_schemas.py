@@ -1,7 +1,5 @@
 """The old versions that kio lacks have the same bytes as in aiokafka, which still has most of them."""
 
-from __future__ import annotations
-
 import dataclasses
 from typing import Any, get_args, get_origin
 

@@ -1,7 +1,5 @@
 """Klamm's encoder writes the same bytes as kio's."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

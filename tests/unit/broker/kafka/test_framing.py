@@ -1,7 +1,5 @@
 """Requests are found in a stream of bytes however it is split, and false lengths cost no memory."""
 
-from __future__ import annotations
-
 import struct
 
 import pytest

@@ -1,7 +1,5 @@
 """Every API in every version against hostile clients: each gets an answer, or loses only its own connection."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import resource

@@ -1,7 +1,5 @@
 """A broker that imports kio does not import hypothesis with it."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

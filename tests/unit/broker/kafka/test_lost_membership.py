@@ -1,7 +1,5 @@
 """Only a member from before a restore loses the permission to commit without a generation (rule 51)."""
 
-from __future__ import annotations
-
 import pytest
 from klamm.broker.groups.group_request import NO_GENERATION
 from klamm.broker.kafka.lost_membership import LostMembership

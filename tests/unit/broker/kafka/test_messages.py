@@ -1,7 +1,5 @@
 """The typed class of a message stands for all its versions."""
 
-from __future__ import annotations
-
 import importlib
 from dataclasses import fields, is_dataclass
 from typing import Any, get_args, get_type_hints

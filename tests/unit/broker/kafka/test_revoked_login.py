@@ -1,7 +1,5 @@
 """A connection ends when the credential of its login is removed or changed."""
 
-from __future__ import annotations
-
 import asyncio
 import struct
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator

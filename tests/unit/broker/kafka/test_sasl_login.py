@@ -1,7 +1,5 @@
 """Logins over real sockets: what unauthenticated clients get, and what a login changes."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import struct

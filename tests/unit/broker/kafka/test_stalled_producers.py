@@ -1,7 +1,5 @@
 """Which connections are closed to wake a producer, and which are left alone."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Clients that exceed their quotas are told, and then not read from for a while."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """TLS at a Kafka listener: handshakes, users by certificate, and what unauthenticated clients cannot do."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import socket

@@ -1,7 +1,5 @@
 """Clients that speak another protocol than Kafka's hear of it in their own, at once."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import ssl

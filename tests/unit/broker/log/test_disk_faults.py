@@ -1,7 +1,5 @@
 """A disk that fails under a running log (rule 27): no torn batch stays in the log, and no lost batch is acked."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from dataclasses import replace

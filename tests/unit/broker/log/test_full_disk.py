@@ -1,7 +1,5 @@
 """A full disk under a running log: the log's state stays certain, and appends work again once there is space."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import threading

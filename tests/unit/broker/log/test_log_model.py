@@ -1,7 +1,5 @@
 """Random operations on a log, with every kind of restart in between, compared with a plain list."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """The log start is on disk before the segments below it go, together with its reason."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Logs whose offsets have gaps: on a follower of a compacted leader, and after any kind of restart."""
 
-from __future__ import annotations
-
 import asyncio
 from random import Random
 

@@ -1,7 +1,5 @@
 """`PartitionLog` on a healthy disk: append, read, truncate."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 from dataclasses import replace

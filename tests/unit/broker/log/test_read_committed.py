@@ -2,8 +2,6 @@
 from each offset, with any size of fetch, from leader and follower.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from random import Random
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """What was cut off stays away: neither recovery nor a killed process may leave a tail that a power cut brings back."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from random import Random
 

@@ -1,7 +1,5 @@
 """Calls to the disk that return, but take seconds."""
 
-from __future__ import annotations
-
 import pytest
 from klamm.broker.log.storage.disk_calls import DiskCalls
 from klamm.node.process.stalls import Stalls

@@ -1,7 +1,5 @@
 """Which files a flush syncs, and when a call to the disk counts as stuck."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 

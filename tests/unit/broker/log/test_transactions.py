@@ -1,7 +1,5 @@
 """Transactions in one log: their markers, and the last stable offset."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """Topics that are created on first use, and how long the request waits for that."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 

@@ -1,7 +1,5 @@
 """A broker's lifecycle: registration, immediate unfencing, a lost epoch, and controlled shutdown."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 from collections.abc import AsyncIterator

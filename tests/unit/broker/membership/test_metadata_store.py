@@ -1,7 +1,5 @@
 """The position and the copy of the metadata in a broker's folder."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 from unittest.mock import patch

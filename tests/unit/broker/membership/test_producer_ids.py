@@ -1,7 +1,5 @@
 """Blocks of producer ids: each id is given out once, also while the broker registers again."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Which histories of a lag count as falling behind. Each is observed once a minute, with a limit of 30 minutes."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from random import Random

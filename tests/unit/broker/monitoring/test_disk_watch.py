@@ -1,7 +1,5 @@
 """The notice about a disk that fills up."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from uuid import UUID
 

@@ -1,7 +1,5 @@
 """A limit that refuses new things is reported before it does."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Groups and queues that stand still or fall behind become notices. Only the coordinator is a fake."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The status says if the brokers' setting turns syncs off, and where that setting is."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """A forwarded append is repeated so that the leader recognizes it, and says when its outcome is unknown."""
 
-from __future__ import annotations
-
 import asyncio
 from itertools import chain, count, repeat
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Stored batches become plain records, within limits, whatever their bytes are."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Messages share frames, and large ones are sent in pieces."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 

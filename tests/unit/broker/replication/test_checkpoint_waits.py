@@ -1,7 +1,5 @@
 """A replica that needs a new checkpoint waits for it alone, and does not write it on the event loop."""
 
-from __future__ import annotations
-
 import pytest
 from harness.three_replicas import ALL, cut_off, delete, led, manager, partition, produce, replica, simulated, topic
 from klamm.broker.log.checkpoints.checkpointer import Checkpointer

@@ -1,7 +1,5 @@
 """A follower with a compacted log, whose leader tells it to truncate records that the leader does not have."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from random import Random

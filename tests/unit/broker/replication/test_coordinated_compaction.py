@@ -1,7 +1,5 @@
 """Replicas of a compacted topic that are away, new, or old copies, while tombstones and markers come and go."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 from unittest.mock import patch

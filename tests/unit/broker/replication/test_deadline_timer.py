@@ -1,7 +1,5 @@
 """Many deadlines that come at once must not hold up the event loop."""
 
-from __future__ import annotations
-
 import asyncio
 from itertools import pairwise
 

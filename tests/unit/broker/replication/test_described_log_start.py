@@ -1,7 +1,5 @@
 """Rule 37: a broker tells the controllers how much of its log start was deleted on purpose."""
 
-from __future__ import annotations
-
 from harness.damaged_folder import Folder
 from klamm.broker.replication.log_description import describe_log
 from klamm.proto.command_pb2 import ReplicaLog

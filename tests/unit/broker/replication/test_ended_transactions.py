@@ -1,7 +1,5 @@
 """A replica drops the transactions that its high watermark has passed, even if no consumer asks it."""
 
-from __future__ import annotations
-
 from harness.fake_file_system import FakeFileSystem
 from harness.follower import follower_of, response
 from harness.keyed_logs import CleanedDisk

@@ -1,7 +1,5 @@
 """A follower with uncommitted records, whose leader has already deleted its own records at those offsets."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

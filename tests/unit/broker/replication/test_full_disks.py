@@ -1,7 +1,5 @@
 """Full disks in a cluster of three: who refuses, who leads, and that everything goes on when there is space again."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Iterable

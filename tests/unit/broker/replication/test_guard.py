@@ -1,7 +1,5 @@
 """Followers whose leader lacks records, in a cluster of three with the real controller decisions, in virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Answers that a leader gives only after the other replicas have confirmed that they still follow it."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

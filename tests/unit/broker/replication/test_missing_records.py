@@ -1,7 +1,5 @@
 """Rule 40: the status tells what a start has found, and a log that has lost committed records does not hide that."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -5,8 +5,6 @@ librdkafka has five requests in flight. If a later batch got OUT_OF_ORDER_SEQUEN
 unanswered batches under a new producer epoch. If a later batch were acked, it would count the refused one as written.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from random import Random

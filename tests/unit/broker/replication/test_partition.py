@@ -1,7 +1,5 @@
 """A follower's replica that must empty its log, because its disk fails or the log is corrupt."""
 
-from __future__ import annotations
-
 import errno
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """How replicas follow the metadata when something interferes: an older image, or too many open files."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import logging

@@ -1,7 +1,5 @@
 """The purgatory: which requests wait, for what, and for how long. The clock is a number that the test sets."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

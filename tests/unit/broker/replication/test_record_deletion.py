@@ -1,7 +1,5 @@
 """DeleteRecords: the log start moves on the leader, the followers follow, and the answer waits for them."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """`RefusedBatches` alone: which refused batch of a producer must come again before later ones are accepted."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from uuid import UUID
 

@@ -1,7 +1,5 @@
 """Three replica managers over real logs and the real controller decisions, in virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """Rule 41: old files are copied over a compacted log, which has since removed a record and its tombstone."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """What happens to slow batches while the broker stops; see also kafka/handlers/test_slow_produce.py."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Rolls and followers that catch up leave the disk to threads, and other partitions do not wait for those."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

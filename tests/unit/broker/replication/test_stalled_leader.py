@@ -1,7 +1,5 @@
 """A leader whose event loop was held up does not blame its followers for that time."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """The counts of topics."""
 
-from __future__ import annotations
-
 from klamm.broker.replication.traffic import Traffic
 
 

@@ -1,7 +1,5 @@
 """A leader names the followers that keep falling out of sync, and no others."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from unittest.mock import Mock
 

@@ -1,7 +1,5 @@
 """What gRPC clients can make a broker hold: a real server with methods that do nothing, and hostile clients."""
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import itertools

@@ -1,7 +1,5 @@
 """Who may see which warnings about clients, and how those of several brokers become one list."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Connections to a real gRPC server are closed if there are too many of an address, or if they do not log in."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """Who may list the connections of a broker, and what bounds the list."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

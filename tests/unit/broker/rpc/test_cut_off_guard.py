@@ -1,7 +1,5 @@
 """While a broker is cut off, it refuses clients over gRPC, but still tells its status."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

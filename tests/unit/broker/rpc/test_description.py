@@ -1,7 +1,5 @@
 """The gRPC description of the cluster matches the broker's metadata image."""
 
-from __future__ import annotations
-
 import asyncio
 from uuid import UUID
 

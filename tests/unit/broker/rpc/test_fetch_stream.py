@@ -1,7 +1,5 @@
 """A consumer's fetch stream at the broker: what it reads, sends and holds."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import replace

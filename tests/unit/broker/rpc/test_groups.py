@@ -1,7 +1,5 @@
 """OffsetFetch for several groups: each has its own permission, and the response stays small."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

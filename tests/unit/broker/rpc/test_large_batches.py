@@ -1,7 +1,5 @@
 """Large batches over gRPC: they arrive in pieces, get memory only where they may be written, and leave in turns."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable, Sequence
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """What becomes of gRPC calls and of producers when their login ends: in time, or because the password was set."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncIterator

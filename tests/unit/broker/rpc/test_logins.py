@@ -1,7 +1,5 @@
 """Klamm's own clients log in over gRPC, with TLS: the real SDK against the real service of one broker."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import ssl

@@ -1,7 +1,5 @@
 """DescribeRights: who may ask, and what bounds the question."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Only super users get what is stored of passwords, and only where nobody else can read it on the way."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from types import SimpleNamespace

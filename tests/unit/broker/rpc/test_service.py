@@ -1,7 +1,5 @@
 """The broker's gRPC service: produce requests that include an internal topic, limits on requests, and stopping."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Sequence
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """gRPC clients that exceed a quota wait, before the broker takes their next request."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Coroutine

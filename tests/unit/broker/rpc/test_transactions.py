@@ -1,7 +1,5 @@
 """Transactions over gRPC: Produce, ProduceStream, Fetch and ListOffsets."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The broker's decision about access follows the newest rules, and tells operators whom it has refused."""
 
-from __future__ import annotations
-
 import logging
 
 import pytest

@@ -1,7 +1,5 @@
 """Who shares a quota shares its use, and strangers with ever new names take no memory."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

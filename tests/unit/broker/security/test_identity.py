@@ -1,7 +1,5 @@
 """Who clients with certificates are."""
 
-from __future__ import annotations
-
 import datetime
 
 import pytest

@@ -1,7 +1,5 @@
 """Which request is served when on a connection that needs a login: the rules of Kafka's server, without a socket."""
 
-from __future__ import annotations
-
 import pytest
 from klamm.broker.security.login_state import LoginState, LoginStep
 from klamm.broker.security.sasl.exchange import Login, LoginError

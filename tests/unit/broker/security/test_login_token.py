@@ -1,7 +1,5 @@
 """Tokens for calls over gRPC: what strangers learn from those that they make up."""
 
-from __future__ import annotations
-
 import base64
 import hmac
 import struct

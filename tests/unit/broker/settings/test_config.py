@@ -1,7 +1,5 @@
 """A broker's configuration file: Kafka's names, typed values, and errors that name the remedy."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A broker describes the value in force of the settings that it translates, derives or gets from the controllers."""
 
-from __future__ import annotations
-
 import pytest
 from harness.metadata_cluster import cluster_of
 from klamm.broker.settings.config import BROKER_DEFINITION

@@ -1,7 +1,5 @@
 """The parts of a running broker take new settings."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 import time

@@ -1,7 +1,5 @@
 """A broker publishes the settings of the whole cluster in its file."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

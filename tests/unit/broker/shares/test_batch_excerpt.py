@@ -1,7 +1,5 @@
 """Excerpts of a batch have its records unchanged, and the batches that are kept for them take limited memory."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from random import Random

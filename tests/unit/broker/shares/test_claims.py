@@ -1,7 +1,5 @@
 """What a new leader grants to members that say they are working on a record (rule S10)."""
 
-from __future__ import annotations
-
 import asyncio
 from unittest.mock import patch
 from uuid import uuid4

@@ -1,7 +1,5 @@
 """Dead letters from a real share partition manager into a real log."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Callable

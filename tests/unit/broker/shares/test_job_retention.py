@@ -1,7 +1,5 @@
 """What the leader of a partition concludes from the coordinators' answers about unfinished jobs."""
 
-from __future__ import annotations
-
 from harness.share_leader import ShareLeader, with_share_leader
 from klamm.broker.shares.job_retention import JobRetention
 from klamm.broker.shares.snapshot_codec import encode_snapshot

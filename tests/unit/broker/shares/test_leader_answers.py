@@ -1,7 +1,5 @@
 """What the leader of a partition tells coordinators, from its real log."""
 
-from __future__ import annotations
-
 from typing import Any
 from uuid import UUID
 

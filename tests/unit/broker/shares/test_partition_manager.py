@@ -1,7 +1,5 @@
 """The share partition manager over real replicas: loading and storing, waiting members, and reads from the log."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 from functools import partial

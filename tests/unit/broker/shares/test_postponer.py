@@ -1,7 +1,5 @@
 """Released jobs on their way through a real ladder and back."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from typing import Any

@@ -1,7 +1,5 @@
 """The state machine of a share partition, one rule at a time. `test_share_partition_model.py` mixes them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The state machine, which works on runs, against a model that keeps each record by itself."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from itertools import pairwise
 from random import Random

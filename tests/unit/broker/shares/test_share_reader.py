@@ -1,7 +1,5 @@
 """Offsets that compaction has removed from a batch are not jobs."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """When records are uploaded, which objects are merged, and what retention keeps of a tiered partition."""
 
-from __future__ import annotations
-
 from collections import Counter
 from random import Random
 

@@ -1,7 +1,5 @@
 """Which object a leader adopts after `klamm recover`."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """The transaction coordinator on a virtual event loop, over a model of its log."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import replace

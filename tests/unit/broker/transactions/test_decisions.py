@@ -2,8 +2,6 @@
 wait where Kafka answers CONCURRENT_TRANSACTIONS.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Requests of protocol 1 that come after their transaction: only their connection tells them from current ones."""
 
-from __future__ import annotations
-
 import pytest
 from harness.transactional_id import NAME, TransactionalId
 from klamm.broker.coordination.client_connection import Attempt, ClientConnection

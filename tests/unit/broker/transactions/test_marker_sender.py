@@ -1,7 +1,5 @@
 """Markers reach every partition, whatever is lost, repeated or moved, and are not sent in vain."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Which markers a broker writes, whoever sends them."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

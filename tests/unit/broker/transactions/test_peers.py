@@ -1,7 +1,5 @@
 """Brokers ask each other over gRPC: what is sent arrives, and what breaks is a network error."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """A producer that has disconnected: when its open transaction is aborted, and when only the time-out counts."""
 
-from __future__ import annotations
-
 from harness.transactional_id import DAY_MS, NAME, TransactionalId
 from klamm.broker.coordination.effects import Reply, Ticket
 from klamm.broker.transactions.metadata import ProducerIdAndEpoch

@@ -4,8 +4,6 @@ With protocol 1 nothing tells a late request from a current one (KIP-890), so he
 the log fails, and the coordinator moves between any two writes.
 """
 
-from __future__ import annotations
-
 from random import Random
 from typing import Final
 

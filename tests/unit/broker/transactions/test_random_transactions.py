@@ -7,8 +7,6 @@ The highest epoch is 3, so that producer ids are used up all the time.
 The partitions follow the rules of KIP-890 for their leaders, and the producers those of its clients (protocol 2).
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Generator
 from dataclasses import dataclass

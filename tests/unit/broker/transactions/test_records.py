@@ -1,7 +1,5 @@
 """The records of __transaction_state: written so that Apache Kafka can read them, and read in both versions."""
 
-from __future__ import annotations
-
 import struct
 from dataclasses import replace
 

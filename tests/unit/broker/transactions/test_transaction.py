@@ -1,7 +1,5 @@
 """How one transactional id is carried through its transactions, with the steps in their order and each failure."""
 
-from __future__ import annotations
-
 import logging
 
 import pytest

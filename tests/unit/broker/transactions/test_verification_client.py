@@ -1,7 +1,5 @@
 """A leader's question reaches the coordinator wherever it is, and is answered within bounds."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from typing import Any

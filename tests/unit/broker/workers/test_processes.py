@@ -1,7 +1,5 @@
 """What a broker learns from the output of its workers."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 from typing import Any

@@ -1,7 +1,5 @@
 """`num.workers` in the files of brokers and of combined nodes, and what /readyz makes of missing workers."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

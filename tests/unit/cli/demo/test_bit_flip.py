@@ -1,7 +1,5 @@
 """The demo's damage is one bit, and the CRC of the batch that it names covers it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from harness.keyed_logs import keyed_batch

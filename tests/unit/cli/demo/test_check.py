@@ -1,7 +1,5 @@
 """The demo's checker detects each kind of violation; otherwise it would pass anything."""
 
-from __future__ import annotations
-
 import struct
 
 import pytest

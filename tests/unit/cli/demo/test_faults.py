@@ -1,7 +1,5 @@
 """The failover demo says what happened: the broker that it killed is never named as the new leader."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The demo's load: the records that it sends, and its ledger of acks."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from klamm.cli.demo.check import SentRecord

@@ -1,7 +1,5 @@
 """What the failover demo shows, on a terminal and as plain lines."""
 
-from __future__ import annotations
-
 import io
 from dataclasses import replace
 from typing import Any

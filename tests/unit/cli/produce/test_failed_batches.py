@@ -1,7 +1,5 @@
 """What `klamm produce` stores and says when a broker refuses a batch."""
 
-from __future__ import annotations
-
 import re
 import tempfile
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The records that `klamm produce` makes of lines, with and without schemas."""
 
-from __future__ import annotations
-
 import base64
 import json
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """How `klamm produce` splits its input."""
 
-from __future__ import annotations
-
 import bz2
 import codecs
 import gzip

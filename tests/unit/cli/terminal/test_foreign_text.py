@@ -1,7 +1,5 @@
 """Names that other people choose stay text: in a pasted command, and on a terminal."""
 
-from __future__ import annotations
-
 import ast
 import json
 import shlex

@@ -1,7 +1,5 @@
 """Sentences on a terminal: advice fits the command line, and nothing that a user may copy is broken over two lines."""
 
-from __future__ import annotations
-
 import io
 
 import pytest

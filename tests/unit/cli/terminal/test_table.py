@@ -1,7 +1,5 @@
 """Tables never shorten anything, however narrow the terminal is."""
 
-from __future__ import annotations
-
 from klamm.cli.terminal.table import lay_out_table
 
 ROWS = [("orders", 0, 12, "rdkafka-7c1f7c0e-4b1c-4f64-9d0b-8a37e5f0b8c2"), ("orders", 1, None, None)]

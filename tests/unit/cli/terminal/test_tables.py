@@ -1,7 +1,5 @@
 """The status of a cluster as `klamm status` prints it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """Many groups, transactional ids and partitions are described with few requests, and as if each were asked alone."""
 
-from __future__ import annotations
-
 import asyncio
 from unittest.mock import AsyncMock, Mock
 

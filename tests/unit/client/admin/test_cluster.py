@@ -1,7 +1,5 @@
 """The asyncio admin client against a fake cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import pickle
 from collections.abc import Awaitable, Callable

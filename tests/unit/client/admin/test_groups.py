@@ -1,7 +1,5 @@
 """Group commands of the admin client and the command line, against a fake cluster."""
 
-from __future__ import annotations
-
 import json
 import threading
 from collections.abc import Iterator

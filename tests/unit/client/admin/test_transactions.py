@@ -1,7 +1,5 @@
 """Lists, descriptions and aborts of transactions, by admin clients and on the command line, against a fake cluster."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from itertools import islice

@@ -1,7 +1,5 @@
 """A consumer's position in a partition with transactions: what it skips, and where it goes back to."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """What the consumer's reader does with damaged and large batches."""
 
-from __future__ import annotations
-
 import pytest
 from harness.partition_positions import read
 from harness.strange_batches import batch, record

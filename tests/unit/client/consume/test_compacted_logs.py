@@ -1,7 +1,5 @@
 """A consumer on a compacted log: partial batches, batches without records, and gaps in the offsets."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

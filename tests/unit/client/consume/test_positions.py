@@ -1,7 +1,5 @@
 """A consumer's position in one partition: buffered records, reading ahead, seeks, resets and pauses."""
 
-from __future__ import annotations
-
 import pytest
 from harness.partition_positions import at, taken
 from klamm.broker.delays.ladder import batch_of, body_of

@@ -1,7 +1,5 @@
 """The wait between retries: short at first, then doubling up to a limit."""
 
-from __future__ import annotations
-
 from random import Random
 
 from klamm.client.network.backoff import client_backoff

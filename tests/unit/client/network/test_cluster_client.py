@@ -1,7 +1,5 @@
 """What a client says about the brokers that the metadata name."""
 
-from __future__ import annotations
-
 import asyncio
 from unittest.mock import AsyncMock
 

@@ -1,7 +1,5 @@
 """Real signals leave no lock held. With Python 3.14, a bare lock fails this test."""
 
-from __future__ import annotations
-
 import gc
 import signal
 import threading

@@ -1,7 +1,5 @@
 """Logins of the SDK while a broker hangs, and what it says if they cannot work."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

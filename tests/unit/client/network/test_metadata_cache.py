@@ -1,7 +1,5 @@
 """The client's metadata cache: which answers and leader hints (KIP-951) replace what it knows."""
 
-from __future__ import annotations
-
 import uuid
 
 from klamm.client.network.metadata_cache import Leader, MetadataCache

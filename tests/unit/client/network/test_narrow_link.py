@@ -1,7 +1,5 @@
 """Clients behind a link on which one record takes longer than their timeouts."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

@@ -2,8 +2,6 @@
 and gRPC's poller has seen no other test.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """The SDK rewords what the controllers refuse in Kafka's words. The texts here come from their real decisions."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The client's gRPC channels over real sockets."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Which failed attempts of a client get a warning."""
 
-from __future__ import annotations
-
 import pytest
 from klamm.client import KafkaTimeoutError, ShareConsumer
 from klamm.client.network.wait_log import CLUSTER, WaitLog

@@ -1,7 +1,5 @@
 """What programs for aiokafka and kafka-python do with a producer and its futures."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A record that fails is logged, and the producer raises its error unless the program has asked its future."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 from collections.abc import Callable, Iterator

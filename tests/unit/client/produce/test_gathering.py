@@ -1,7 +1,5 @@
 """Small batches wait while their broker has not answered, and everything else leaves at once."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from typing import Any

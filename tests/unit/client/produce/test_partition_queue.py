@@ -1,7 +1,5 @@
 """The producer's queue for one partition: sequence numbers, batches in flight, retries and their order."""
 
-from __future__ import annotations
-
 from uuid import UUID
 
 import pytest

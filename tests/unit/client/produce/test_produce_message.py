@@ -1,7 +1,5 @@
 """The hand-written encoding of a produce request has the same bytes as Protobuf's."""
 
-from __future__ import annotations
-
 import pytest
 from harness.record_batches import record_batch
 from klamm.client.produce.produce_message import produce_message

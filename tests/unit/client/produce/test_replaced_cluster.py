@@ -1,7 +1,5 @@
 """A restore or a failover can lose the newest schemas, whose ids a running producer still knows."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """Counting the results of records by their batches."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from klamm.client.produce.delivery_future import delivery_future

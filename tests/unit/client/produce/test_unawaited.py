@@ -1,7 +1,5 @@
 """Which sends count as awaited by a handler."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import nullcontext

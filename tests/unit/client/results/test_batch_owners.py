@@ -1,7 +1,5 @@
 """A batch knows the owner of each record, and whether its future was asked, through any number of splits."""
 
-from __future__ import annotations
-
 from functools import partial
 from random import Random
 

@@ -1,7 +1,5 @@
 """Short programs in which the broker refuses a record. Each shows one of the rules in `client/results/__init__.py`."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import threading

@@ -1,7 +1,5 @@
 """An automatic commit never passes a record whose results are not stored."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import nullcontext, suppress
 

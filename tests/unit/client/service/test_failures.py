@@ -1,7 +1,5 @@
 """Which errors use up the attempts of a record."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 from email.utils import format_datetime
 

@@ -1,7 +1,5 @@
 """Which signals a service takes for itself."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Which records a window starts and commits, and what its guard does after failures."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import pytest

@@ -1,7 +1,5 @@
 """How a share consumer counts `consumer_timeout_ms`, in virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 

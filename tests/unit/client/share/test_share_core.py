@@ -1,7 +1,5 @@
 """How many jobs a share consumer takes, when it returns them, and what it reports as lost."""
 
-from __future__ import annotations
-
 import math
 from typing import Any
 

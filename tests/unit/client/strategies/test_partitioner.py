@@ -1,7 +1,5 @@
 """The partitioner: Java's murmur2 for records with a key, and sticky partitions for the others."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """The decision about access is that of Kafka's StandardAuthorizer."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

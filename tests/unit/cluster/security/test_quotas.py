@@ -1,7 +1,5 @@
 """Which quota applies to a client: Kafka's order of precedence (KIP-55)."""
 
-from __future__ import annotations
-
 import pytest
 from klamm.cluster.security.acls import normal_host
 from klamm.cluster.security.quotas import (

@@ -1,7 +1,5 @@
 """Credentials are derived as RFC 5802 says, and do not show up in logs."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import hmac

@@ -1,7 +1,5 @@
 """Only the users whom the reference names can change the state that Klamm's own tools rely on."""
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple
 
 import pytest

@@ -1,7 +1,5 @@
 """Users, their passwords, and quotas on the page of the console."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 from typing import Any

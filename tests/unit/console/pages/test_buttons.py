@@ -1,7 +1,5 @@
 """A button changes only what its confirmation showed, and only for a form of the visit."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import tomllib

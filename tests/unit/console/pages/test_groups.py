@@ -1,7 +1,5 @@
 """Where the offsets of a group would go."""
 
-from __future__ import annotations
-
 import pytest
 from klamm.client import OffsetAndMetadata, TopicPartition
 from klamm.client.structs import EARLIEST, LATEST

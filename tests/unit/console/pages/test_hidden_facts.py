@@ -1,7 +1,5 @@
 """Brokers leave out what a visitor may not see, so pages must not take an empty answer for a zero."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 from unittest.mock import AsyncMock

@@ -1,7 +1,5 @@
 """The page after a repair does not offer it again."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 from unittest.mock import AsyncMock

@@ -1,7 +1,5 @@
 """What people see of records: decoded with the schemas of a registry, and never what is masked."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

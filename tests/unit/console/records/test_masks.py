@@ -1,7 +1,5 @@
 """What the settings hide is gone, wherever it stands, and whatever the record looks like."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """A mask hides its field, and nothing else, in records of generated Avro, Protobuf and JSON schemas."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import json

@@ -1,7 +1,5 @@
 """The settings file of the console. A setting that is misspelled must not hide less than was meant."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The console reads a typed key as `klamm produce` does."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """KIP-497, 841 and 903: every check of an ISR change, in Kafka's order."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Registration, fencing and controlled shutdown of brokers, and how each changes partitions."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Configuration changes, and the two keys that also change partitions."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

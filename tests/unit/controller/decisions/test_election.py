@@ -1,7 +1,5 @@
 """Which replica becomes the next leader."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

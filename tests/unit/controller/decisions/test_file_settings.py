@@ -1,7 +1,5 @@
 """Settings of the whole cluster in the files of nodes: all nodes act on one value, with Kafka's precedence."""
 
-from __future__ import annotations
-
 import pytest
 from harness.metadata_cluster import MetadataCluster, cluster_of
 from klamm.cluster.delta import MetadataDelta

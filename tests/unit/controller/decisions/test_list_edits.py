@@ -1,7 +1,5 @@
 """Appending to a list and subtracting from it (KIP-339): where an edit starts, and how it compares words."""
 
-from __future__ import annotations
-
 from itertools import product
 
 import pytest

@@ -1,7 +1,5 @@
 """A broker in maintenance leads nothing that another replica in sync can lead, and stays in sync itself."""
 
-from __future__ import annotations
-
 from harness.metadata_cluster import MetadataCluster, cluster_of
 from klamm.cluster.image import MetadataImage
 from klamm.controller.leader_balance import imbalanced

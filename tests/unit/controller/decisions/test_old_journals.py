@@ -1,7 +1,5 @@
 """The commands in journals of metadata.version 35 and 36 are decided exactly as when these were recorded."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

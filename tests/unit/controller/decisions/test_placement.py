@@ -1,7 +1,5 @@
 """Replicas and leaders are spread evenly over brokers and racks, and every controller places them the same way."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

@@ -1,7 +1,5 @@
 """KIP-455: new replicas are added and catch up before old ones are removed."""
 
-from __future__ import annotations
-
 import pytest
 from harness.compared_logs import compare_logs
 from harness.metadata_cluster import MetadataCluster, cluster_of

@@ -1,7 +1,5 @@
 """The controller remembers its last answers by request id, up to a number and a size."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

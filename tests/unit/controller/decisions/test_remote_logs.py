@@ -1,7 +1,5 @@
 """Only the current leader replaces the record of a partition's objects, and only the record that it has seen."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

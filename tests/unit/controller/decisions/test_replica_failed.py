@@ -1,7 +1,5 @@
 """A failed replica leaves ISR, ELR and leadership in one record, unless it is the last."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from uuid import UUID
 

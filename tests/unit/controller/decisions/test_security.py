@@ -1,7 +1,5 @@
 """Rules of access, SCRAM users and quotas: what controllers accept, and what they keep."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -2,8 +2,6 @@
 a snapshot.
 """
 
-from __future__ import annotations
-
 import logging
 import subprocess
 import sys

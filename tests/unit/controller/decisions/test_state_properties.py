@@ -1,7 +1,5 @@
 """Random commands against a model of which broker holds the data: no clean election may lose committed records."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from uuid import UUID

@@ -1,7 +1,5 @@
 """Topics are created, deleted and given more partitions, and every invalid request is refused."""
 
-from __future__ import annotations
-
 from typing import Any
 from uuid import UUID
 

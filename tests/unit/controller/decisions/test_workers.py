@@ -1,7 +1,5 @@
 """What the controllers make of brokers that are workers of another one."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping
 

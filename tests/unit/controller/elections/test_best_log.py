@@ -1,7 +1,5 @@
 """Which replicas speak for which of two logs that diverge."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from itertools import permutations
 

@@ -1,7 +1,5 @@
 """How far two logs agree, by their leader epochs alone."""
 
-from __future__ import annotations
-
 import pytest
 from harness.compared_logs import log_of
 from hypothesis import given

@@ -1,7 +1,5 @@
 """Elections that compare logs, from the brokers' descriptions to the committed metadata."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from itertools import permutations
 

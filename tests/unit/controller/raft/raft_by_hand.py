@@ -1,7 +1,5 @@
 """One controller of a quorum. The test itself writes and reads its messages."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

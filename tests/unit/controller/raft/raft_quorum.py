@@ -1,7 +1,5 @@
 """A quorum of real `RaftNode`s over gRPC on loopback, all on one event loop, with their folders on disk."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Callable

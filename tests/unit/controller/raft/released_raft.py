@@ -1,7 +1,5 @@
 """The released pysyncobj, driven by hand: for tests that show where Klamm's Raft differs from it."""
 
-from __future__ import annotations
-
 import warnings
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

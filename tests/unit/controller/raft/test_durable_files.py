@@ -1,7 +1,5 @@
 """The files of a controller's folder."""
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

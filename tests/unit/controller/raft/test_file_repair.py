@@ -1,7 +1,5 @@
 """A controller that runs does not depend on its files, and writes them again when they are damaged (rule 25)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -2,8 +2,6 @@
 implementation").
 """
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

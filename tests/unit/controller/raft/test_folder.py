@@ -1,7 +1,5 @@
 """A controller's data folder in each state: new, member, wiped, re-admitted, damaged."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from random import Random

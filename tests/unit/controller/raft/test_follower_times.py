@@ -1,7 +1,5 @@
 """When a follower counts as caught up (KIP-836)."""
 
-from __future__ import annotations
-
 from klamm.controller.raft.follower_times import after_response
 
 

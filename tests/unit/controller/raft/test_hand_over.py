@@ -1,7 +1,5 @@
 """Elections without a time-out: a leader hands over to another voter (rule 31), or dies and voters take turns."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -4,8 +4,6 @@ it.
 If the first half of a test fails, the library has changed: review it again before the pinned version is raised.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import pickle

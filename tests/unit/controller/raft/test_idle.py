@@ -1,7 +1,5 @@
 """An idle quorum sends heartbeats, and uses no CPU in between."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The Raft journal on disk: what a crash may destroy, and which damage prevents a start."""
 
-from __future__ import annotations
-
 import errno
 from pathlib import Path
 from random import Random

@@ -1,7 +1,5 @@
 """A wiped controller rejoins as a learner without a vote, and becomes a voter again only once it has caught up."""
 
-from __future__ import annotations
-
 import math
 from itertools import chain, repeat
 from random import Random

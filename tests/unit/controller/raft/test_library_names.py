@@ -1,7 +1,5 @@
 """pysyncobj still has the private names that Klamm uses. Python would take a lost one for a new attribute or method."""
 
-from __future__ import annotations
-
 import inspect
 import re
 

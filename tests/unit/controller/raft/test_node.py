@@ -1,7 +1,5 @@
 """RaftNode and its gRPC transport, over loopback and real files."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

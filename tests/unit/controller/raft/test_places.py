@@ -1,7 +1,5 @@
 """At which address a controller connects to the others."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping
 from pathlib import Path

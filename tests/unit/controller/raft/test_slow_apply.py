@@ -4,8 +4,6 @@ The death of a broker with ten thousand partitions is one command. On a busy mac
 longer than an election time-out, all at the same time. A busy or failing disk may also take seconds for one sync.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from random import Random
 

@@ -1,7 +1,5 @@
 """Streams between controllers: how soon a broken one is opened again, and what is reported when one ends."""
 
-from __future__ import annotations
-
 import asyncio
 
 from grpc import aio

@@ -1,7 +1,5 @@
 """A quorum whose voters change, one situation at a time. Random ones are in simulator/tests/test_changing_quorum.py."""
 
-from __future__ import annotations
-
 import pytest
 from klamm.controller.raft.contract import RaftRole, VoterChangeError
 from klamm.controller.raft.voters import Voter, VoterChange

@@ -1,7 +1,5 @@
 """The voters in the log of a quorum, and which changes of them make sense."""
 
-from __future__ import annotations
-
 import pytest
 from klamm.controller.raft.contract import VoterChangeError
 from klamm.controller.raft.voters import VOTERS_MAX, Voter, VoterChange, VoterHistory, VoterSet, is_majority

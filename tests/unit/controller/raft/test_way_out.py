@@ -1,7 +1,5 @@
 """The repair command in the error message of a damaged controller works."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import subprocess

@@ -1,7 +1,5 @@
 """Reading damaged folders of controllers, and writing recovered ones."""
 
-from __future__ import annotations
-
 from itertools import count
 from pathlib import Path
 from random import Random

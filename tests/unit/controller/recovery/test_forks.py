@@ -1,7 +1,5 @@
 """Logs that have other records under the same leader epoch are not merged by a recovery."""
 
-from __future__ import annotations
-
 import pytest
 from harness.damaged_folder import Folder
 from klamm.broker.log.folder.survey import survey_logs

@@ -1,7 +1,5 @@
 """What a recovery makes of the folders that are left."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from uuid import UUID
 

@@ -1,7 +1,5 @@
 """The control server of a test cluster, with an agent in this process."""
 
-from __future__ import annotations
-
 import asyncio
 import tempfile
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Which of the matching requests are hit, and which faults are refused."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Faults and requests reach another process as they were."""
 
-from __future__ import annotations
-
 from klamm.deploy.control.fault_table import FaultStatus
 from klamm.deploy.control.remote_messages import decode, encode
 from klamm.faults.fault_rule import Action, FaultRule, Selector

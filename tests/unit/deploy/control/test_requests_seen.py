@@ -1,7 +1,5 @@
 """How the requests seen are kept and shown."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The preStop hook waits only while its node is needed, and some other node is going to stay."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Containers make the certificates of nodes by themselves: one authority that lasts, and a key for each node."""
 
-from __future__ import annotations
-
 import base64
 import os
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The variables of Apache Kafka's and Confluent's images become a configuration file that a node accepts."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import pytest

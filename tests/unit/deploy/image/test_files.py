@@ -1,7 +1,5 @@
 """Each node of the compose files accepts its settings, and they form one cluster that no other node can join."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """A controller in a container is formatted once, and never takes itself for new after it has lost its data."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

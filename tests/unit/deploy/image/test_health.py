@@ -1,7 +1,5 @@
 """The health check of the container asks /readyz."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import threading

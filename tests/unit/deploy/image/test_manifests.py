@@ -1,7 +1,5 @@
 """The pods of the Kubernetes manifests and of the Helm chart: their settings, keys, and who can reach them."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Callable
 from functools import cache

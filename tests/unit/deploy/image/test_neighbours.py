@@ -1,7 +1,5 @@
 """Brokers that shared a ZooKeeper find each other by their names, and never become two clusters."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from itertools import combinations
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The variables of Bitnami's, Debezium's and other images, and of containers that were brokers with ZooKeeper."""
 
-from __future__ import annotations
-
 import pytest
 from klamm.deploy.image.environment import DATA_FOLDER, NodeSettings, node_settings
 from klamm.deploy.image.first_topics import FirstTopic

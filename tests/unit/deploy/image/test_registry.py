@@ -1,7 +1,5 @@
 """The variables of Confluent's image become the settings of the registry, also in the chart."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

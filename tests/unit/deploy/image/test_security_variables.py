@@ -1,7 +1,5 @@
 """Containers with TLS or SASL, as they are written for the images of Apache Kafka, Confluent and Bitnami."""
 
-from __future__ import annotations
-
 import ssl
 import time
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """The image's command `config` shows no secret."""
 
-from __future__ import annotations
-
 import signal
 
 import pytest

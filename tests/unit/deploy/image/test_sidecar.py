@@ -1,7 +1,5 @@
 """A pod starts a new cluster by itself, but never takes the loss of all volumes for a first start."""
 
-from __future__ import annotations
-
 import asyncio
 import tempfile
 import threading

@@ -1,7 +1,5 @@
 """What the commands of compose files and the pods of Bitnami's chart call before and around a broker."""
 
-from __future__ import annotations
-
 import argparse
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The image's tools without a cluster: their names, what they read, and that they fail if nobody answers."""
 
-from __future__ import annotations
-
 import socket
 from contextlib import closing
 from pathlib import Path

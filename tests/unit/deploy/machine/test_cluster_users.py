@@ -1,7 +1,5 @@
 """What test authors may say about permissions, and the settings for each client."""
 
-from __future__ import annotations
-
 import contextlib
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Git is offered no password and no key of a local cluster, and still all files of the project."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from pathlib import Path

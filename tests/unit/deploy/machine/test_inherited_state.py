@@ -1,7 +1,5 @@
 """A launcher fits only while the program is as it was when it started the launcher."""
 
-from __future__ import annotations
-
 import os
 import resource
 import signal

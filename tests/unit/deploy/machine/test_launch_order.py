@@ -1,7 +1,5 @@
 """What the launcher reads is what was sent, or nothing."""
 
-from __future__ import annotations
-
 import os
 import socket
 import struct

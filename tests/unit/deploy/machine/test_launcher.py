@@ -1,7 +1,5 @@
 """The launcher of a program: when it runs, and what it does for the program's nodes."""
 
-from __future__ import annotations
-
 import os
 import resource
 import signal

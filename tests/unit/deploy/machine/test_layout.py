@@ -1,7 +1,5 @@
 """The layout of a local cluster: names, ids, ports and the configuration file of each node."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Waiting for a node that must read a lot before it serves."""
 
-from __future__ import annotations
-
 import os
 import selectors
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`cut_off` waits until the node can no longer replicate records. The tests act for the node while it waits."""
 
-from __future__ import annotations
-
 import signal
 import socket
 from collections.abc import Iterator

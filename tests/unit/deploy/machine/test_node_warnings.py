@@ -1,7 +1,5 @@
 """What the nodes of a cluster have warned of, for the report of a failed test."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Polling waits longer between checks that are expensive."""
 
-from __future__ import annotations
-
 import time
 
 import pytest

@@ -1,7 +1,5 @@
 """Reserved ports: a node may listen on its own, other processes may not, and a taken port is reported."""
 
-from __future__ import annotations
-
 import errno
 import os
 import socket

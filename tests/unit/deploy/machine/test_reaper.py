@@ -1,7 +1,5 @@
 """No process of a cluster outlives its owner, even if the owner is killed."""
 
-from __future__ import annotations
-
 import errno
 import os
 import signal

@@ -1,7 +1,5 @@
 """A registry is not started without the libraries of all its formats."""
 
-from __future__ import annotations
-
 import pytest
 from klamm.deploy.machine import registry_extra
 

@@ -1,7 +1,5 @@
 """Each setting of a local cluster gets to those who need it."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The cluster of `klamm up`: its folder and its processes, tested with fake nodes."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

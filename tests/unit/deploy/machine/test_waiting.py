@@ -1,7 +1,5 @@
 """`wait_until` and `eventually` pass only when their function succeeds, always end, and say what they saw."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

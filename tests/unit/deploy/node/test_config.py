@@ -1,7 +1,5 @@
 """The configuration file of a combined node."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

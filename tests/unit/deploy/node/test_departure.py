@@ -1,7 +1,5 @@
 """Which brokers still need the controller of a combined node whose own broker has stopped."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """The exit code of a combined node whose broker cannot start; see also unit/broker/test_exit_code.py."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

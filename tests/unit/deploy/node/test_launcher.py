@@ -1,7 +1,5 @@
 """The launcher process: what it does with orders, and what its forks are like."""
 
-from __future__ import annotations
-
 import json
 import os
 import socket

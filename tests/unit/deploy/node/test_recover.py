@@ -1,7 +1,5 @@
 """The work of `klamm recover`, with real folders and no running node."""
 
-from __future__ import annotations
-
 import io
 from pathlib import Path
 from typing import Any

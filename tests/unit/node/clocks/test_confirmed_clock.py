@@ -1,7 +1,5 @@
 """A broker's clock between heartbeats: when it may delete by it, and which time it gives to records."""
 
-from __future__ import annotations
-
 import pytest
 from harness.fake_clock import FakeClock
 from klamm.node.clocks.clock_comparison import SKEW_MAX_MS, ClockExchange, Majority, describe_offset, find_majority

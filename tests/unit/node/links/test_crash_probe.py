@@ -1,7 +1,5 @@
 """Only a refused connection counts as a sign that a broker's process is gone."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import tempfile

@@ -1,7 +1,5 @@
 """When a link counts as cut, and how long a probe may take."""
 
-from __future__ import annotations
-
 import pytest
 from harness.link_tables import ScriptedTable
 from klamm.node.links.link import MISSES_BEFORE_CUT, PATIENCE_MS, LinkState, Size

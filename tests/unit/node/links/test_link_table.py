@@ -1,7 +1,5 @@
 """Which links are probed, how often, and with which sizes. Whole clusters are in tests/simulator/tests/."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

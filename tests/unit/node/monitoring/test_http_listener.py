@@ -1,7 +1,5 @@
 """The HTTP server of a node answers standard clients, and bears all others."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import sys

@@ -1,7 +1,5 @@
 """prometheus-client's parser reads the text, and a histogram tells durations as Prometheus would."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

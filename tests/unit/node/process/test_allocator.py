@@ -1,7 +1,5 @@
 """The C allocator keeps freed memory for the next use, unless the environment sets it, and gives it back later."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

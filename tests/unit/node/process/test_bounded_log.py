@@ -1,7 +1,5 @@
 """Clients that fail again and again do not fill the disk with log lines."""
 
-from __future__ import annotations
-
 import logging
 
 import pytest

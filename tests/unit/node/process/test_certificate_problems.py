@@ -1,7 +1,5 @@
 """What a node reports about its certificates."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

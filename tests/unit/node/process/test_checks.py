@@ -1,7 +1,5 @@
 """Periodic checks in virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator
 

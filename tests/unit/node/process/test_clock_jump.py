@@ -1,7 +1,5 @@
 """Rule 28: the wall clock jumps back an hour and forward two, under a broker's logs and a controller's state."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from uuid import UUID

@@ -1,7 +1,5 @@
 """A coroutine that is started eagerly behaves as it would in a task."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable
 

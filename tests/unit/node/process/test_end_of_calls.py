@@ -1,7 +1,5 @@
 """A node that stops while gRPC calls are open ends without a stack trace."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

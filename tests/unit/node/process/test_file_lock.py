@@ -1,7 +1,5 @@
 """The lock of a data folder, and the two kinds of locks that other programs take on the same file."""
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

@@ -1,7 +1,5 @@
 """Other users of a machine cannot read what nodes write: records, and what helps to guess passwords."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Whose data a folder holds, according to what is in it."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 

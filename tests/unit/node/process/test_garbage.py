@@ -1,7 +1,5 @@
 """A node freezes the objects that live long, and scans them again only when a large heap has quadrupled."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import sys

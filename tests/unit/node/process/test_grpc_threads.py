@@ -1,7 +1,5 @@
 """Which versions of gRPC are told to read their channels without a pool of threads."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

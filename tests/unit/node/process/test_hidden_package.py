@@ -1,7 +1,5 @@
 """Packages that a node does not need stay out of its memory."""
 
-from __future__ import annotations
-
 import importlib
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The log format: one line per event."""
 
-from __future__ import annotations
-
 import logging
 import os
 import subprocess

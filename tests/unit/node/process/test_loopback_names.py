@@ -1,7 +1,5 @@
 """A node says so if its host name keeps other machines out."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """How a node finds its memory limit, and what it makes of it."""
 
-from __future__ import annotations
-
 import logging
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The process of a node tells its version, to the program that starts it and in its log."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A broker raises its own limit on open files, and lets no stranger use them up."""
 
-from __future__ import annotations
-
 import asyncio
 import resource
 import subprocess

@@ -1,7 +1,5 @@
 """The measurements of a node's pauses."""
 
-from __future__ import annotations
-
 from klamm.node.monitoring.metrics import text_of
 from klamm.node.process.pauses import RECENT_PROBES, Pauses
 

@@ -1,7 +1,5 @@
 """A node notices that its own process stalls, or runs out of file descriptors."""
 
-from __future__ import annotations
-
 import errno
 import resource
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """Reading a whole file, with as few system calls as is safe."""
 
-from __future__ import annotations
-
 import errno
 import os
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The scheduler, on a virtual event loop whose clock moves only when a test says that work has taken time."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import weakref

@@ -1,7 +1,5 @@
 """Health checks and reflection, asked by the clients of gRPC's own packages."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Any

@@ -1,7 +1,5 @@
 """The summary of tasks and objects that a node logs on SIGUSR1."""
 
-from __future__ import annotations
-
 import gc
 
 import pytest

@@ -1,7 +1,5 @@
 """Denials are in the log, and nobody can fill a disk with them or write lines of his own."""
 
-from __future__ import annotations
-
 import logging
 
 import pytest

@@ -1,7 +1,5 @@
 """Controllers ask once more whether a client may have a command carried out."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

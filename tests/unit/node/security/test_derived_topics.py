@@ -1,7 +1,5 @@
 """The ACLs of a topic cover the topics with copies of its records."""
 
-from __future__ import annotations
-
 import pytest
 from harness.fake_clock import FakeClock
 from klamm.broker.security.authorizer import Authorizer

@@ -1,7 +1,5 @@
 """Java's login configuration, in a setting and in a file."""
 
-from __future__ import annotations
-
 import pytest
 from klamm.node.security.jaas import (
     PLAIN_MODULE,

@@ -1,7 +1,5 @@
 """Users' names from the subjects of certificates (KIP-371)."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """Rates and buckets of quotas, with the numbers that Apache Kafka would give."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """A `server.properties` of Apache Kafka works as a node's configuration, if need be after one round of messages."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

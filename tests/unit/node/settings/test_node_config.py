@@ -1,7 +1,5 @@
 """Parsing a properties file into typed values, and the errors for a wrong file."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """The settings for certificates of nodes: a mistake ends the start with what to do."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A node that checks ACLs lets nobody on another machine pose as a node, unless its file accepts that."""
 
-from __future__ import annotations
-
 import pytest
 from klamm.broker.settings.config import BrokerConfig
 from klamm.controller.config import ControllerConfig

@@ -1,7 +1,5 @@
 """Values from files, directories and variables, as Kafka's config providers give them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

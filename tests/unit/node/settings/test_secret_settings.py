@@ -1,7 +1,5 @@
 """Which settings stay in the nodes."""
 
-from __future__ import annotations
-
 from klamm.broker.settings.config import BrokerConfig
 from klamm.controller.config import ControllerConfig
 from klamm.node.settings.secret_settings import is_secret

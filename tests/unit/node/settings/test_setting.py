@@ -1,7 +1,5 @@
 """A setting that is declared as a field: its key, its default, and the instance that a file gives."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 import pytest

@@ -1,7 +1,5 @@
 """No key of a file is dropped in silence: it is honoured, named in the log, or refused with what to do."""
 
-from __future__ import annotations
-
 import pytest
 from klamm.broker.settings.config import BROKER_DEFINITION, BrokerConfig
 from klamm.controller.config import CONTROLLER_DEFINITION, ControllerConfig

@@ -1,7 +1,5 @@
 """The words of warnings, the names of settings, and typing errors in the names of topics."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The header of a record batch is Kafka's, and inconsistent batches are refused with the right error."""
 
-from __future__ import annotations
-
 import struct
 
 import pytest

@@ -1,7 +1,5 @@
 """The check of a batch finds the same as a plain decoder."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Record batches are built and read back, with each compression; damaged bytes raise only documented errors."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Decompression of record batches within a memory limit, and recompression."""
 
-from __future__ import annotations
-
 import sys
 import tracemalloc
 from collections.abc import Iterator

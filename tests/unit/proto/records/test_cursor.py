@@ -1,7 +1,5 @@
 """The cursor as compaction uses it. tests/unit/tables/test_raw_reader.py covers complete records."""
 
-from __future__ import annotations
-
 import tracemalloc
 from contextlib import suppress
 

@@ -1,7 +1,5 @@
 """Scanning the records of a batch in place: offsets, timestamps and keys, safe against hostile bytes."""
 
-from __future__ import annotations
-
 import pytest
 from harness.generated_records import Row, records_of, rows
 from hypothesis import given

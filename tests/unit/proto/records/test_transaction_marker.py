@@ -1,7 +1,5 @@
 """The control batch that ends a transaction, as Apache Kafka writes it."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

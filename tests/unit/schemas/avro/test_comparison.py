@@ -1,7 +1,5 @@
 """The table of changes in the documentation is true, and errors name the field."""
 
-from __future__ import annotations
-
 from typing import Any
 from unittest.mock import Mock
 

@@ -1,7 +1,5 @@
 """Generated versions and records, held against Python's two Avro libraries. Set `KLAMM_AVRO_PAIRS` for more."""
 
-from __future__ import annotations
-
 import functools
 import json
 from io import BytesIO

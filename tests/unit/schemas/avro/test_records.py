@@ -1,7 +1,5 @@
 """Records as JSON for people: the bytes are fastavro's, and errors name the field but no value."""
 
-from __future__ import annotations
-
 from datetime import UTC, date, datetime, time
 from decimal import Decimal
 from io import BytesIO

@@ -1,7 +1,5 @@
 """Which schemas are valid, and what is stored for them."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """The verdicts and hazards for JSON Schema, as docs/reference/schema-compatibility.md lists them, and their wording."""
 
-from __future__ import annotations
-
 import enum
 import json
 from typing import Any

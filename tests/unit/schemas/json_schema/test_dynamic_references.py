@@ -1,7 +1,5 @@
 """`$dynamicRef` and `$recursiveRef` lead to the outermost schema with their anchor, or the schema is refused."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

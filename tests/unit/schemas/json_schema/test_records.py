@@ -1,7 +1,5 @@
 """Checking a JSON Schema, and the records that it describes."""
 
-from __future__ import annotations
-
 import json
 from decimal import Decimal
 from pathlib import Path

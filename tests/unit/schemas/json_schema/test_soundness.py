@@ -3,8 +3,6 @@
 `JSON_SCHEMA_PAIRS=20000 pytest -s` tries more pairs, and prints how many were compatible.
 """
 
-from __future__ import annotations
-
 import copy
 import json
 import os

@@ -1,7 +1,5 @@
 """`scan(latest=True)` gives the rows that the database has. No brokers are needed."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from datetime import date

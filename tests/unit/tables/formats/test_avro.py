@@ -1,7 +1,5 @@
 """Avro as Arrow arrays, held against fastavro."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 from datetime import UTC, date, datetime, time, timedelta

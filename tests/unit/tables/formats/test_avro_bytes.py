@@ -1,7 +1,5 @@
 """If the whole schema is "bytes", a record has no length in front of its bytes, as in Confluent's serializers."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 
 import pyarrow as pa

@@ -1,7 +1,5 @@
 """The JSON of Kafka Connect, and the logical types that it shares with Avro."""
 
-from __future__ import annotations
-
 import base64
 import io
 import json

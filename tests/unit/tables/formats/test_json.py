@@ -1,7 +1,5 @@
 """JSON records as Arrow arrays. `json.loads` is the reference."""
 
-from __future__ import annotations
-
 import json
 from datetime import UTC, date, datetime
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """The columns of JSON without a schema."""
 
-from __future__ import annotations
-
 import json
 from datetime import UTC, datetime
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """Each mistake, and beside it the correct programs that look most like it."""
 
-from __future__ import annotations
-
 import zlib
 from typing import Any
 

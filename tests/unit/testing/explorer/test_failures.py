@@ -1,7 +1,5 @@
 """What the explorer makes of the error that has ended a test."""
 
-from __future__ import annotations
-
 import pytest
 from klamm.deploy.machine.waiting import eventually
 from klamm.testing import WaitTimeoutError

@@ -1,7 +1,5 @@
 """The explorer's choices, with made-up requests and a made-up test."""
 
-from __future__ import annotations
-
 import json
 import re
 import threading

@@ -1,7 +1,5 @@
 """Each excuse of the explorer, beside a loss that looks like it and must still fail."""
 
-from __future__ import annotations
-
 from typing import Any, get_args
 
 import pytest

@@ -1,7 +1,5 @@
 """Certificates are exchanged while a process runs, and a mistake in the new ones never ends its service."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Certificates that are made or read under freezegun leave cryptography able to make more afterwards."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

@@ -1,7 +1,5 @@
 """A gRPC server takes new certificates and authorities while it runs, and tells handlers who the client is."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from pathlib import Path

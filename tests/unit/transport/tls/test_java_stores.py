@@ -1,7 +1,5 @@
 """JKS and PKCS#12 give the same key and the same trust as in Java."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from pathlib import Path

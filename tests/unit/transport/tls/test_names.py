@@ -1,7 +1,5 @@
 """Subjects are written as Java's X500Principal does for RFC 2253, because Kafka's ACLs name users that way."""
 
-from __future__ import annotations
-
 import datetime
 
 import pytest

@@ -1,7 +1,5 @@
 """Mistakes in files of keys and certificates are told in words, and never with the key."""
 
-from __future__ import annotations
-
 import pytest
 from cryptography.hazmat.primitives import serialization
 from klamm.proto.errors import KafkaConfigurationError

@@ -1,7 +1,5 @@
 """New connections to a server use new certificates and trust. Handshakes are in memory."""
 
-from __future__ import annotations
-
 import ssl
 import time
 from collections.abc import Callable

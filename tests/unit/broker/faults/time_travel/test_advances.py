@@ -1,7 +1,5 @@
 """Which advances apply to what, what they do to a log, and how brokers share them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

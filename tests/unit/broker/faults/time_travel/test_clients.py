@@ -1,7 +1,5 @@
 """What a broker concludes from the last request of a member."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """The classic protocol, request by request: what Apache Kafka's coordinator answers in each state."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Static members (KIP-345, KIP-814): an instance returns with a new member id and keeps its place in the group."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Members of the classic protocol in a KIP-848 group: JoinGroup, SyncGroup, Heartbeat and LeaveGroup."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

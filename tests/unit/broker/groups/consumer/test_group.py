@@ -1,7 +1,5 @@
 """A consumer group of KIP-848: joins, rebalances, fencing, time-outs."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """An assignment tells which topics exist. So a member gets none of those that it may not know of."""
 
-from __future__ import annotations
-
 from harness.classic_members import join, numbers, sync
 from harness.consumer_groups import FakeTopics, GroupUnderTest, assigned
 from klamm.proto.errors import ErrorCode

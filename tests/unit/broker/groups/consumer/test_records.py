@@ -1,7 +1,5 @@
 """The records of KIP-848 groups: they have Kafka's bytes, and can be read back; other bytes raise Klamm's own error."""
 
-from __future__ import annotations
-
 from uuid import UUID
 
 import pytest

@@ -1,7 +1,5 @@
 """The coordinator's assignors: each partition is assigned once, evenly, and few partitions move."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Who takes the place of a static member that was killed, and that nobody takes the place of a living one."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Members are asked for heartbeats more often while partitions move, and no more often than a broker can bear."""
 
-from __future__ import annotations
-
 from harness.consumer_groups import FakeTopics, GroupUnderTest, assigned
 from klamm.broker.groups.modern.heartbeat_pace import SHORT_PER_SECOND, SHORTEST_MS, HeartbeatPace
 

@@ -2,8 +2,6 @@
 cause.
 """
 
-from __future__ import annotations
-
 import itertools
 import random
 import re

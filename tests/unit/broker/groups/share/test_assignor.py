@@ -1,7 +1,5 @@
 """The assignor of share groups leaves nobody and nothing out, is balanced, and moves little."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping
 

@@ -1,7 +1,5 @@
 """Members of share groups at the real coordinator: heartbeats, sessions, other kinds of groups, and failovers."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The state of share partitions at the real coordinator, as leaders and operators see it through moves and faults."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence

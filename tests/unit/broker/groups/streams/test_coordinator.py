@@ -1,7 +1,5 @@
 """Streams groups in the coordinator, through the handlers of Kafka's requests."""
 
-from __future__ import annotations
-
 import importlib
 from collections.abc import Awaitable, Callable
 from datetime import timedelta

@@ -1,7 +1,5 @@
 """What a streams group answers. tests/simulator/worlds/streams_group.py checks its rules under faults."""
 
-from __future__ import annotations
-
 import tracemalloc
 
 import pytest

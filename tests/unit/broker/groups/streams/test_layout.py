@@ -1,7 +1,5 @@
 """The partition counts and tasks of a topology, and the topologies that are refused."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

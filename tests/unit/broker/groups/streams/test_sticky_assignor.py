@@ -1,7 +1,5 @@
 """The assignor of streams groups."""
 
-from __future__ import annotations
-
 import pytest
 from harness.streams_groups import tasks
 from klamm.broker.groups.streams.sticky_assignor import AssignorMember, assign

@@ -1,7 +1,5 @@
 """Random requests for every version of every administrative API: each valid one gets an answer that can be encoded."""
 
-from __future__ import annotations
-
 import typing
 from dataclasses import fields, is_dataclass
 from datetime import timedelta

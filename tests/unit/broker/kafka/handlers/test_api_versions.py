@@ -1,7 +1,5 @@
 """ApiVersions lists the APIs of the table, and the supported features."""
 
-from __future__ import annotations
-
 import pytest
 from harness.kafka_handlers import Handlers, versions_of
 from harness.metadata_cluster import cluster_of

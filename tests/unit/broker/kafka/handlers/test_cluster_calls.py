@@ -1,7 +1,5 @@
 """Requests about the cluster and its controllers over the Kafka listener: answered by the broker, or forwarded."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 from uuid import UUID, uuid4

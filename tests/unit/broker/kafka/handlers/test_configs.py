@@ -1,7 +1,5 @@
 """Settings over the Kafka listener: described with all their sources, and altered."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

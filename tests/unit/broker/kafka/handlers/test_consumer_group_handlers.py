@@ -1,7 +1,5 @@
 """The handlers of KIP-848: they decode every version, and every answer can be encoded."""
 
-from __future__ import annotations
-
 import asyncio
 import importlib
 from datetime import timedelta

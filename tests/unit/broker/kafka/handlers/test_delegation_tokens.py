@@ -1,7 +1,5 @@
 """Delegation tokens are refused as by a Kafka that has them switched off."""
 
-from __future__ import annotations
-
 import pytest
 from harness.kafka_handlers import Handlers, versions_of
 from harness.metadata_cluster import cluster_of

@@ -1,7 +1,5 @@
 """Settings of groups and brokers, log levels and subscriptions to client metrics, over the Kafka listener."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterator, Mapping
 from pathlib import Path

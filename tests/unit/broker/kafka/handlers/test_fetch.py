@@ -1,7 +1,5 @@
 """Fetch through the handlers, in every version, over one broker's real replicas."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any

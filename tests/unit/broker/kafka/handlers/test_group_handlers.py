@@ -1,7 +1,5 @@
 """The handlers of the classic group protocol: they decode every version, and every answer can be encoded."""
 
-from __future__ import annotations
-
 import asyncio
 import importlib
 from collections.abc import Awaitable, Callable, Sequence

@@ -1,7 +1,5 @@
 """What Kafka's consumers get in place of retries."""
 
-from __future__ import annotations
-
 from klamm.broker.delays.ladder import batch_of, body_of
 from klamm.broker.kafka.handlers.shared.hidden_retries import without_retries
 from klamm.proto.records.batch import RETRY_FLAG, batches, check_stored_batch, set_offset_and_epoch

@@ -1,7 +1,5 @@
 """Requests about logs over the Kafka listener: offsets, epochs, folders and producers, over a real replica manager."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from random import Random

@@ -1,7 +1,5 @@
 """AlterReplicaLogDirs and DescribeLogDirs on a broker with several log directories."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from types import SimpleNamespace

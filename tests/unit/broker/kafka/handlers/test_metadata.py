@@ -1,7 +1,5 @@
 """The Metadata API: what clients of the Kafka listener learn about brokers and topics."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 from uuid import UUID, uuid4

@@ -2,8 +2,6 @@
 answer can be encoded.
 """
 
-from __future__ import annotations
-
 import asyncio
 import uuid
 from collections.abc import Iterable

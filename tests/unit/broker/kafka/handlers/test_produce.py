@@ -1,7 +1,5 @@
 """Produce through the handlers, in every version, over one broker's real replicas."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from datetime import timedelta

@@ -1,7 +1,5 @@
 """SaslHandshake and SaslAuthenticate: what is written by hand is what kio writes, in every version."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 from typing import Any
 

@@ -1,7 +1,5 @@
 """ACLs, quotas and SCRAM users over Kafka's protocol, decided by the controllers' real rules."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 from typing import Any
 

@@ -1,7 +1,5 @@
 """ShareFetch and ShareAcknowledge through a listener: sessions, acknowledgements, permissions and quotas."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager

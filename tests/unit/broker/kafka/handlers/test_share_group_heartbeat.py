@@ -1,7 +1,5 @@
 """What ShareGroupHeartbeat and Metadata tell a new member, depending on its library."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from datetime import timedelta
 from pathlib import Path

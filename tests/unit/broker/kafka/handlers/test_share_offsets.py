@@ -1,7 +1,5 @@
 """The three APIs for the offsets of share groups, with a real coordinator that reaches no leader."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """One reader of old records does not slow other clients: its read blocks here until they have been served."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import threading

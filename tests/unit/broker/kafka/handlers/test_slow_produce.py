@@ -2,8 +2,6 @@
 producers rely on is kept.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Callable, Coroutine, Iterator

@@ -1,7 +1,5 @@
 """What producers hear of batches that are not as they should be, and what is stored of those that Kafka corrects."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

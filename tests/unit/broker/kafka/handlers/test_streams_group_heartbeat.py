@@ -1,7 +1,5 @@
 """The handler of StreamsGroupHeartbeat, with a coordinator whose result is prepared."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 from typing import Any

@@ -1,7 +1,5 @@
 """Topics are created, deleted and given partitions over the Kafka listener, with an error per topic."""
 
-from __future__ import annotations
-
 from typing import Any
 from uuid import uuid4
 

@@ -1,7 +1,5 @@
 """Tools such as Terraform and Strimzi remove each own setting of a topic that their declaration lacks."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

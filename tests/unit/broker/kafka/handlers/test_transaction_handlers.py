@@ -1,7 +1,5 @@
 """The requests of transactional producers, and of tools that look at transactions, in every version."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any

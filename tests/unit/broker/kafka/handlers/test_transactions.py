@@ -1,7 +1,5 @@
 """Transactions in the requests of producers and consumers: Produce, Fetch and DescribeProducers, in every version."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 from pathlib import Path
 from typing import Any

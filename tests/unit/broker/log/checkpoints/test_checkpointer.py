@@ -1,7 +1,5 @@
 """The checkpoints visit only logs that have changed, and the event loop does not wait for their syncs."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import threading

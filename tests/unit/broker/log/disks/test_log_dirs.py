@@ -1,7 +1,5 @@
 """Several log directories: where logs go, and what a start makes of disks that were added, lost or changed."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from collections.abc import Callable, Coroutine

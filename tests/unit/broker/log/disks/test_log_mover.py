@@ -1,7 +1,5 @@
 """Moves of a log between directories, while it is in use and with a crash or an error at every step."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """A new log may wait for the checkpoints, whose files are synced one after another."""
 
-from __future__ import annotations
-
 import asyncio
 from uuid import UUID
 

@@ -1,7 +1,5 @@
 """Rule 40: any one file of a data folder may be damaged. Nothing wrong is served, and nothing is missing in silence."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable, Iterator
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """A full disk is logged once, then counted; and so is its end."""
 
-from __future__ import annotations
-
 import logging
 
 import pytest

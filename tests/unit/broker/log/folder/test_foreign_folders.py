@@ -2,8 +2,6 @@
 on other replicas.
 """
 
-from __future__ import annotations
-
 from itertools import count
 from random import Random
 from uuid import UUID

@@ -1,7 +1,5 @@
 """The data folder: lock, owner, clean-shutdown marker, checkpoints, deletions, and what a start does with leftovers."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import json

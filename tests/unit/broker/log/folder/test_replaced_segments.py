@@ -1,7 +1,5 @@
 """Rule 40: a file that takes a segment's place while the broker runs is not served, compacted or summarized."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The scrub in the background keeps its rate, and goes on after a restart where it was (rule 39)."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

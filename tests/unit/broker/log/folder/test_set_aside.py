@@ -1,7 +1,5 @@
 """Copies of records are complete and on disk before they count, and stay within their bound."""
 
-from __future__ import annotations
-
 import errno
 from itertools import count
 from random import Random

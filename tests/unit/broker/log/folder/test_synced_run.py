@@ -1,7 +1,5 @@
 """Rules 19 and 27: what a start trusts after a power cut or a failed sync."""
 
-from __future__ import annotations
-
 import errno
 from random import Random
 from uuid import UUID

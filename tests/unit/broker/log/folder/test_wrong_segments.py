@@ -1,7 +1,5 @@
 """Rule 40: a segment that contradicts a current summary is set aside, and an old summary costs no good segment."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace

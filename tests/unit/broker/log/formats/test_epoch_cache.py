@@ -1,7 +1,5 @@
 """The epoch cache: lookups and truncation (KIP-101, KIP-279; rules 13 and 14)."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 import pytest

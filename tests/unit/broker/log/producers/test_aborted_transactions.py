@@ -1,7 +1,5 @@
 """The index of aborted transactions: Kafka's format, and what happens to it with the log."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import struct

@@ -1,7 +1,5 @@
 """The state of the producers after a replay that meets damage below the log start, or a gap."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from unittest.mock import Mock
 

@@ -1,7 +1,5 @@
 """Snapshots of the producers' state at an offset, and how little of the log is read to rebuild it."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Iterator
 from random import Random

@@ -1,7 +1,5 @@
 """Rule 17: each (producer id, epoch, sequence) is appended at most once."""
 
-from __future__ import annotations
-
 import struct
 from collections import Counter
 from dataclasses import replace

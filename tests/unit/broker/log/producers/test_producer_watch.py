@@ -1,7 +1,5 @@
 """Many remembered producers show as a metric and as a notice, and none of them is forgotten."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A tiered log knows the producers of the records that only the bucket has (rule 17)."""
 
-from __future__ import annotations
-
 import pytest
 from harness.keyed_logs import CleanedDisk, append_keyed, run_in_line
 from klamm.broker.log.log_config import LogConfig

@@ -1,7 +1,5 @@
 """Which reads go to a thread, and what becomes of its bytes if the log changes meanwhile."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Any

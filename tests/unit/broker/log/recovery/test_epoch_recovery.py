@@ -1,7 +1,5 @@
 """Who is right if the epoch checkpoint and the batches disagree (rule 40)."""
 
-from __future__ import annotations
-
 import pytest
 from klamm.broker.log.formats.epoch_cache import EpochCache, EpochEntry
 from klamm.broker.log.recovery.epoch_recovery import EpochRun, EpochVerdict, decide_epochs, epochs_of

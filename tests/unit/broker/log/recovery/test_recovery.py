@@ -1,7 +1,5 @@
 """Recovery at the start, after each way to stop (rule 18) and after damage to any file."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from random import Random

@@ -1,7 +1,5 @@
 """Rules 18 and 39 to 41: every row of the table that decides a log's start."""
 
-from __future__ import annotations
-
 import ast
 import inspect
 import sys

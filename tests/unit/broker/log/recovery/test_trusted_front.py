@@ -1,7 +1,5 @@
 """A start after an unclean stop reads only what follows the summary of the active segment (rules 18 and 40)."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """A flipped bit is told from sectors that a power cut has lost."""
 
-from __future__ import annotations
-
 from harness.record_batches import record_batch
 from klamm.broker.log.segments.bit_flip import has_flipped_bit
 

@@ -2,8 +2,6 @@
 count as failed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import threading

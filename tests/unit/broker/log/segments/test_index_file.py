@@ -1,7 +1,5 @@
 """The indexes of an active segment keep only their last entries in memory, and load the others when they are needed."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable
 

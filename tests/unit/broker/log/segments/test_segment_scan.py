@@ -1,7 +1,5 @@
 """The scan of a segment names exactly the damaged batches, and finds the intact ones after them (rule 39)."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Sequence
 

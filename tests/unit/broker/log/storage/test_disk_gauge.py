@@ -1,7 +1,5 @@
 """Who may still write to a disk that fills up, and from when on again."""
 
-from __future__ import annotations
-
 import pytest
 from klamm.broker.log.errors import DiskFullError
 from klamm.broker.log.storage.disk_gauge import RESERVE_BYTES_MAX, DiskGauge

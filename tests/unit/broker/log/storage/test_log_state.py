@@ -1,7 +1,5 @@
 """Rule 40: the state file of a log survives torn writes and a full disk, and is rebuilt if it is lost or old."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

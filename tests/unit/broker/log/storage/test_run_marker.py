@@ -1,7 +1,5 @@
 """Rule 19: a start can tell kill -9 from a power cut, and a complete log from an incomplete one."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import threading

@@ -1,7 +1,5 @@
 """A damaged range is recorded, the rest is served, and the batches of another log are put in its place (rule 39)."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable
 from contextlib import suppress

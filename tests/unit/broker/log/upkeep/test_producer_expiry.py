@@ -1,7 +1,5 @@
 """Producers expire by the time for which the broker has run, however often it is restarted."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import struct

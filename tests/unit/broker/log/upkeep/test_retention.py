@@ -1,7 +1,5 @@
 """Which segments retention deletes."""
 
-from __future__ import annotations
-
 import pytest
 from klamm.broker.log.upkeep.retention import SegmentAge, deletable_segments
 from klamm.proto.identifiers import Offset

@@ -1,7 +1,5 @@
 """What a consumer reads from a compacted log: batches with records, without the empty ones that compaction keeps."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """A roll is prepared beside other work, and keeps the order of its steps on the disk."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Which batches are prepared on the event loop, and that the result is the same either way."""
 
-from __future__ import annotations
-
 import asyncio
 from operator import attrgetter
 from typing import Any

@@ -1,7 +1,5 @@
 """Which records a topic accepts, and which ones a refusal names (KIP-467). See also harness/strange_batches.py."""
 
-from __future__ import annotations
-
 import gzip
 from collections.abc import Mapping
 

@@ -1,7 +1,5 @@
 """A topic with its own `compression.type`: batches in other codecs are recompressed."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

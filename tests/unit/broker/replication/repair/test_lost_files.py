@@ -1,7 +1,5 @@
 """Rule 40: whatever meets a file or a folder that somebody has deleted leaves it to the repair, and no log fails."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """Replicas repair each other: replica managers over real logs and the real controller decisions, in virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 

@@ -1,7 +1,5 @@
 """The follower's pure rules: append, truncate at the point of divergence, start over, or wait."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 import pytest

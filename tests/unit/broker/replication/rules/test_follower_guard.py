@@ -1,7 +1,5 @@
 """What a follower may delete on its leader's word."""
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple
 
 import pytest

@@ -1,7 +1,5 @@
 """The state table of the ISR: which change follows from which event."""
 
-from __future__ import annotations
-
 import pytest
 from klamm.base.invariant import InvariantError
 from klamm.broker.replication.rules.isr import IsrProposal, IsrResult, IsrState, Verdict

@@ -1,7 +1,5 @@
 """The leader's pure rules."""
 
-from __future__ import annotations
-
 import pytest
 from klamm.broker.replication.rules.isr import IsrResult, Verdict
 from klamm.broker.replication.rules.leader import HighWatermarkAdvanced, IsrChanged, LeaderState, SendAlterPartition

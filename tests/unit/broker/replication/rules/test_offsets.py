@@ -1,7 +1,5 @@
 """How a replica's high watermark and log start move."""
 
-from __future__ import annotations
-
 import pytest
 from klamm.base.invariant import InvariantError
 from klamm.broker.replication.rules.offsets import check_order, follower_high_watermark

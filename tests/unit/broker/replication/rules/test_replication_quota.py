@@ -1,7 +1,5 @@
 """The quota for copying throttled partitions: how long a replica that is not in sync waits."""
 
-from __future__ import annotations
-
 import pytest
 from klamm.broker.replication.rules.replication_quota import BURST_MS, REMEMBERED_MS, ReplicationQuota
 

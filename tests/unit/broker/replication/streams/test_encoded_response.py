@@ -1,7 +1,5 @@
 """What the leader encodes by hand is what protobuf reads."""
 
-from __future__ import annotations
-
 from klamm.broker.replication.streams.encoded_response import EncodedResponse
 from klamm.proto.replication_pb2 import ReplicaFetchResponse, ReplicaPartitionData
 

@@ -1,7 +1,5 @@
 """A follower's fetcher: it asks for every partition that it follows, in messages that the reader can take."""
 
-from __future__ import annotations
-
 import asyncio
 from random import Random
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """What a follower sends to its leader besides its positions."""
 
-from __future__ import annotations
-
 import logging
 from random import Random
 

@@ -1,7 +1,5 @@
 """When a message to a follower waits for more batches, and for how long."""
 
-from __future__ import annotations
-
 import pytest
 from harness.leader_session import TOPIC_ID, SessionFixture, at
 from klamm.broker.replication.streams.gathering import PAUSE_MS_MAX, WAIT_MS_MAX

@@ -1,7 +1,5 @@
 """Replication over real gRPC on a free port: a leader, two followers, and streams that break."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

@@ -1,7 +1,5 @@
 """What a leader does with the controllers' answer to AlterPartition, and when."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

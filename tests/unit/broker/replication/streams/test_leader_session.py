@@ -1,7 +1,5 @@
 """The leader's end of one follower's stream: each request is answered once, within the follower's credit."""
 
-from __future__ import annotations
-
 import errno
 
 import pytest

@@ -1,7 +1,5 @@
 """Requests wait while a crashed leader is being replaced, but never for long."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

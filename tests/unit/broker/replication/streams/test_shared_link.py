@@ -1,7 +1,5 @@
 """How in-sync partitions and those that catch up share one follower's link. The link and its time are simulated."""
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from collections.abc import Callable
 

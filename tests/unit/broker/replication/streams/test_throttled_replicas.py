@@ -1,7 +1,5 @@
 """Replication throttles (KIP-73): what waits while the quota is exceeded, and what never does."""
 
-from __future__ import annotations
-
 import asyncio
 from random import Random
 

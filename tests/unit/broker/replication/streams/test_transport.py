@@ -1,7 +1,5 @@
 """The follower's end of a stream over real gRPC: however the stream breaks, every call raises the documented error."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from typing import Any

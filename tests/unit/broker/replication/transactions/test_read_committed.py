@@ -1,7 +1,5 @@
 """What consumers with isolation.level=read_committed get from leaders and followers, and when."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from random import Random

@@ -1,7 +1,5 @@
 """Fetches under read_committed count what becomes stable, and nothing else."""
 
-from __future__ import annotations
-
 from random import Random
 
 from klamm.broker.replication.purgatory import WaitingFetch

@@ -1,7 +1,5 @@
 """The first batch of a transaction in a partition waits for the coordinator."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from random import Random

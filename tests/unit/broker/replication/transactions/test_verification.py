@@ -1,7 +1,5 @@
 """What a producer is told about its transaction must fit the version of its request (KIP-890)."""
 
-from __future__ import annotations
-
 import pytest
 from klamm.broker.replication.transactions.verification import ProducerTransaction
 from klamm.proto.errors import ErrorCode

@@ -1,7 +1,5 @@
 """SCRAM and PLAIN, with the client of kafka-python on the other side."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import hashlib

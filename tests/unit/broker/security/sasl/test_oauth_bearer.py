@@ -1,7 +1,5 @@
 """OAUTHBEARER: whose tokens are accepted, and how many questions strangers can make a broker ask."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import hmac

@@ -1,7 +1,5 @@
 """When a group member's loop wakes up, tested without a cluster."""
 
-from __future__ import annotations
-
 import asyncio
 from random import Random
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """The state machine of a member, event by event."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """A client may notice a crash before its broker does. Which of its requests wait for the broker to notice, too?"""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import replace

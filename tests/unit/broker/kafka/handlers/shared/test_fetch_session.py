@@ -1,7 +1,5 @@
 """Incremental fetch sessions, by KIP-227 and Apache Kafka's FetchSession."""
 
-from __future__ import annotations
-
 from functools import partial
 from random import Random
 from typing import Any

@@ -1,7 +1,5 @@
 """Compaction of one batch: which records and tombstones are removed, and what stays of the batch."""
 
-from __future__ import annotations
-
 import sys
 import tracemalloc
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Which segments of a log can be cleaned, when a log is due, and how segments are merged."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

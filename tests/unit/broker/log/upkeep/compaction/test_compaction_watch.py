@@ -1,7 +1,5 @@
 """A cleaner that falls behind shows as a problem, and one that is only busy does not."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 from unittest.mock import patch

@@ -1,7 +1,5 @@
 """Complete cleanings on a fake disk: compared with a model, across restarts, and interrupted at each disk operation."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Failures while logs are cleaned: a failing log does not affect the others, and no cleaning is left half done."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Rule 41: a log's folder is put back from a copy, and the checkpoint knows of compactions that the copy lacks."""
 
-from __future__ import annotations
-
 import pytest
 from harness.keyed_logs import COMPACTED, DIRECTORY, CleanedDisk, append_keyed, run_in_line, table
 from klamm.proto.identifiers import Offset

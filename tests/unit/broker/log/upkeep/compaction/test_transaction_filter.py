@@ -1,7 +1,5 @@
 """Compaction of logs with transactions: aborted records go at once, markers last."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from random import Random
 
