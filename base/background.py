@@ -22,8 +22,8 @@ logger = logging.getLogger(__name__)
 RESTART_PAUSE_MS: Final = 100
 RESTART_PAUSE_MS_MAX: Final = 60_000
 
-OnError = Callable[[Exception], None]
-Watcher = Callable[[str, Exception], None]
+type OnError = Callable[[Exception], None]
+type Watcher = Callable[[str, Exception], None]
 """Takes the name of a task that has failed, without its subject, and the error."""
 
 _watchers: Final[dict[asyncio.AbstractEventLoop, Watcher]] = {}

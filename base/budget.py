@@ -13,7 +13,7 @@ from collections import Counter
 from collections.abc import Callable, Mapping
 from typing import Any, Final, Literal
 
-Action = Literal["paused", "refused", "closed"]
+type Action = Literal["paused", "refused", "closed"]
 
 ACTIONS: Final[tuple[Action, ...]] = ("paused", "refused", "closed")
 _UNFAIR_RATIO: Final = 8

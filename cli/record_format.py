@@ -11,7 +11,7 @@ from ..base.units import timestamp_text
 from ..client.structs import ConsumerRecord
 from .record_decoding import Decoding
 
-Layout = Callable[[Decoding, Sequence[ConsumerRecord]], list[bytes]]
+type Layout = Callable[[Decoding, Sequence[ConsumerRecord]], list[bytes]]
 """Returns the bytes to print for these records, in pieces."""
 
 _ESCAPES: Final = {"\\n": "\n", "\\t": "\t", "\\r": "\r", "\\0": "\0", "\\\\": "\\", "%%": "%"}

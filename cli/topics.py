@@ -72,8 +72,8 @@ _NO_CONTROLLER: Final = (
     "shown here; see `klamm status`."
 )
 
-Tiers = dict[TopicPartition, PartitionTiers]
-Offsets = dict[TopicPartition, OffsetsByTime]
+type Tiers = dict[TopicPartition, PartitionTiers]
+type Offsets = dict[TopicPartition, OffsetsByTime]
 Configs = Annotated[
     list[str] | None,
     typer.Option(

@@ -7,14 +7,13 @@ applies defaults and checks when a client is created, and has the rules that con
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass
 from functools import cache
-from typing import Annotated, Any, Final, Generic, Literal, Protocol, TypeAlias, get_args, get_type_hints
+from typing import Annotated, Any, Final, Literal, Protocol, TypeAlias, TypeVar, get_args, get_type_hints  # noqa: TID251
 
 from typing_extensions import TypeForm
 
 from ..base.spelling import did_you_mean
 from ..proto.errors import KafkaConfigurationError
 from ..proto.identifiers import GRPC_MESSAGE_BYTES_MAX, RECORD_BATCH_BYTES_MAX
-from .consumer_record import K, V
 from .security import SECURITY_DEFAULTS, SecurityArguments
 from .serialization.registry import SchemaRegistry, SchemaSource
 from .strategies.assignors import Assignor
@@ -44,16 +43,18 @@ IsolationLevel = Literal["read_uncommitted", "read_committed"]
 AssignorChoice = str | Assignor | type[Assignor]
 Exceptions = type[Exception] | tuple[type[Exception], ...]
 
+V = TypeVar("V", default=Any)  # for the alias below
+
 MYPY: Final = False  # mypy takes this name as true
 if not MYPY:
     # With a `type` statement, pyright infers V from only one member of a union.
-    TypeOrTypes: TypeAlias = TypeForm[V] | Mapping[str, TypeForm[V]]  # noqa: UP040
+    TypeOrTypes: TypeAlias = TypeForm[V] | Mapping[str, TypeForm[V]]
     """One type for all topics, or a type for each."""
 else:
     # Where a TypeForm is part of a union, mypy reads `Order | None` as a type only if it fits before V is known.
     # `Any` makes it fit, and inside a recursive alias it does not keep mypy from inferring V.
     type _AnyType = Any | list[_AnyType]
-    TypeOrTypes: TypeAlias = TypeForm[V | _AnyType] | Mapping[str, TypeForm[V]]  # noqa: UP040
+    TypeOrTypes: TypeAlias = TypeForm[V | _AnyType] | Mapping[str, TypeForm[V]]
 
 
 class CommonArguments(SecurityArguments, total=False):
@@ -81,7 +82,7 @@ class CommonArguments(SecurityArguments, total=False):
     """Only None, which is the default of kafka-python and aiokafka. gRPC needs the files of the certificates."""
 
 
-class _RecordClientArguments(CommonArguments, Generic[V, K], total=False):
+class _RecordClientArguments[V = Any, K = Any](CommonArguments, total=False):
     value_type: Annotated[TypeOrTypes[V], Argument(None)]
     """The type of the values: a pydantic model, a dataclass, a msgspec Struct, a Protobuf message, or a union. Add
     `| None` to allow tombstones. A dict such as `{"invoices": Invoice, "mails": Mail}` gives each topic its own type.
@@ -102,7 +103,7 @@ class _RecordClientArguments(CommonArguments, Generic[V, K], total=False):
     """Metadata is updated after this time even without a reason."""
 
 
-class ProducerArguments(_RecordClientArguments[V, K], total=False):
+class ProducerArguments[V = Any, K = Any](_RecordClientArguments[V, K], total=False):
     """The arguments of `Producer` and `AsyncProducer`."""
 
     key_serializer: Annotated[Serializer | SerializerObject | None, Argument(None)]
@@ -148,7 +149,7 @@ class ProducerArguments(_RecordClientArguments[V, K], total=False):
     """Whether retries are prevented from writing a record twice. None: yes, unless other arguments exclude it."""
 
 
-class _ReaderArguments(_RecordClientArguments[V, K], total=False):
+class _ReaderArguments[V = Any, K = Any](_RecordClientArguments[V, K], total=False):
     key_deserializer: Annotated[Deserializer | DeserializerObject | None, Argument(None)]
     """Turns bytes into keys. None: they stay bytes."""
     value_deserializer: Annotated[Deserializer | DeserializerObject | None, Argument(None)]
@@ -161,7 +162,7 @@ class _ReaderArguments(_RecordClientArguments[V, K], total=False):
     """
 
 
-class ConsumerArguments(_ReaderArguments[V, K], total=False):
+class ConsumerArguments[V = Any, K = Any](_ReaderArguments[V, K], total=False):
     """The arguments of `Consumer` and `AsyncConsumer`."""
 
     default_offset_commit_callback: Annotated[Callable[..., Any] | None, _function()]
@@ -213,7 +214,7 @@ class ConsumerArguments(_ReaderArguments[V, K], total=False):
     """Whether to check batches for damage."""
 
 
-class ShareConsumerArguments(_ReaderArguments[V, K], total=False):
+class ShareConsumerArguments[V = Any, K = Any](_ReaderArguments[V, K], total=False):
     """The arguments of `ShareConsumer` and `AsyncShareConsumer`. Attempts and locks are settings of the group."""
 
     group_id: Annotated[str | None, _name()]

@@ -7,7 +7,7 @@ import weakref
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Generator, Mapping
 from functools import partial
 from types import TracebackType
-from typing import Any, Generic, Self, TypeVar, Unpack
+from typing import Any, Self, Unpack
 
 from ..base.real_time import monotonic_s
 from ..proto.errors import ConsumerStoppedError, IllegalStateError
@@ -24,7 +24,6 @@ from .consume.group.offsets import CommitCallback
 from .consume.group.rebalance import Steps
 from .consume.loop_timeout import LoopTimeout
 from .consume.subscription import Subscription
-from .consumer_record import K, V
 from .network.closing import outside_cancel_scopes
 from .producer import AsyncProducer
 from .results.owners import current_owner, owner_of_context, running_task
@@ -35,12 +34,11 @@ from .service.signals import stopped_by_signals
 from .service.window_loop import WindowLoop
 from .structs import EARLIEST, LATEST, ConsumerRecord, GivenOffsets, OffsetAndMetadata, OffsetAndTimestamp, Partition
 
-Result = TypeVar("Result")
-Read = Coroutine[Any, Any, Result]
-_Task = asyncio.Task[Any] | None
+type Read[Result] = Coroutine[Any, Any, Result]
+type _Task = asyncio.Task[Any] | None
 
 
-class AsyncConsumer(ConsumerBase, Generic[V, K]):
+class AsyncConsumer[V = Any, K = Any](ConsumerBase):
     """A consumer for asyncio. It can be created anywhere, and is started and used on one event loop.
 
     Several tasks can share it. Each record goes to one of them, and automatic commits wait until that task reads again.
@@ -229,7 +227,7 @@ class AsyncConsumer(ConsumerBase, Generic[V, K]):
 
         return await self._read(caller, take, only, timeout_ms) or {}
 
-    async def _read(
+    async def _read[Result](
         self, caller: Caller, attempt: Callable[[], Awaitable[Result]], only: Only, timeout_ms: float
     ) -> Result | None:
         """Waits for records, like `Consumer._read`."""

@@ -1,13 +1,10 @@
 """The consumer of `klamm.tables`, which reads batches without an object for each record. It is not public."""
 
 from collections.abc import Callable
-from typing import TypeVar
 
 from .consume.positions import BatchReader
 from .consumer import Consumer
 from .structs import Partition
-
-Reader = TypeVar("Reader", bound=BatchReader)
 
 
 class BatchConsumer(Consumer):
@@ -18,7 +15,7 @@ class BatchConsumer(Consumer):
         """The value of `default_api_timeout_ms`."""
         return self._config.default_api_timeout_ms
 
-    def poll_into(self, new_reader: Callable[[], Reader], timeout_ms: float) -> Reader | None:
+    def poll_into[Reader: BatchReader](self, new_reader: Callable[[], Reader], timeout_ms: float) -> Reader | None:
         """Polls, and returns the reader that has read the records, or None if none came.
 
         :param new_reader: is called for each attempt, because a reader limits how much it decompresses

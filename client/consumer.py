@@ -18,7 +18,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from concurrent.futures import CancelledError, Future, wait
 from functools import partial
 from types import TracebackType
-from typing import Any, Generic, Self, TypeVar, Unpack
+from typing import Any, Self, Unpack
 
 from ..base.real_time import monotonic_s
 from ..base.shielding import shielded
@@ -35,7 +35,6 @@ from .consume.group.rebalance import OnLoop, Steps
 from .consume.loop_timeout import LoopTimeout
 from .consume.record_loop import RecordIterator
 from .consume.subscription import Subscription
-from .consumer_record import K, V
 from .network.locks import interrupt_safe
 from .network.loop_thread import loop_thread
 from .network.waiter import Waiter
@@ -50,10 +49,8 @@ from .structs import EARLIEST, LATEST, ConsumerRecord, GivenOffsets, OffsetAndMe
 
 logger = logging.getLogger(__name__)
 
-Result = TypeVar("Result")
 
-
-class Consumer(ConsumerBase, Generic[V, K]):
+class Consumer[V = Any, K = Any](ConsumerBase):
     """Reads records. Only one thread may use it at a time. The arguments are kafka-python's; `ConsumerArguments`
     has their defaults.
 
@@ -237,7 +234,7 @@ class Consumer(ConsumerBase, Generic[V, K]):
             take = partial(core.fetched.take_deserialized, core.deserializer, self._caller, records_max)
         return self._read(core, take, timeout_ms) or {}
 
-    def _read(self, core: ConsumerCore, attempt: Callable[[], Result], timeout_ms: float) -> Result | None:
+    def _read[Result](self, core: ConsumerCore, attempt: Callable[[], Result], timeout_ms: float) -> Result | None:
         """Serves the group and repeats `attempt` until that has a result. Returns None after a timeout or a close."""
         self._reading_thread = threading.current_thread()
         core.note_reader()
@@ -254,7 +251,7 @@ class Consumer(ConsumerBase, Generic[V, K]):
                 core.group.poll_interrupted()
             raise
 
-    def _repeat(self, core: ConsumerCore, attempt: Callable[[], Result], timeout_ms: float) -> Result | None:
+    def _repeat[Result](self, core: ConsumerCore, attempt: Callable[[], Result], timeout_ms: float) -> Result | None:
         deadline_s = monotonic_s() + timeout_ms / 1000
         while not core.is_closing:
             core.raise_pending()

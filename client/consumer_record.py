@@ -1,11 +1,9 @@
 """The record that consumers return. Pure."""
 
 from collections.abc import Iterator
-from typing import Any, ClassVar, Final, Generic, TypeVar
+from typing import Any, ClassVar, Final, Generic, TypeVar  # noqa: TID251
 
 # The value comes first, so that `ConsumerRecord[Order]` is enough where the key has no type.
-V = TypeVar("V", default=Any)
-K = TypeVar("K", default=Any)
 V_co = TypeVar("V_co", default=Any, covariant=True)
 K_co = TypeVar("K_co", default=Any, covariant=True)
 

@@ -6,11 +6,10 @@ import time
 from collections.abc import Awaitable, Callable
 from datetime import datetime, timedelta
 from types import TracebackType
-from typing import Any, Final, Generic, Self, Unpack, cast
+from typing import Any, Final, Self, Unpack, cast
 
 from ..proto.errors import IllegalStateError, KafkaError, KafkaTimeoutError
 from .arguments import ProducerArguments
-from .consumer_record import K, V
 from .network.closing import outside_cancel_scopes
 from .network.loop_thread import loop_thread
 from .network.waiter import Waiter
@@ -33,7 +32,7 @@ whether everything is done.
 """
 
 
-class Producer(TransactionMethods, Generic[V, K]):
+class Producer[V = Any, K = Any](TransactionMethods):
     """Sends records. It can be used from several threads. The arguments are kafka-python's; `ProducerArguments`
     has their defaults.
 
@@ -284,7 +283,7 @@ class Producer(TransactionMethods, Generic[V, K]):
             self._core.ledger.raise_unreported(acting_owner())
 
 
-class AsyncProducer(AsyncTransactionMethods, Generic[V, K]):
+class AsyncProducer[V = Any, K = Any](AsyncTransactionMethods):
     """A producer for asyncio. It can be created anywhere, and is started and used on one event loop. Its names follow
     aiokafka.
 

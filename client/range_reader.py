@@ -13,7 +13,7 @@ from .batch_consumer import BatchConsumer
 from .consume.config import split_arguments
 from .consume.consumer_base import is_receiving
 from .consume.fetched_records import Polled
-from .consumer_record import ConsumerRecord, K, V
+from .consumer_record import ConsumerRecord
 from .network.closing import outside_cancel_scopes
 from .range_records import AsyncRangeRecords, RangeRecords
 from .reading import Offsets, held_back_from, held_back_text, offsets_of_range, partitions_of, polls_until
@@ -33,7 +33,7 @@ _REFUSED_ARGUMENTS: Final = {
 }
 
 
-def read(
+def read[V = Any, K = Any](
     topic: str,
     *,
     offset: Range = ":end",
@@ -84,7 +84,7 @@ def read(
     return RangeRecords(_then_close(consumer, polls), deserializer)
 
 
-def async_read(
+def async_read[V = Any, K = Any](
     topic: str,
     *,
     offset: Range = ":end",

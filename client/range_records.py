@@ -1,10 +1,10 @@
 """The iterators of `read` and `async_read`. A generator would end in silence at the step after an error."""
 
 from collections.abc import AsyncGenerator, Generator
-from typing import Generic, Self
+from typing import Any, Self
 
 from ..proto.errors import BadRecordError, IllegalStateError
-from .consumer_record import ConsumerRecord, K, V
+from .consumer_record import ConsumerRecord
 from .serialization.deserializer import RecordDeserializer
 
 
@@ -29,7 +29,7 @@ class _Records:
             self._waiting.append(record)
 
 
-class RangeRecords(_Records, Generic[V, K]):
+class RangeRecords[V = Any, K = Any](_Records):
     """The records of `read`."""
 
     def __init__(self, polls: Generator[list[ConsumerRecord]], deserializer: RecordDeserializer | None) -> None:
@@ -64,7 +64,7 @@ class RangeRecords(_Records, Generic[V, K]):
         self._polls.close()
 
 
-class AsyncRangeRecords(_Records, Generic[V, K]):
+class AsyncRangeRecords[V = Any, K = Any](_Records):
     """The records of `async_read`."""
 
     def __init__(self, polls: AsyncGenerator[list[ConsumerRecord]], deserializer: RecordDeserializer | None) -> None:

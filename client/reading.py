@@ -22,8 +22,8 @@ if TYPE_CHECKING:
     from .consumer import Consumer
 
 Offsets = dict[TopicPartition, int]
-_Polled = Mapping[TopicPartition, Sequence[ConsumerRecord]]
-Select = Callable[[list[ConsumerRecord]], list[ConsumerRecord]]
+type _Polled = Mapping[TopicPartition, Sequence[ConsumerRecord]]
+type Select = Callable[[list[ConsumerRecord]], list[ConsumerRecord]]
 
 _POLL_MS: Final = 500
 POLL_TO_END_MS: Final = 50

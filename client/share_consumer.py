@@ -18,13 +18,12 @@ from collections.abc import Coroutine, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from contextlib import AbstractContextManager, contextmanager, suppress
 from types import TracebackType
-from typing import Any, Generic, Self, Unpack
+from typing import Any, Self, Unpack
 
 from ..base.shielding import shielded
 from ..proto.errors import BadRecordError, IllegalArgumentError, IllegalStateError, KafkaError
 from .arguments import ShareConsumerArguments
 from .consume.subscription import topic_names
-from .consumer_record import K, V
 from .network.closing import outside_cancel_scopes
 from .network.cluster_client import ClusterClient
 from .network.waiter import Waiter
@@ -95,7 +94,7 @@ class _ShareConsumerBase:
         return self._config.request_timeout_ms if timeout_ms is None else timeout_ms
 
 
-class ShareConsumer(_ShareConsumerBase, Generic[V, K]):
+class ShareConsumer[V = Any, K = Any](_ShareConsumerBase):
     """Takes jobs from topics as a member of a share group. `ShareConsumerArguments` has the arguments.
 
     `for job in consumer` waits for jobs until `stop_taking`, `close` or `consumer_timeout_ms` ends it. Several threads
@@ -246,7 +245,7 @@ class ShareConsumer(_ShareConsumerBase, Generic[V, K]):
         self.close()
 
 
-class AsyncShareConsumer(_ShareConsumerBase, Generic[V, K]):
+class AsyncShareConsumer[V = Any, K = Any](_ShareConsumerBase):
     """A `ShareConsumer` for asyncio. Several tasks may loop over it at once, with `async for`.
 
     Its connection is in a background thread, so outcomes are sent even while a job blocks the event loop.

@@ -13,8 +13,8 @@ from ..proto.restores import Restore
 from ..proto.severity import Severity
 from .consumer_record import ConsumerRecord as ConsumerRecord
 
-Headers = Sequence[tuple[str, bytes | None]]
-Partition = TopicPartition | tuple[str, int]
+type Headers = Sequence[tuple[str, bytes | None]]
+type Partition = TopicPartition | tuple[str, int]
 """How users can name a partition."""
 EARLIEST: Final = -2
 LATEST: Final = -1
@@ -73,7 +73,7 @@ class OffsetAndMetadata(NamedTuple):
     """The `leader_epoch` of the last record that was read, or None if it is unknown."""
 
 
-GivenOffsets = Mapping[TopicPartition, OffsetAndMetadata | int]
+type GivenOffsets = Mapping[TopicPartition, OffsetAndMetadata | int]
 """Offsets that users commit. A plain number is an offset without metadata."""
 
 

@@ -5,13 +5,12 @@ import inspect
 import weakref
 from collections.abc import Callable, ItemsView, Iterator, KeysView, Mapping, ValuesView
 from contextlib import suppress
-from typing import Final, Generic, Self, Unpack
+from typing import Any, Final, Self, Unpack
 
 from ..proto.errors import BadRecordError, IllegalStateError, KafkaError
 from .arguments import ConsumerArguments, invalid
 from .consume.config import consumer_config, split_arguments
 from .consume.subscription import topic_names
-from .consumer_record import K, V
 from .network.closing import outside_cancel_scopes
 from .network.fork import inherited_client_error
 from .network.loop_thread import loop_thread
@@ -30,7 +29,7 @@ _REFUSED_ARGUMENTS: Final = {
 _running: Final[dict[Follower, asyncio.AbstractEventLoop]] = {}
 
 
-class _View(Mapping[K, V], Generic[K, V]):
+class _View[K = Any, V = Any](Mapping[K, V]):
     """What both views have in common: everything that does not wait."""
 
     def __init__(
@@ -142,7 +141,7 @@ class _View(Mapping[K, V], Generic[K, V]):
         return self._started().age_seconds()
 
 
-class TableView(_View[K, V]):
+class TableView[K = Any, V = Any](_View[K, V]):
     """A topic as a read-only mapping from each key to its newest value, which stays current. All threads can share it.
 
     In an outage, it keeps its values. After an error that does not pass, such as a lost permission, every access
@@ -188,7 +187,7 @@ class TableView(_View[K, V]):
         self.close()
 
 
-class AsyncTableView(_View[K, V]):
+class AsyncTableView[K = Any, V = Any](_View[K, V]):
     """A `TableView` for asyncio. Reading a key needs no `await`, and the values change only while your task waits.
 
     Example:

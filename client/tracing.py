@@ -27,7 +27,7 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from datetime import datetime, timedelta
 from functools import partial, wraps
-from typing import Any, Final, Generic, Self
+from typing import Any, Final, Self
 
 from opentelemetry import context, propagate, trace
 from opentelemetry.propagators.textmap import Getter, Setter
@@ -37,7 +37,6 @@ from ..proto.errors import KafkaError
 from .async_consumer import AsyncConsumer as PlainAsyncConsumer
 from .async_consumer import Read
 from .consumer import Consumer as PlainConsumer
-from .consumer_record import K, V
 from .produce.delivery_future import AsyncDeliveryFuture, DeliveryFuture, observe
 from .produce.unawaited import must_be_awaited
 from .producer import AsyncProducer as PlainAsyncProducer
@@ -117,7 +116,7 @@ def _end_send(span: Span, outcome: RecordMetadata | KafkaError) -> None:
     span.end()
 
 
-class Producer(PlainProducer[V, K]):
+class Producer[V = Any, K = Any](PlainProducer[V, K]):
     """A `klamm.client.Producer` with a span `send <topic>` for each record, which ends with its acknowledgement."""
 
     def send(
@@ -146,7 +145,7 @@ class Producer(PlainProducer[V, K]):
         return future
 
 
-class AsyncProducer(PlainAsyncProducer[V, K]):
+class AsyncProducer[V = Any, K = Any](PlainAsyncProducer[V, K]):
     """A `klamm.client.AsyncProducer` with the same spans."""
 
     @must_be_awaited
@@ -266,7 +265,7 @@ class _LoopSpan:
         self.end()
 
 
-class _Loop(Generic[V, K]):
+class _Loop[V = Any, K = Any]:
     def __init__(self, consumer: Consumer[V, K], records: Iterator[ConsumerRecord[V, K]]) -> None:
         self._records = records
         self._span = _LoopSpan(consumer)
@@ -285,7 +284,7 @@ class _Loop(Generic[V, K]):
         return record
 
 
-class _AsyncLoop(Generic[V, K]):
+class _AsyncLoop[V = Any, K = Any]:
     def __init__(self, consumer: AsyncConsumer[V, K]) -> None:
         self._consumer = consumer
         self._span = _LoopSpan(consumer)
@@ -339,7 +338,7 @@ def _traced_async(handler: Callable[[Any], object], span_for: Callable[[Any], Ab
     return traced if _may_wrap(handler) else handler
 
 
-class Consumer(PlainConsumer[V, K]):
+class Consumer[V = Any, K = Any](PlainConsumer[V, K]):
     """A `klamm.client.Consumer` with a span `process <topic>` for each record of `run` or of a `for` loop.
 
     Its parent is the span that sent the record. After `poll` or `next`, use `with consumer.processing(record):`.
@@ -389,7 +388,7 @@ class Consumer(PlainConsumer[V, K]):
         raise StopIteration
 
 
-class AsyncConsumer(PlainAsyncConsumer[V, K]):
+class AsyncConsumer[V = Any, K = Any](PlainAsyncConsumer[V, K]):
     """A `klamm.client.AsyncConsumer` with the same spans."""
 
     async def run(
@@ -435,14 +434,14 @@ class AsyncConsumer(PlainAsyncConsumer[V, K]):
         return _AsyncLoop(super().__aiter__())
 
 
-class ShareConsumer(PlainShareConsumer[V, K]):
+class ShareConsumer[V = Any, K = Any](PlainShareConsumer[V, K]):
     """A `klamm.client.ShareConsumer` in which each `with job:` is a span `process <topic>`, below its sender."""
 
     def _around_work(self, record: ConsumerRecord) -> Any:
         return _processing(self, record)
 
 
-class AsyncShareConsumer(PlainAsyncShareConsumer[V, K]):
+class AsyncShareConsumer[V = Any, K = Any](PlainAsyncShareConsumer[V, K]):
     """A `klamm.client.AsyncShareConsumer` with the same spans."""
 
     def _around_work(self, record: ConsumerRecord) -> Any:

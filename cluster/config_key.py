@@ -6,7 +6,7 @@ The types and their messages also decide the commands of old journals, so a chan
 import re
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Final, TypeVar
+from typing import Final
 
 _INT_MAX: Final = 2**31 - 1
 LONG_MAX: Final = 2**63 - 1
@@ -15,8 +15,7 @@ _INTEGER: Final = re.compile(r"[+-]?[0-9]{1,20}", re.ASCII)
 _DECIMAL: Final = re.compile(r"[0-9]{0,20}(\.[0-9]{0,20})?([eE][+-]?[0-9]{1,3})?", re.ASCII)
 _REPLICA: Final = re.compile(r"[0-9]{1,9}:[0-9]{1,9}", re.ASCII)
 
-ConfigValue = int | float | bool | str
-Value = TypeVar("Value", bound=ConfigValue)
+type ConfigValue = int | float | bool | str
 
 
 @dataclass(frozen=True, slots=True)

@@ -61,7 +61,7 @@ AUTHOR_KEYS: Final = {
 """Brokers act on these settings with the permissions of the user who has set them. The controllers store that user
 under a second key, which is described only on request, and which only an administrator can set."""
 
-BrokerValues = Mapping[str, Any]
+type BrokerValues = Mapping[str, Any]
 """The typed values of a broker's settings, by their names. Those that it does not declare are missing."""
 
 

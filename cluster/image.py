@@ -74,9 +74,9 @@ DELETED_TOPICS_MAX: Final = 10_000
 """How many deletions are remembered, so that a broker that was down can tell a deleted topic from an unknown one."""
 _ID_BYTES: Final = 16
 
-ConfigResourceKey = tuple[int, str]
+type ConfigResourceKey = tuple[int, str]
 """Resource type (Kafka's number) and name."""
-ScramKey = tuple[str, ScramMechanism]
+type ScramKey = tuple[str, ScramMechanism]
 """A user has one credential for each mechanism."""
 
 

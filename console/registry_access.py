@@ -3,14 +3,12 @@
 import asyncio
 from collections.abc import Callable, Mapping
 from dataclasses import replace
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from ..schemas.registry_client import RegistryClient, RegistrySettings, expected_shape, is_private, parse_urls
 from ..schemas.resolver import Resolver
 from ..schemas.schema import Schema
 from ..schemas.wire_format import SchemaId
-
-_T = TypeVar("_T")
 
 
 class RegistryAccess:
@@ -24,7 +22,7 @@ class RegistryAccess:
         self._client: Final = RegistryClient(settings)
         self._resolver: Final = Resolver(self._client)
 
-    async def ask(self, question: Callable[..., _T], *arguments: Any) -> _T:
+    async def ask[T](self, question: Callable[..., T], *arguments: Any) -> T:
         """Calls a function that takes the client first, and reads its responses."""
         with expected_shape():
             return await asyncio.to_thread(question, self._client, *arguments)

@@ -131,7 +131,7 @@ async def if_allowed[Item](response: Awaitable[Item]) -> Item | None:
         return None
 
 
-Page = Callable[[Request], Awaitable[Response]]
+type Page = Callable[[Request], Awaitable[Response]]
 
 
 def failing_fast(page: Page) -> Page:
@@ -187,7 +187,7 @@ def rows_of[Item](request: Request, items: Sequence[Item], parameter: str = "pag
     return Rows(items[start : start + ROWS_MAX], start + 1, len(items), address(page - 1), address(page + 1))
 
 
-Change = Callable[[Request, FormData], Awaitable[str]]
+type Change = Callable[[Request, FormData], Awaitable[str]]
 
 
 def admit_reader(request: Request) -> None:

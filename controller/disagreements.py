@@ -26,7 +26,7 @@ from ..node.settings.compared import (
 from ..proto.identifiers import NONE_ID, BrokerId
 from ..proto.problems_pb2 import ProblemKind
 
-_Finding = tuple[ProblemKind.ValueType, int, str]
+type _Finding = tuple[ProblemKind.ValueType, int, str]
 """The kind of problem, the broker that it is about (-1 for this controller), and one phrase of its message."""
 
 _PHRASES_SHOWN: Final = 4

@@ -41,7 +41,7 @@ RESPONSE_SECONDS = 3.0
 ROUNDS_MAX = 5
 PAUSE_SECONDS = 0.4
 
-Responses = Mapping[NodeId, DescribeQuorumResponse | None]
+type Responses = Mapping[NodeId, DescribeQuorumResponse | None]
 """The answer of each other controller, or None."""
 
 

@@ -34,7 +34,7 @@ STEP_PAUSE_S: Final = 0.5
 _SETTLE_S: Final = 40.0
 """How long a broker must have been back. It may have a new address, and DNS often keeps the old one for 30 seconds."""
 
-Replicas = AbstractSet[tuple[str, int, int]]
+type Replicas = AbstractSet[tuple[str, int, int]]
 """Topic, partition and broker."""
 
 

@@ -25,7 +25,7 @@ READING_MS_MAX: Final = 60_000
 _NAMED_MAX: Final = 5
 _ADVICE: Final = "Correct the time, and run NTP to keep it correct."
 
-Role = Literal["broker", "controller"]
+type Role = Literal["broker", "controller"]
 
 
 class Node(NamedTuple):

@@ -17,7 +17,7 @@ from __future__ import annotations  # noqa: TID251 - `inspect.signature` would m
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Self
 
 from .machine.cluster_processes import ClusterProcesses
 from .machine.cluster_users import ClusterUsers
@@ -45,8 +45,6 @@ if TYPE_CHECKING:  # the first cluster of a program waits for whatever is import
 
 START_SECONDS_MAX: Final = 60.0
 STOP_SECONDS_MAX: Final = 30.0
-
-T = TypeVar("T")
 
 
 class LocalCluster:
@@ -544,7 +542,7 @@ class LocalCluster:
         """Returns the name of the active controller, or None."""
         return self.observer.active_controller()
 
-    def wait_until(self, condition: Condition[T], *, timeout_s: float = WAIT_SECONDS_MAX, what: str = "") -> T:
+    def wait_until[T](self, condition: Condition[T], *, timeout_s: float = WAIT_SECONDS_MAX, what: str = "") -> T:
         """Calls `condition` until its result is true, and returns the result.
 
         Any exception ends the wait, even a failed assertion. To wait for assertions, use `eventually`.
@@ -558,7 +556,7 @@ class LocalCluster:
         """
         return wait_until(condition, timeout_s=timeout_s, what=what)
 
-    def eventually(self, check: Check[T], *, timeout_s: float = WAIT_SECONDS_MAX, what: str = "") -> T:
+    def eventually[T](self, check: Check[T], *, timeout_s: float = WAIT_SECONDS_MAX, what: str = "") -> T:
         """Calls `check` until none of its assertions fails, and returns its result.
 
         :param check: a function without arguments, which may be async

@@ -28,7 +28,7 @@ from klamm.node.settings.node_config import REQUIRED, Address, NodeConfigKey
 from klamm.node.settings.setting import keys_of
 from klamm.node.settings.unsupported import Ignored, Refused, unsupported, unsupported_for_groups
 
-Fate = Ignored | Refused | None  # None: honoured
+type Fate = Ignored | Refused | None  # None: honoured
 
 PAGES: Final = tuple(
     Path(__file__).parent / name

@@ -6,7 +6,7 @@ from typing import Final, Literal
 from ..proto.client_warnings.libraries import KIT_CLIENT_PREFIX as KIT_CLIENT_PREFIX
 from .registry_apis import REGISTRY_APIS
 
-Outcome = Literal["pending", "answered", "unanswered", "request_lost", "response_lost"]
+type Outcome = Literal["pending", "answered", "unanswered", "request_lost", "response_lost"]
 """`unanswered`: the request wants no response (acks=0), or its connection closed before the response was ready."""
 
 

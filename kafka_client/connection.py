@@ -5,7 +5,7 @@ import ssl
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from typing import Any, Final, Self, TypeVar
+from typing import Any, Final, Self
 
 from kio.schema.metadata.v12.request import MetadataRequest
 from kio.schema.metadata.v12.response import MetadataResponse
@@ -21,8 +21,6 @@ from ..client.structs import BrokerAddress
 from ..proto.errors import BrokerNotAvailableError, ErrorCode, NodeNotReadyError, error_for
 from ..proto.identifiers import RECORD_BATCH_BYTES_MAX
 from .client_settings import ClientSettings, Login
-
-Response = TypeVar("Response")
 
 _WAIT_MS: Final = 60_000  # as in Java. Scripts rely on it to wait for a broker that is still starting
 _PAUSE_S: Final = 0.2
@@ -77,7 +75,7 @@ class Connection:
     def close(self) -> None:
         self._socket.close()
 
-    def call(self, request: Any, response: type[Response]) -> Response:
+    def call[Response](self, request: Any, response: type[Response]) -> Response:
         """Sends a request of kio, and returns the response.
 
         :raises OSError: there is none

@@ -21,7 +21,7 @@ from .source import Bounds
 from .survey import Migration, survey
 from .target import now_ms
 
-Copies = Mapping[TopicPartition, PartitionCopy]
+type Copies = Mapping[TopicPartition, PartitionCopy]
 
 
 @dataclass(slots=True)

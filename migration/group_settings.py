@@ -12,7 +12,7 @@ from .ledger import Ledger
 from .survey import Migration
 from .target import Target
 
-_ByGroup = Mapping[str, Mapping[str, str]]
+type _ByGroup = Mapping[str, Mapping[str, str]]
 _SECTION = "group settings"
 
 

@@ -19,8 +19,8 @@ from .source import SourceGroup
 from .survey import Migration
 from .target import Group
 
-_Offsets = Mapping[TopicPartition, OffsetAndMetadata]
-GroupOffsets = dict[Group, _Offsets]
+type _Offsets = Mapping[TopicPartition, OffsetAndMetadata]
+type GroupOffsets = dict[Group, _Offsets]
 
 
 class Reading(NamedTuple):

@@ -15,7 +15,7 @@ from .source import Source
 
 _SAMPLES_PER_TOPIC: Final = 12
 
-_Stretch = tuple[TopicPartition, range]
+type _Stretch = tuple[TopicPartition, range]
 
 
 def history_sizes(source: Source, partitions: Sequence[TopicPartition]) -> Counter[TopicPartition]:

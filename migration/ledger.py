@@ -15,7 +15,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from hashlib import blake2b
 from itertools import count
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from ..client.structs import LATEST, OffsetAndMetadata
 from ..proto.copy_notes import NOTES
@@ -23,10 +23,7 @@ from ..proto.identifiers import TopicPartition
 from .source import OFFSETS_TOPIC
 from .target import Target, now_ms
 
-K = TypeVar("K")
-V = TypeVar("V")
-
-Section = str | TopicPartition
+type Section = str | TopicPartition
 """A word such as "quotas", or the partition whose groups are meant."""
 
 _GROUP_PREFIX: Final = f"{NOTES}-ledger-"
@@ -51,7 +48,7 @@ class Ledger:
         self._digests: defaultdict[Section, set[str]] = defaultdict(set)
         self._compared: set[Section] = set()
 
-    def compare(self, section: Section, theirs: Mapping[K, V], ours: Mapping[K, V]) -> Differences[K, V]:
+    def compare[K, V](self, section: Section, theirs: Mapping[K, V], ours: Mapping[K, V]) -> Differences[K, V]:
         """Returns how Klamm differs from the source, and remembers the values that are equal.
 
         A value that somebody deletes on Klamm stays deleted until the copier starts again.
@@ -73,7 +70,7 @@ class Ledger:
                 differences.kept.append(key)
         return differences
 
-    def record(self, section: Section, changes: Mapping[K, V | None], before: Mapping[K, V]) -> None:
+    def record[K, V](self, section: Section, changes: Mapping[K, V | None], before: Mapping[K, V]) -> None:
         """Notes that the copier has made these changes to the values `before`."""
         for key, value in changes.items():
             self._digests[section].discard(self._digest(key, before.get(key)))

@@ -21,8 +21,8 @@ from .target import Target, now_ms
 from .tiering import NO_BUCKET, bytes_on_disk
 from .verification import schemas_to_copy, snapshot
 
-_Sizes = Mapping[TopicPartition, int]
-_Ends = Mapping[TopicPartition, int]
+type _Sizes = Mapping[TopicPartition, int]
+type _Ends = Mapping[TopicPartition, int]
 
 
 @dataclass(slots=True)

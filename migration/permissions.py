@@ -20,8 +20,8 @@ from ..proto.errors import ClusterAuthorizationFailedError, KafkaConfigurationEr
 from .ledger import Ledger
 from .survey import Migration
 
-_Acls = Set[AccessControlEntry]
-_Entity = tuple[tuple[str, str | None], ...]
+type _Acls = Set[AccessControlEntry]
+type _Entity = tuple[tuple[str, str | None], ...]
 
 
 class QuotaDifference(NamedTuple):

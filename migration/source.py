@@ -11,7 +11,7 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from datetime import timedelta
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 from uuid import UUID
 
 from kio.index import load_response_from_request
@@ -59,8 +59,6 @@ from ..proto.errors import (
 )
 from ..proto.identifiers import NONE_ID, TopicPartition
 from ..proto.refusals import REFUSED_RESOURCE, refusal_text
-
-T = TypeVar("T")
 
 PATIENCE_S: Final = 60.0
 """How long an error that may pass is retried before a command gives up."""
@@ -180,7 +178,7 @@ class Source:
                     self._leaders[name] = _Leader(topic.topic_id, partition.leader_epoch, partition.leader_id)
         return metadata
 
-    def patiently(self, call: Callable[[], T]) -> T:
+    def patiently[T](self, call: Callable[[], T]) -> T:
         """Repeats a call, with new metadata, while it fails for a reason that may pass."""
         deadline = time.monotonic() + PATIENCE_S
         while True:

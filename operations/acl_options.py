@@ -15,8 +15,8 @@ from ..proto.access_control import (
     ResourceType,
 )
 
-Resource = tuple[ResourceType, str]
-Role = dict[ResourceType, tuple[Operation, ...]]
+type Resource = tuple[ResourceType, str]
+type Role = dict[ResourceType, tuple[Operation, ...]]
 """What is allowed or denied, for each type of resource."""
 
 _PRODUCER: Final[Role] = {

@@ -85,7 +85,7 @@ class OtherReadersError(KafkaError):
     """Other groups read a topic to which dead letters would be sent, and would take them for new records."""
 
 
-Originals = Callable[[TopicPartition, int], ConsumerRecord | None]
+type Originals = Callable[[TopicPartition, int], ConsumerRecord | None]
 """Returns the committed record at an offset, or None if there is none."""
 
 

@@ -29,7 +29,7 @@ _PATH_OF_JQ: Final = re.compile(r"^\$?\.|\[[0-9*]*\]")
 _ESCAPES: Final = re.compile(r"(?P<of_json>(?:\\u[0-9a-fA-F]{4}|\\[nrt])+)|\\(?P<character>.)")
 _QUOTES: Final = ('"', "'")
 
-_Column = tuple[Sequence[int], Sequence[Any]]
+type _Column = tuple[Sequence[int], Sequence[Any]]
 """The places of some documents in their list, and a value from each. A place can occur several times."""
 
 

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 _ATTEMPTS_MAX: Final = 10
 """How often it tries to remove a throttle. Each attempt lasts some seconds while there is no active controller."""
 
-_Settings = list[list[ConfigResource]]
+type _Settings = list[list[ConfigResource]]
 """The resources of one request after another."""
 
 

@@ -83,7 +83,7 @@ def split_allows(acls: Sequence[AccessControlEntry], user: str) -> UserAllows:
     return allows
 
 
-_Pattern = tuple[ResourceType, PatternType, str]
+type _Pattern = tuple[ResourceType, PatternType, str]
 
 
 def _pattern(entry: AccessControlEntry) -> _Pattern:

@@ -15,12 +15,11 @@ wrong with them raises `WireError`. Pure.
 import struct
 from collections.abc import Callable, Collection, Sequence
 from functools import lru_cache
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from uuid import UUID
 
-T = TypeVar("T")
-Buffer = bytes | bytearray | memoryview
-ClientLimit = Callable[[], int]
+type Buffer = bytes | bytearray | memoryview
+type ClientLimit = Callable[[], int]
 """How many elements the requests of one client may have. It is asked only beyond `ELEMENTS_FOR_ANYBODY`."""
 
 ELEMENTS_MAX: Final = 100_000
@@ -231,7 +230,7 @@ class WireReader:
                 f"more array elements and tagged fields than one message may have ({self._elements_max}{permissions})"
             )
 
-    def array(self, read: Callable[[], T]) -> tuple[T, ...]:
+    def array[T](self, read: Callable[[], T]) -> tuple[T, ...]:
         """Reads an array, each element of which `read` takes from this reader."""
         return tuple([read() for _ in range(self.count())])
 
@@ -330,7 +329,7 @@ class WireWriter:
         """Writes the number of elements of the array that follows, or bytes of the byte string; -1 for null."""
         self._data += uvarint(value + 1) if self.flexible else _INT32.pack(value)
 
-    def array(self, values: Collection[T], write: Callable[[T], None]) -> None:
+    def array[T](self, values: Collection[T], write: Callable[[T], None]) -> None:
         """Writes an array, each element of which `write` adds to this writer."""
         self.count(len(values))
         for value in values:

@@ -31,7 +31,7 @@ MEDIA_TYPE: Final = "application/vnd.schemaregistry.v1+json"
 _RESPONSE_TYPES: Final = (MEDIA_TYPE, "application/vnd.schemaregistry+json", "application/json")
 _WILDCARD: Final = re.compile(r"(?:^|,)\s*(?:application/|\*/)?\*(?!/)")
 _PIECE_BYTES: Final = 1024 * 1024
-Handler = Callable[..., Awaitable[object]]
+type Handler = Callable[..., Awaitable[object]]
 
 _CONFIG: Final[Mapping[str, Handler]] = {
     "GET": settings.get_config,

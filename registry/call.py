@@ -1,7 +1,7 @@
 """One HTTP request, as the routes see it: its parameters, its body, and the caller's permissions."""
 
 from collections.abc import Awaitable, Callable, Iterable
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 from urllib.parse import parse_qsl
 
 from starlette.requests import Request
@@ -22,8 +22,6 @@ from .state import State
 from .store import Store
 from .subjects import ANY_CONTEXT, DEFAULT_CONTEXT, NAME_LENGTH_MAX, join, qualify, split
 from .version import Content, Json, Version
-
-Entry = TypeVar("Entry")
 
 BODY_BYTES_MAX: Final = 2 * 1024 * 1024
 _MEDIA_TYPES: Final = (
@@ -65,7 +63,7 @@ class Call:
             if name in names and value.lower() not in ("", "false"):
                 raise RegistryError(Code.BAD_REQUEST, f"The parameter '{name}' is not supported. Leave it out.")
 
-    def page(self, entries: list[Entry]) -> list[Entry]:
+    def page[Entry](self, entries: list[Entry]) -> list[Entry]:
         """Returns the part of a list that `offset` and `limit` select."""
         try:
             offset = max(0, int(self.query.get("offset") or 0))
@@ -95,7 +93,7 @@ class Call:
             await self.require(action, subject)
         return subject
 
-    async def search(self, name: str, find: Callable[[str], Awaitable[Entry]]) -> Entry:
+    async def search[Entry](self, name: str, find: Callable[[str], Awaitable[Entry]]) -> Entry:
         """Returns what `find` gets from the subject. Unless the request names a context, it then tries the others.
 
         Subjects that the caller may not read are skipped, and the error is always that of the default context.
@@ -186,7 +184,7 @@ class Call:
                 raise RegistryError(Code.BODY_TOO_LARGE, f"The body has more than {BODY_BYTES_MAX} bytes.")
         return bodies.parse(bytes(data))
 
-    async def ask(self, decide: Callable[[State, Answers], Entry]) -> Entry:
+    async def ask[Entry](self, decide: Callable[[State, Answers], Entry]) -> Entry:
         """Runs a read-only decision on the current state."""
 
         async def attempt(answers: Answers) -> Entry:
@@ -194,7 +192,7 @@ class Call:
 
         return await self.run_with_parser(attempt)
 
-    async def run_with_parser(self, attempt: Callable[[Answers], Awaitable[Entry]]) -> Entry:
+    async def run_with_parser[Entry](self, attempt: Callable[[Answers], Awaitable[Entry]]) -> Entry:
         """Calls `DecisionRunner.run` for this client."""
         return await self._runner.run(attempt, self._scope.get(CLIENT, ""))
 

@@ -4,14 +4,12 @@ import asyncio
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 from ..schemas.sandbox import WORKERS_MAX
 from ..schemas.schema import Difference, Direction, Forms, InvalidSchemaError, Schema
 from .decision import Answers, Check, Compare, Question, Render, Unanswered
 from .errors import Code, RegistryError
-
-Result = TypeVar("Result")
 
 WAITING_PER_CLIENT_MAX: Final = 200
 """Bounds memory: a waiting request keeps its body even after its connection is closed."""
@@ -41,7 +39,7 @@ class DecisionRunner:
         self._waiting: Counter[str] = Counter()  # by client, like the next
         self._slots: dict[str, asyncio.Semaphore] = {}
 
-    async def run(self, attempt: Callable[[Answers], Awaitable[Result]], client: str = "") -> Result:
+    async def run[Result](self, attempt: Callable[[Answers], Awaitable[Result]], client: str = "") -> Result:
         """Repeats `attempt` until it has all its answers. The store is not locked while the sandbox works."""
         answers = Answers()
         while True:

@@ -10,7 +10,7 @@ from .subjects import DEFAULT_CONTEXT, join, split
 from .version import Json, Version
 
 DEFAULT_LEVEL: Final = "BACKWARD"
-_Place = tuple[str, int]  # a subject and a version
+type _Place = tuple[str, int]  # a subject and a version
 
 
 class State:

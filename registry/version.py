@@ -6,7 +6,7 @@ from typing import Any, Final, NamedTuple
 from ..schemas.schema import Reference
 from .subjects import qualify, split
 
-Json = dict[str, Any]
+type Json = dict[str, Any]
 _RULE_LISTS: Final = ("migrationRules", "domainRules", "encodingRules")
 _RULE_DEFAULTS: Final[Json] = {"kind": "TRANSFORM", "mode": "WRITEREAD", "tags": (), "params": {}}
 

@@ -15,7 +15,7 @@ _FORMAT: Final = "klamm-schemas-1"
 _FIELDS: Final = ("id", "guid", "schemaType", "references", "metadata", "ruleSet", "schema")
 _READ_AGAIN: Final = 10
 
-Place = tuple[str, int]
+type Place = tuple[str, int]
 """A subject, with its context, and a version."""
 
 

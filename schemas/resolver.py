@@ -25,7 +25,7 @@ LOOKUPS_S: Final = 10.0
 _SCHEMA_NOT_FOUND: Final = 40403
 _CONTEXT: Final = re.compile(r":\.[^:]*:")
 
-_Key = tuple[SchemaId, str | None]
+type _Key = tuple[SchemaId, str | None]
 
 
 class StraySchemaError(RegistryError):

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Any, Final, NamedTuple, Self, TypeVar
+from typing import Any, Final, NamedTuple, Self
 
 from .schema import Difference, Direction, Forms, InvalidSchemaError, Schema
 from .worker_process import WorkerEndedError, WorkerProcess
@@ -22,8 +22,6 @@ PATIENCE_S: Final = 0.5
 """A request waits this long for a running worker before it starts another."""
 ENDS_MAX: Final = 3
 """After this many records that ended a worker, the rest of a batch is not tried."""
-
-_T = TypeVar("_T")
 
 
 class Job(NamedTuple):
@@ -210,7 +208,7 @@ class Sandbox:
         await asyncio.to_thread(self._blocking.close)
         await asyncio.to_thread(self._threads.shutdown)
 
-    async def _run(self, call: Callable[[], _T]) -> _T:
+    async def _run[T](self, call: Callable[[], T]) -> T:
         import asyncio  # here, because the command line uses only the blocking sandbox, and must start quickly
 
         return await asyncio.get_running_loop().run_in_executor(self._threads, call)

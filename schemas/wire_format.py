@@ -9,7 +9,7 @@ from typing import Final, Literal, NamedTuple
 from uuid import UUID
 
 Part = Literal["key", "value"]
-SchemaId = int | str
+type SchemaId = int | str
 """An id, or a GUID as text."""
 
 _ID_END: Final = 5

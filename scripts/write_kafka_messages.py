@@ -54,7 +54,7 @@ PRIMITIVES: Final = {
     "datetime_i64": Primitive("datetime", "None"),
 }
 
-Field = dict[int, dataclasses.Field[Any]]
+type Field = dict[int, dataclasses.Field[Any]]
 """One field, in each version that has it."""
 
 

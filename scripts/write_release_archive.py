@@ -87,7 +87,7 @@ def add(left, right):
 """,
 }
 
-Login = dict[str, Any]
+type Login = dict[str, Any]
 
 
 def create_topics_and_users(cluster: LocalCluster, admin: Admin) -> None:

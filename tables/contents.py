@@ -34,7 +34,7 @@ _SMALL_ID_START: Final = r"\A\x00\x00"
 _NO_MESSAGE: Final = "does not begin with the indexes of one of its schema's messages"
 _TOO_NEW: Final = "has fields or types that the columns lack; scan again, if need be with a larger sample_size"
 
-Problems = dict[int, str]
+type Problems = dict[int, str]
 """What is wrong with each bad row, by its number."""
 
 

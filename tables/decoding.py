@@ -18,7 +18,7 @@ from .sources import with_free_names, with_source
 from .subject import Subject
 from .writers import given_writer
 
-OnError = Literal["raise", "keep"]
+type OnError = Literal["raise", "keep"]
 CELLS_MAX: Final = 16 << 20
 """How many values, null or not, are decoded at once. A short record can have a long row."""
 NO_REGISTRY: Final = (

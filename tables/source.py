@@ -37,7 +37,7 @@ _FIXED: Final[dict[str, Any]] = {
     "enable_auto_commit": False,
 }
 
-Ranges = dict[TopicPartition, tuple[int, int]]
+type Ranges = dict[TopicPartition, tuple[int, int]]
 """For each partition, the first offset and the one after the last."""
 
 

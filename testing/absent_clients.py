@@ -10,7 +10,7 @@ HEARTBEAT_MS_MAX: Final = 7_000
 """Within this time a healthy member finds its new coordinator and sends a heartbeat. Members send one every 3 to 5 s.
 """
 
-Member = tuple[str, str]
+type Member = tuple[str, str]
 """Group id and member id."""
 
 

@@ -12,9 +12,9 @@ from .absent_clients import Member, absent_members, closed_producers
 
 _OPEN: Final = ("alive", "held")
 
-Looks = Collection[Mapping[str, Any]]
+type Looks = Collection[Mapping[str, Any]]
 """The brokers' results of `time_look`."""
-Client = Member | str
+type Client = Member | str
 """A member, or a transactional id."""
 
 

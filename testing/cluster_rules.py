@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from ..deploy.local import LocalCluster
 
 _ALL_BROKERS: Final = ""
-Entity = tuple[tuple[str, str | None], ...]
+type Entity = tuple[tuple[str, str | None], ...]
 
 
 @dataclass(frozen=True, slots=True)

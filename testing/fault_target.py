@@ -1,6 +1,6 @@
 """What `klamm.on(...)` returns: requests that are selected, and a method for each thing that can happen to them."""
 
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol, TypeVar  # noqa: TID251
 
 from ..deploy.control.rule_check import check_selector
 from ..faults.fault_rule import Action, FaultRule, Selector

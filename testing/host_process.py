@@ -22,7 +22,7 @@ import threading
 import traceback
 from collections.abc import Callable
 from functools import partial
-from typing import Any, BinaryIO, Final, NoReturn, ParamSpec, TypeVar, cast
+from typing import Any, BinaryIO, Final, NoReturn, cast
 
 from ..deploy.machine.errors import ClusterStateError, check_operating_system
 from .environment import LOGIN_VARIABLE
@@ -32,9 +32,6 @@ _SIGN: Final = b"."
 _POLL_SECONDS: Final = 0.2
 _OBJECTS: Final[dict[int, object]] = {}
 """The objects that live in this process, if it is a host."""
-
-T = TypeVar("T")
-Arguments = ParamSpec("Arguments")
 
 
 class HostProcess:
@@ -60,7 +57,9 @@ class HostProcess:
             )
         atexit.register(self._leave_running)
 
-    def create(self, kind: Callable[Arguments, T], *arguments: Arguments.args, **options: Arguments.kwargs) -> T:
+    def create[**Arguments, T](
+        self, kind: Callable[Arguments, T], *arguments: Arguments.args, **options: Arguments.kwargs
+    ) -> T:
         """Creates an object in the host, and returns a proxy that has its methods but not its attributes.
 
         :raises ClusterStateError: the host has ended; the methods of the proxy can raise this too

@@ -8,7 +8,7 @@ import os
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Self, TypeVar, Unpack
+from typing import Any, Self, Unpack
 
 from ..client.queue_settings import ATTEMPTS, BACKOFF, LOCK
 from ..deploy.control.fault import Fault
@@ -38,8 +38,6 @@ from .program import AsyncProgram, Command, Program
 from .topic import AsyncTopic, Topic, ensure_topic
 from .unnoticed import expect_await, must_await
 from .waiting import WAIT_SECONDS_MAX, Twin, awaitable, in_thread
-
-T = TypeVar("T")
 
 
 class Kit(Assertions):
@@ -311,7 +309,7 @@ class Kit(Assertions):
         except (KafkaError, ValueError) as error:
             raise error.with_traceback(None) from None
 
-    def wait_until(self, condition: Condition[T], *, timeout_s: float = WAIT_SECONDS_MAX, what: str = "") -> T:
+    def wait_until[T](self, condition: Condition[T], *, timeout_s: float = WAIT_SECONDS_MAX, what: str = "") -> T:
         """Calls `condition` until its result is true, and returns the result.
 
         Any exception ends the wait, even a failed assertion. To wait for assertions, use `eventually`.
@@ -327,7 +325,7 @@ class Kit(Assertions):
         __tracebackhide__ = True
         return self.core.waits.wait_until(condition, timeout_s, what)
 
-    def eventually(self, check: Check[T], *, timeout_s: float = WAIT_SECONDS_MAX, what: str = "") -> T:
+    def eventually[T](self, check: Check[T], *, timeout_s: float = WAIT_SECONDS_MAX, what: str = "") -> T:
         """Calls `check` until none of its assertions fails, and returns its result.
 
         :param check: a function without arguments, which may be async
@@ -610,7 +608,7 @@ class AsyncKit(Twin[Kit]):
         return AsyncQueue(lambda: queue)
 
     @must_await
-    async def wait_until(self, condition: Condition[T], *, timeout_s: float = WAIT_SECONDS_MAX, what: str = "") -> T:
+    async def wait_until[T](self, condition: Condition[T], *, timeout_s: float = WAIT_SECONDS_MAX, what: str = "") -> T:
         """Waits until the condition is true, like `Kit.wait_until`. The condition runs in the calling task.
 
         :param condition: a function without arguments, which may be async
@@ -624,7 +622,7 @@ class AsyncKit(Twin[Kit]):
         return await self._kit.core.waits.async_wait_until(condition, timeout_s, what)
 
     @must_await
-    async def eventually(self, check: Check[T], *, timeout_s: float = WAIT_SECONDS_MAX, what: str = "") -> T:
+    async def eventually[T](self, check: Check[T], *, timeout_s: float = WAIT_SECONDS_MAX, what: str = "") -> T:
         """Waits until the check passes, like `Kit.eventually`. The check runs in the calling task.
 
         :param check: a function without arguments, which may be async

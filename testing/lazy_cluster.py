@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from .options import TopicOptions
     from .schema_cleaning import KeptSchemas
 
-Service = Literal["kafka", "grpc", "registry"]
+type Service = Literal["kafka", "grpc", "registry"]
 
 
 class Beginning(NamedTuple):

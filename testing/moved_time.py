@@ -16,7 +16,7 @@ from .waiting import WAIT_SECONDS_MAX, NotYet, Twin, awaitable, wait_for
 _FOREVER_MS: Final = 2**53
 _REASONS_SHOWN_MAX: Final = 5
 
-Results = Mapping[int, Mapping[str, Any]]
+type Results = Mapping[int, Mapping[str, Any]]
 
 
 class MovedTime:

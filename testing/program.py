@@ -19,7 +19,7 @@ CRASHES_IN_A_ROW_MAX: Final = 3
 _LAST_LINES: Final = 30
 _COPY_STOP_SECONDS_MAX: Final = 3.0
 
-Command = str | Sequence[str | os.PathLike[str]]
+type Command = str | Sequence[str | os.PathLike[str]]
 
 
 class ProgramError(DeployError):

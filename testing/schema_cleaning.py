@@ -7,7 +7,7 @@ Serializers remember ids, and may outlive a test. So ids are never reused, and a
 import json
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from ..client.structs import SCHEMAS_TOPIC
 from ..deploy.machine.errors import ClusterStateError
@@ -20,16 +20,15 @@ from .waiting import NotYet, wait_for
 _LOG: Final = TopicPartition(SCHEMAS_TOPIC, 0)
 _STILL_REFERENCED: Final = 42206
 
-T = TypeVar("T")
-Setting = tuple[str, ...]
+type Setting = tuple[str, ...]
 """The parts of a setting's path, such as ("mode",) or ("config", "orders-value")."""
 RETIRED: Final = "klamm-testing-retired"
 _INVALID_SCHEMA: Final = 42201
 _ID_IS_TAKEN: Final = 42205
 _ACCEPT_ALL: Final = {"compatibility": "NONE", "validateNewSchemas": False}
 
-Version = tuple[str, int]
-_Copies = dict[tuple[str, Version], dict[str, Any]]
+type Version = tuple[str, int]
+type _Copies = dict[tuple[str, Version], dict[str, Any]]
 """The responses with the id and the version of each copy, by context and original."""
 
 
@@ -67,7 +66,7 @@ class SchemaCleaner:
         """Removes all that is not kept."""
         self._repeat(self._clean, "the schema registry to be cleaned")
 
-    def _repeat(self, work: Callable[[], T], what: str) -> T | None:
+    def _repeat[T](self, work: Callable[[], T], what: str) -> T | None:
         def look() -> T | NotYet:
             try:
                 return work()

@@ -20,7 +20,7 @@ from .waiting import WAIT_SECONDS_MAX, NotYet, Twin, awaitable, in_thread, wait_
 if TYPE_CHECKING:
     from ..client.structs import TopicInfo
 
-IsolationLevel = Literal["read_committed", "read_uncommitted"]
+type IsolationLevel = Literal["read_committed", "read_uncommitted"]
 
 
 class Topic:

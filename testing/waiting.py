@@ -10,7 +10,7 @@ import threading
 from collections.abc import Callable, Coroutine
 from dataclasses import dataclass
 from functools import partial, wraps
-from typing import Any, Concatenate, TypeVar
+from typing import Any, Concatenate
 
 from ..deploy.control.fault import WaitLimits
 from ..deploy.machine.polling import CANCELLED, WaitCancelled, monotonic, pause, pause_after
@@ -28,8 +28,7 @@ from .unnoticed import must_await
 
 __all__ = ["WAIT_SECONDS_MAX", "NotYet", "Twin", "Waits", "awaitable", "in_thread", "monotonic", "wait_for"]
 
-T = TypeVar("T")
-Rest = Callable[[float], None]
+type Rest = Callable[[float], None]
 """Waits between two looks. It gets the usual seconds."""
 
 
@@ -71,34 +70,34 @@ def wait_for[T](
 class Waits(WaitLimits):
     """The waits of one kit for the program under test. Waits for the cluster itself use `wait_for` directly."""
 
-    def wait_for(
+    def wait_for[T](
         self, look: Callable[[], T | NotYet], what: str, timeout_s: float = WAIT_SECONDS_MAX, rest: Rest = pause
     ) -> T:
         """Waits like the function `wait_for`, within this kit's limits."""
         __tracebackhide__ = True
         return wait_for(self._checked(look), what, self.timeout_for(timeout_s), rest)
 
-    def wait_until(self, condition: Condition[T], timeout_s: float, what: str) -> T:
+    def wait_until[T](self, condition: Condition[T], timeout_s: float, what: str) -> T:
         """Waits as `Kit.wait_until` describes."""
         __tracebackhide__ = True
         return ConditionWait[T](condition, self.timeout_for(timeout_s), what).run(self._check)
 
-    def eventually(self, check: Check[T], timeout_s: float, what: str) -> T:
+    def eventually[T](self, check: Check[T], timeout_s: float, what: str) -> T:
         """Waits as `Kit.eventually` describes."""
         __tracebackhide__ = True
         return AssertionWait[T](check, self.timeout_for(timeout_s), what).run(self._check)
 
-    async def async_wait_until(self, condition: Condition[T], timeout_s: float, what: str) -> T:
+    async def async_wait_until[T](self, condition: Condition[T], timeout_s: float, what: str) -> T:
         """Waits as `AsyncKit.wait_until` describes."""
         __tracebackhide__ = True
         return await ConditionWait[T](condition, self.timeout_for(timeout_s), what).run_async(self._check)
 
-    async def async_eventually(self, check: Check[T], timeout_s: float, what: str) -> T:
+    async def async_eventually[T](self, check: Check[T], timeout_s: float, what: str) -> T:
         """Waits as `AsyncKit.eventually` describes."""
         __tracebackhide__ = True
         return await AssertionWait[T](check, self.timeout_for(timeout_s), what).run_async(self._check)
 
-    def _checked(self, look: Callable[[], T]) -> Callable[[], T]:
+    def _checked[T](self, look: Callable[[], T]) -> Callable[[], T]:
         def checked() -> T:
             __tracebackhide__ = True
             self._check()

@@ -12,7 +12,7 @@ from typing import Any, Final, NoReturn, cast
 import grpc
 import grpc.aio
 
-Context = grpc.aio.ServicerContext[Any, Any]
+type Context = grpc.aio.ServicerContext[Any, Any]
 
 _STATE_OF_A_CALL: Final = "RPCState"
 

@@ -14,7 +14,7 @@ _MECHANISM: Final = "klamm-sasl-mechanism"
 _AUTH_BYTES: Final = "klamm-sasl-bin"
 _EXCHANGE_ID: Final = "klamm-sasl-exchange"
 
-Metadata = tuple[tuple[str, str | bytes], ...]
+type Metadata = tuple[tuple[str, str | bytes], ...]
 
 STREAM_ACCEPTED: Final = "klamm-accepted"
 """In the first metadata that a broker sends on a produce stream, if it has accepted the login."""

@@ -22,7 +22,7 @@ logger = logging.getLogger(__name__)
 _LOG_INTERVAL_S: Final = 1.0
 """At most one line in the log for this time: an attacker must not fill the disk."""
 
-Context = grpc.aio.ServicerContext[Any, Any]
+type Context = grpc.aio.ServicerContext[Any, Any]
 
 
 class NodeGuard(grpc.aio.ServerInterceptor):
@@ -140,7 +140,7 @@ class _CheckedContext:
         return message
 
 
-Admit = Callable[[Context], Awaitable[_Admitted]]
+type Admit = Callable[[Context], Awaitable[_Admitted]]
 
 
 def _call(behaviour: Callable[..., Awaitable[Any]], admit: Admit, asks: str) -> Callable[..., Awaitable[Any]]:

@@ -47,7 +47,7 @@ _SERVER_GONE: Final = (
 )
 """gRPC's words for a working connection that broke, or for a handshake that got no answer."""
 
-Open = Callable[[TlsStores | None, str | None], grpc.aio.Channel]
+type Open = Callable[[TlsStores | None, str | None], grpc.aio.Channel]
 """Opens a channel with these certificates. The second argument is a target to connect to in place of the name."""
 
 

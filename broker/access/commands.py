@@ -5,7 +5,7 @@ command is refused as a whole.
 """
 
 from collections.abc import Callable, Iterable
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from ...cluster.image import MetadataImage
 from ...cluster.security.acls import Operation, ResourceType
@@ -27,8 +27,6 @@ from .denials import DENIALS_MAX
 _ABOUT_ACLS: Final = frozenset({"create_acls", "delete_acls"})
 _DISABLED: Final = ErrorCode.SECURITY_DISABLED
 _TOPIC: Final = ErrorCode.TOPIC_AUTHORIZATION_FAILED
-
-_Outcome = TypeVar("_Outcome", command_pb2.AlterConfigsOutcome, command_pb2.CreatedTopic, command_pb2.TopicOutcome)
 
 
 class _Items(NamedTuple):
@@ -207,7 +205,9 @@ class ClientCommands:
                 return outcome
         return None
 
-    def _with_advice(self, outcome: _Outcome, operation: Operation, resource_type: ResourceType, name: str) -> _Outcome:
+    def _with_advice[Outcome: (command_pb2.AlterConfigsOutcome, command_pb2.CreatedTopic, command_pb2.TopicOutcome)](
+        self, outcome: Outcome, operation: Operation, resource_type: ResourceType, name: str
+    ) -> Outcome:
         """Replaces Kafka's general message if Klamm asks for more than Kafka, because nobody could guess that."""
         if self._client.advice(operation, resource_type, name):
             outcome.error_message = self._client.needs(operation, resource_type, name)

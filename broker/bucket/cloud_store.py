@@ -22,7 +22,7 @@ from ...proto.records.batch import Buffer
 from .config import ALLOW_HTTP, BucketConfig
 from .store import BucketError, Listed, MissingObjectError
 
-_Client = S3Store | GCSStore | AzureStore
+type _Client = S3Store | GCSStore | AzureStore
 _CLIENTS: Final[dict[str, Any]] = {"s3": S3Store, "gs": GCSStore, "az": AzureStore}
 _ENDPOINT_VARIABLES: Final = {
     "s3": ("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"),

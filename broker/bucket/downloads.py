@@ -40,7 +40,7 @@ _TURN_MS: Final = 1_000
 _UNUSED_MS_MAX: Final = 30_000
 _LOOK_AGAIN_S: Final = 0.02
 
-OnOutcome = Callable[[Block, BucketError | None], None]
+type OnOutcome = Callable[[Block, BucketError | None], None]
 
 
 class Batches:

@@ -9,13 +9,11 @@ import os
 from collections.abc import AsyncIterator, Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from typing import Final, TypeVar
+from typing import Final
 
 from ...node.process.file_system import FileSystem, remove_if_present, write_all
 from ...proto.records.batch import Buffer
 from .store import BucketError, Listed, MissingObjectError
-
-T = TypeVar("T")
 
 _THREADS: Final = ThreadPoolExecutor(8, "bucket")
 """Not those of the event loop: a share that hangs must not keep the logs from being synced."""
@@ -48,7 +46,7 @@ class FolderStore:
     async def delete(self, key: str) -> None:
         await self._call(self._remove, key)
 
-    async def _call(self, work: Callable[..., T], key: str, *arguments: object) -> T:
+    async def _call[T](self, work: Callable[..., T], key: str, *arguments: object) -> T:
         def run() -> T:
             if not self._files.is_folder(self._folder):
                 raise BucketError(f"there is no folder {self._folder}; create it, or mount its disk")

@@ -59,8 +59,8 @@ class Append:
     successor: StateMachine | None = None
 
 
-Effect = Reply | Append
-Effects = list[Effect]
+type Effect = Reply | Append
+type Effects = list[Effect]
 
 
 class StateMachine(Protocol):

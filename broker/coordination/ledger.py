@@ -28,7 +28,7 @@ PARSED_FACTOR: Final = 16
 _SHARE_FACTOR: Final = 9
 _ACCOUNT_BYTES: Final = 8
 
-Charge = tuple[str, int]
+type Charge = tuple[str, int]
 """An account, and a number of bytes."""
 _NO_CHARGE: Final[Charge] = ("", 0)
 

@@ -16,7 +16,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass, field
 from enum import Enum
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 from ...base.background import start_awaited
 from ...base.clock import Clock
@@ -33,7 +33,6 @@ from .waiters import Waiters
 
 logger = logging.getLogger(__name__)
 
-A = TypeVar("A")
 
 _LOADED_AT_ONCE: Final = 2
 """How many shards read their logs at once. Each takes time from the event loop, but with only one at a time, a long log
@@ -201,7 +200,7 @@ class Shard[M: StateMachine](ABC):
 
     # --- requests and effects ---
 
-    async def ask(
+    async def ask[A](
         self, entry: Entry[M], machine: M, begin: Callable[[Ticket, int], Effects], refuse: Callable[[ErrorCode], A]
     ) -> A:
         """Passes a request to `machine`, and waits for the response.

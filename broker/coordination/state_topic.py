@@ -24,7 +24,7 @@ _CREATE_TIMEOUT_MS: Final = 10_000
 _RETRY_MS: Final = 1_000
 """Each attempt goes through the log of the controllers, and clients ask several times a second."""
 
-Submit = Callable[[Command, int], Awaitable[CommandResponse]]
+type Submit = Callable[[Command, int], Awaitable[CommandResponse]]
 """Has the controllers carry out a command within this many ms, and waits until this broker has seen its effect."""
 
 

@@ -7,7 +7,7 @@ from typing import Any
 from ...proto.errors import ErrorCode
 from .effects import Ticket
 
-Refuse = Callable[[ErrorCode], Any]
+type Refuse = Callable[[ErrorCode], Any]
 """Makes the answer to a request that says nothing but this error."""
 
 

@@ -16,7 +16,7 @@ from .controller_link import ControllerLink
 PROBE_TIMEOUT_MS: Final = 3_000
 """The initial timeout of a probe. The link raises it for a controller that is slow."""
 
-SendProbe = Callable[[ControllerLink], Coroutine[Any, Any, DescribeQuorumResponse | None]]
+type SendProbe = Callable[[ControllerLink], Coroutine[Any, Any, DescribeQuorumResponse | None]]
 """Probes one controller. Returns None if there is no usable response."""
 
 

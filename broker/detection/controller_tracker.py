@@ -18,7 +18,7 @@ import logging
 from collections.abc import Callable, Coroutine
 from dataclasses import replace
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from ...base.background import keep_running, start_awaited
 from ...proto.controller_pb2 import DescribeQuorumResponse
@@ -32,11 +32,10 @@ from .standby_choice import Standby, StandbyChoice
 
 logger = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 CONTROLLERS_BEHIND: Final = "the controllers lack metadata that a broker has seen; stop them, and run `klamm recover`"
 
-MetadataSource = ActiveController | Standby
+type MetadataSource = ActiveController | Standby
 
 
 class ControllerReplacedError(RetriableError):
@@ -95,14 +94,14 @@ class ControllerTracker:
             await self._changed.wait()
         return source
 
-    async def while_active(self, active: ActiveController, work: Coroutine[Any, Any, T]) -> T:
+    async def while_active[T](self, active: ActiveController, work: Coroutine[Any, Any, T]) -> T:
         """Runs `work` and returns its result. Cancels it as soon as the broker stops using `active`.
 
         :raises ControllerReplacedError: the work was cancelled
         """
         return await self._while_in_use(lambda: self._active, active, work)
 
-    async def while_source(self, source: MetadataSource, work: Coroutine[Any, Any, T]) -> T:
+    async def while_source[T](self, source: MetadataSource, work: Coroutine[Any, Any, T]) -> T:
         """Runs `work` like `while_active`, as long as `source` is the controller from which to read the metadata."""
         return await self._while_in_use(self._source, source, work)
 
@@ -171,7 +170,7 @@ class ControllerTracker:
     def _source(self) -> MetadataSource | None:
         return self._standby or self._active
 
-    async def _while_in_use(
+    async def _while_in_use[T](
         self, in_use: Callable[[], MetadataSource | None], controller: MetadataSource, work: Coroutine[Any, Any, T]
     ) -> T:
         async def wait_until_replaced() -> None:

@@ -38,7 +38,7 @@ _HEARTBEATS_PER_SESSION: Final = 4
 _RECONNECT_PAUSE_MS: Final = 10
 _UNKNOWN_EPOCH_ERRORS: Final = frozenset({ErrorCode.STALE_BROKER_EPOCH, ErrorCode.BROKER_ID_NOT_REGISTERED})
 
-BrokerSessionCall = grpc.aio.StreamStreamCall[BrokerHeartbeat, BrokerHeartbeatResponse]
+type BrokerSessionCall = grpc.aio.StreamStreamCall[BrokerHeartbeat, BrokerHeartbeatResponse]
 
 
 class SentHeartbeat(NamedTuple):

@@ -17,7 +17,7 @@ from .grpc_context import EndedCall
 from .grpc_messages import APIS, GrpcApi, add_refused, described, fail, fail_entries, request_fields, without
 from .seen_parts import produced, seen_batch
 
-Outcomes = Sequence[ProduceOutcome]
+type Outcomes = Sequence[ProduceOutcome]
 
 
 class UnaryCall:

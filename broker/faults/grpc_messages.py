@@ -19,7 +19,7 @@ from ...proto.errors import ErrorCode
 from ...proto.identifiers import NONE_ID
 from .seen_parts import error_name, first_error, with_fetched
 
-Selects = Callable[[str | None, int | None], bool]
+type Selects = Callable[[str | None, int | None], bool]
 """Takes a topic and a partition."""
 
 _RENAMED: Final = {

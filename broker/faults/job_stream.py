@@ -19,9 +19,9 @@ from ...transport.cancellation import end_tasks
 from .grpc_context import EndedCall
 from .plain_calls import AcknowledgeCall, Place, Results, WholeCall, seen_records
 
-Serve = Callable[..., asyncio.Future[Any]]
+type Serve = Callable[..., asyncio.Future[Any]]
 """Takes a `Stream`, the name of an API, a call, and further fields of `SeenRequest`."""
-RealService = Callable[[AsyncIterator[pb.TakeJobsRequest]], AsyncGenerator[pb.TakeJobsResponse]]
+type RealService = Callable[[AsyncIterator[pb.TakeJobsRequest]], AsyncGenerator[pb.TakeJobsResponse]]
 
 _RETURN_SECONDS_MAX: Final = 5.0
 

@@ -22,7 +22,7 @@ _OUTCOMES: Final = dict(enumerate(("gap", "accept", "release", "reject", "renew"
 _OPENS = 0
 _CLOSES = -1
 
-Sessions = dict[tuple[str, str], set[tuple[Any, int]]]
+type Sessions = dict[tuple[str, str], set[tuple[Any, int]]]
 """The topic ids and partition numbers in the share sessions of one connection, by group and member."""
 
 

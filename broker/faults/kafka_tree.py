@@ -14,9 +14,9 @@ from ...proto.errors import ErrorCode
 from ..groups.share.topic_aliases import resolve_alias
 from ..kafka.decoder import without_none
 
-TopicNames = Mapping[Any, str]
+type TopicNames = Mapping[Any, str]
 """By topic id."""
-Selects = Callable[[str | None, int | None], bool]
+type Selects = Callable[[str | None, int | None], bool]
 """Takes a topic and a partition."""
 
 _REQUEST_LISTS: Final = frozenset({

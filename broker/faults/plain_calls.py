@@ -17,7 +17,7 @@ from ...proto import records_pb2 as pb
 from .grpc_context import EndedCall
 from .seen_parts import error_name, first_error
 
-Place = tuple[str, int, int]
+type Place = tuple[str, int, int]
 """The topic, partition and offset of a job."""
 
 
@@ -93,8 +93,8 @@ def seen_records(places: Sequence[Place]) -> tuple[SeenPartition, ...]:
     )
 
 
-Results = list[pb.AcknowledgementResult]
-Acknowledge = Callable[[Sequence[pb.Acknowledgement]], Awaitable[Results]]
+type Results = list[pb.AcknowledgementResult]
+type Acknowledge = Callable[[Sequence[pb.Acknowledgement]], Awaitable[Results]]
 
 
 class AcknowledgeCall:

@@ -41,7 +41,7 @@ _LOST: Final = "the job's lock has ended, so it may go to another member"
 _NOT_HELD: Final = "this stream holds no such job: it was acknowledged before, or its lock has ended"
 _NO_LADDER: Final = "{topic!r} is compacted, or has no delays yet. Set them up with `{command}`"
 
-Timed = Callable[[], AbstractContextManager[None]]
+type Timed = Callable[[], AbstractContextManager[None]]
 """Counts a request for the metrics, with its time."""
 
 
@@ -62,7 +62,7 @@ class _Held:
     is_reported_lost: bool = False
 
 
-_Entry = tuple[Acknowledgement, _Held]
+type _Entry = tuple[Acknowledgement, _Held]
 
 
 class HeldJobs:

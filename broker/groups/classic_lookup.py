@@ -7,7 +7,7 @@ from .group import ClassicProtocolGroup, RemovesMembers, Replacement
 from .group_request import UNKNOWN_MEMBER_ID, JoinRequest
 from .shard import GroupEntry, GroupShard
 
-Found = tuple[GroupEntry, ClassicProtocolGroup]
+type Found = tuple[GroupEntry, ClassicProtocolGroup]
 
 
 def group_of_member(shard: GroupShard, group_id: str) -> Found | None:

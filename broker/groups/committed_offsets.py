@@ -27,12 +27,12 @@ from ...proto.identifiers import Offset, ProducerId, TopicId, TopicIdPartition, 
 from ..coordination.waiting_commits import WaitingCommits
 from .records import OffsetKey, OffsetValue
 
-Change = tuple[OffsetKey, OffsetValue | None]
+type Change = tuple[OffsetKey, OffsetValue | None]
 """A commit of an offset, or with None its deletion."""
-ChangesOfGroup = Mapping[TopicPartition, OffsetValue | None]
+type ChangesOfGroup = Mapping[TopicPartition, OffsetValue | None]
 """The changes of one group in one batch."""
-OffsetsOfGroup = dict[TopicPartition, OffsetValue]
-TopicIdOf = Callable[[str], TopicId | None]
+type OffsetsOfGroup = dict[TopicPartition, OffsetValue]
+type TopicIdOf = Callable[[str], TopicId | None]
 """The id of the topic that has this name now; None if there is no such topic."""
 
 

@@ -16,7 +16,7 @@ from .shard import NO_ROOM, GroupEntry, GroupShard
 
 logger = logging.getLogger(__name__)
 
-Found = tuple[GroupEntry, ConsumerGroup, tuple[StateRecord, ...]]
+type Found = tuple[GroupEntry, ConsumerGroup, tuple[StateRecord, ...]]
 
 
 def group_for_heartbeat(

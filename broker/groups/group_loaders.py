@@ -18,7 +18,7 @@ from .streams.group import StreamsGroup
 
 logger = logging.getLogger(__name__)
 
-NewGroupLoader = Callable[[GroupFactory, str], GroupLoader]
+type NewGroupLoader = Callable[[GroupFactory, str], GroupLoader]
 """Makes a loader. The second argument is the name of the partition, for log lines."""
 
 

@@ -32,7 +32,7 @@ HEADER: Final = struct.Struct(">hhi")
 HEADER_SIZE: Final = 8
 _KNOWN_HEADER_BYTES_MAX: Final = 256
 
-Encode = Callable[[Any], Parts | None]
+type Encode = Callable[[Any], Parts | None]
 """Encodes the result that a request has waited for as a response. Returns None if the request needs no response."""
 
 

@@ -17,8 +17,8 @@ from typing import Any, Final, get_args, get_origin
 from ...proto.kafka_types import encoded_count, tagged, uvarint
 from .decoder import LONG_ARRAY, NUMBER_FORMATS, field_runs, struct_of, without_none
 
-Encode = Callable[[Any], bytes]
-EncodeColumn = Callable[[Any], Iterable[bytes]]
+type Encode = Callable[[Any], bytes]
+type EncodeColumn = Callable[[Any], Iterable[bytes]]
 """Takes the structures of an array, and encodes the same fields of each one."""
 
 _FORMATS: Final = {**NUMBER_FORMATS, "error_code": "h"}

@@ -35,7 +35,7 @@ _USUAL_VERSIONS: Final[Mapping[str, Sequence[int]]] = {
 }
 """What confluent-kafka, kafka-python and aiokafka send to produce, and to consume in a group."""
 
-Parts = Sequence[Buffer]
+type Parts = Sequence[Buffer]
 """A response's body, in pieces."""
 
 

@@ -22,10 +22,10 @@ class ReplicaLimits(NamedTuple):
 UNREPLICATED: Final = ReplicaLimits(is_leader=True, removable_below=NO_LIMIT)
 """For the logs of a directory that no broker serves."""
 
-LimitsOf = Callable[[TopicIdPartition], ReplicaLimits]
-PassedBelow = Callable[[TopicIdPartition, int], Awaitable[int]]
+type LimitsOf = Callable[[TopicIdPartition], ReplicaLimits]
+type PassedBelow = Callable[[TopicIdPartition, int], Awaitable[int]]
 """Returns the lowest offset of the groups that have committed in the given last milliseconds, or 0 if unknown."""
-OnEvent = Callable[[TopicIdPartition, LogEvent], None]
+type OnEvent = Callable[[TopicIdPartition, LogEvent], None]
 
 
 def key_of_log(log: PartitionLog) -> TopicIdPartition:

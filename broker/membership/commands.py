@@ -31,7 +31,7 @@ WAIT_SECONDS_MAX: Final = 0.3
 COMMANDS_MAX: Final = 32
 """How many commands may be in progress. Beyond that, new topics are created only when a client retries."""
 
-Submit = Callable[[Sequence[str]], Awaitable[bool]]
+type Submit = Callable[[Sequence[str]], Awaitable[bool]]
 """Asks the controllers to create topics with these names. Returns whether they answered."""
 
 

@@ -14,7 +14,7 @@ from ..groups.coordinator import GroupCoordinator
 from ..groups.group_request import GroupState
 from .partition_metrics import labels_of
 
-EndOffsetOf = Callable[[TopicPartition], Offset | None]
+type EndOffsetOf = Callable[[TopicPartition], Offset | None]
 
 _STATES: Final = {
     "preparingrebalance": GroupState.PREPARING_REBALANCE,

@@ -15,7 +15,7 @@ from ..replication.partition import Partition
 from ..replication.partitions import Partitions
 from .needed_replicas import count_needed_replicas
 
-OfLeader = Callable[[Partition, LeaderReplica], int]
+type OfLeader = Callable[[Partition, LeaderReplica], int]
 
 _OF_LEADERS: Final[tuple[tuple[str, str, OfLeader], ...]] = (
     (

@@ -46,8 +46,8 @@ _ANY_GROUP: Final = ""
 """An id that has no settings of its own."""
 _MORE: Final = "More groups {} than the status names. `klamm groups list` and `klamm queues list` show all."
 
-Search = Callable[[Iterable[Place]], Awaitable[dict[Place, Place]]]
-_Positions = dict[Place, list[tuple[Subscription, int]]]
+type Search = Callable[[Iterable[Place]], Awaitable[dict[Place, Place]]]
+type _Positions = dict[Place, list[tuple[Subscription, int]]]
 """Committed offsets, by the search that finds the end of their partition."""
 
 

@@ -27,7 +27,7 @@ _GROUPS_AT_ONCE: Final = 16
 _NOTICE_SECONDS: Final = 86_400
 """For how long the status names deleted jobs. Their count stays."""
 
-QueuePartition = tuple[str, str, int]
+type QueuePartition = tuple[str, str, int]
 """A group id, a topic and a partition."""
 
 

@@ -31,7 +31,7 @@ _ENTRY_BYTES: Final = 1_000
 _UNCACHED_RECORDS_MAX: Final = 20
 _RECORDS_AT_ONCE: Final = 500
 
-_Key = tuple[str, int, int, int]
+type _Key = tuple[str, int, int, int]
 """Topic, partition, base offset and CRC. The CRC changes if compaction or a new topic replaces the batch."""
 
 

@@ -27,9 +27,9 @@ class Closeable(Protocol):
     def close(self) -> None: ...
 
 
-Held = dict[str, Closeable]
+type Held = dict[str, Closeable]
 """State that handlers keep for one calling broker, by name. It is closed when the stream of that broker ends."""
-Handler = Callable[[ForwardedRequest, Held], Awaitable[ForwardedResponse]]
+type Handler = Callable[[ForwardedRequest, Held], Awaitable[ForwardedResponse]]
 """It raises KafkaError for a request that fails."""
 
 

@@ -22,7 +22,7 @@ from .purgatory import FetchQueue, WaitingFetch
 RECHECK_MS: Final = 500
 """Idle partitions are read again this often, to find errors that do not wake them, such as a revoked permission."""
 
-_Key = tuple[str, int]
+type _Key = tuple[str, int]
 
 
 class FetchPositions:

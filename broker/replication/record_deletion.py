@@ -28,8 +28,8 @@ TO_HIGH_WATERMARK: Final = -1
 _LOOK_AGAIN_MS: Final = 200
 """How often to check whether a follower that is being waited for is still alive."""
 
-FindLeading = Callable[[TopicPartition], "tuple[Partition, LeaderReplica] | ErrorCode"]
-CommitStart = Callable[["Partition", Offset], Awaitable[ErrorCode]]
+type FindLeading = Callable[[TopicPartition], "tuple[Partition, LeaderReplica] | ErrorCode"]
+type CommitStart = Callable[["Partition", Offset], Awaitable[ErrorCode]]
 
 
 @dataclass(frozen=True, slots=True)

@@ -46,7 +46,7 @@ _HALF: Final = 1 << 30
 _TRY_AGAIN: Final = ErrorCode.NOT_ENOUGH_REPLICAS
 """All clients retry after this error, and know that nothing was appended."""
 
-_Key = tuple[str | TopicId, int, int]
+type _Key = tuple[str | TopicId, int, int]
 """Topic, partition and producer id. A topic that the broker does not know yet may be given by its id."""
 
 

@@ -58,8 +58,8 @@ _RECEIVED_BYTES: Final = struct.Struct("88xQ" if sys.platform == "darwin" else "
 """Reads the field `tcpi_rxbytes` (macOS) or `tcpi_bytes_received` (Linux) of that option."""
 _ANY_HOST: Final = ("0.0.0.0", "::")
 
-Address = tuple[str, int]
-SocketId = int | tuple[Address, Address]
+type Address = tuple[str, int]
+type SocketId = int | tuple[Address, Address]
 """Tells a socket from later ones with the same descriptor."""
 
 

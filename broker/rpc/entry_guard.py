@@ -29,7 +29,7 @@ _WITH_LISTS: Final = {
     if has_lists(method.input_type)
 }
 
-_Parse = Callable[[bytes, Context], Any]
+type _Parse = Callable[[bytes, Context], Any]
 
 
 class EntryGuard(grpc.aio.ServerInterceptor):

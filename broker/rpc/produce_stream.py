@@ -29,8 +29,8 @@ _SMALL_NAMES_BYTES: Final = 300
 _BYTES_PER_PARTITION: Final = 200
 """A response repeats the names in its request, and may have an error message for each partition."""
 
-RequestError = tuple[ErrorCode, str]
-Begin = Callable[[broker_pb2.ProduceRequest], None]
+type RequestError = tuple[ErrorCode, str]
+type Begin = Callable[[broker_pb2.ProduceRequest], None]
 
 
 class ProduceStream:

@@ -83,7 +83,7 @@ _LEAVING_SECONDS: Final = 2.0
 _ALLOWED_ACKS: Final = (-1, 0, 1)
 
 _OpenStream = ProduceStream | ServedFetchStream
-Append = Callable[[broker_pb2.ProduceRequest], Awaitable[Sequence[ProduceOutcome]]]
+type Append = Callable[[broker_pb2.ProduceRequest], Awaitable[Sequence[ProduceOutcome]]]
 
 
 def produce_of(partition: broker_pb2.PartitionProduceRequest) -> PartitionProduce:

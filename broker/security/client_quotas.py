@@ -38,7 +38,7 @@ LOOK_MS: Final = 1_000
 _DOWNLOAD_BYTE_RATE: Final = "download_byte_rate"
 """Downloads have the limit of fetches, but are measured apart. Otherwise a record from the bucket would count twice."""
 
-_Limit = tuple[QuotaEntity, float]
+type _Limit = tuple[QuotaEntity, float]
 
 
 @dataclass(slots=True)

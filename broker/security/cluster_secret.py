@@ -23,7 +23,7 @@ NOBODY: Final = "klamm-cluster-secret"
 """The name of the user that exists for a moment."""
 _TIMEOUT_MS: Final = 5_000
 
-Submit = Callable[[Command, int], Awaitable[CommandResponse]]
+type Submit = Callable[[Command, int], Awaitable[CommandResponse]]
 """Has a command carried out, and returns once this broker has replayed it. See `AdminCommands.submit`."""
 
 

@@ -11,7 +11,7 @@ from collections.abc import Callable, Collection, Hashable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import cached_property
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from ...cluster.config_key import ConfigKey
 from ...cluster.deleting_settings import DELETING_SETTINGS, safest
@@ -56,8 +56,7 @@ from ...proto.identifiers import BrokerId
 from .derived_settings import controller_configs, derived_configs, protocol_map
 from .described_config import ConfigSource, ConfigSynonym, DescribedConfig, DescribedResource, described_by
 
-Entry = TypeVar("Entry")
-Description = tuple[ErrorCode, str, tuple[Entry, ...]]
+type Description[Entry] = tuple[ErrorCode, str, tuple[Entry, ...]]
 """An error, its message, and the settings of a resource."""
 
 RESOURCE_TYPES: Final = (

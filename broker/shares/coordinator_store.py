@@ -27,7 +27,7 @@ _TRY_AGAIN: Final = frozenset(
     {ErrorCode.NOT_COORDINATOR, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, ErrorCode.COORDINATOR_NOT_AVAILABLE}
 )
 
-WriteHere = Callable[[str, Sequence[EncodedWrite]], Awaitable[list[ErrorCode]]]
+type WriteHere = Callable[[str, Sequence[EncodedWrite]], Awaitable[list[ErrorCode]]]
 """Gives a group's writes to the coordinator on this broker. NOT_COORDINATOR if that does not have the group."""
 
 

@@ -20,7 +20,7 @@ from ...proto.share_state_pb2 import (
 from ..peers.links import Links, ask
 from .delivery import Progress
 
-AskBroker = Callable[[BrokerId, ShareStateRequest, int], Awaitable[ShareStateResponse]]
+type AskBroker = Callable[[BrokerId, ShareStateRequest, int], Awaitable[ShareStateResponse]]
 """Asks a broker, which may be this one, and waits for up to this many ms.
 
 :raises NetworkError: it is unknown whether the request has arrived.

@@ -62,7 +62,7 @@ class StateWrite(NamedTuple):
     base_sequence: int = 0  # if not 0, `snapshot` is an update of the write with this sequence (`state_updates.py`)
 
 
-EncodedWrite = tuple[TopicIdPartition, int, int, bytes, int]
+type EncodedWrite = tuple[TopicIdPartition, int, int, bytes, int]
 """A `StateWrite` with an encoded snapshot, as a coordinator takes it."""
 
 

@@ -19,7 +19,7 @@ import logging
 import os
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
-from typing import Final, TypeVar
+from typing import Final
 
 from ...node.problems import Finding
 from ...proto.command_pb2 import Command, CreateTopicsCommand, SetBucketMarkerCommand
@@ -37,7 +37,6 @@ from .older_logs import OlderLogs
 
 logger = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 _INTERVAL_S: Final = 4
 _ANSWER_S_MAX: Final = 5
@@ -259,7 +258,7 @@ class BucketCheck:
         if not self._metadata.image.bucket_marker.startswith(self._bucket.prefix):
             raise BucketError("the controllers have not recorded the bucket's marker yet")
 
-    async def _step(self, verb: str, call: Awaitable[T]) -> T:
+    async def _step[T](self, verb: str, call: Awaitable[T]) -> T:
         """Runs one step of the check. A call that takes long is reported, and may still succeed."""
         slow = f"cannot {verb} objects: no answer for {_ANSWER_S_MAX} s"
         timer = asyncio.get_running_loop().call_later(_ANSWER_S_MAX, self._report, slow)

@@ -29,8 +29,8 @@ from .requests import (
     TransactionPartition,
 )
 
-Request = InitProducerIdRequest | AddPartitionsRequest | EndTransactionRequest
-Response = ProducerResult | tuple[ErrorCode, ...]
+type Request = InitProducerIdRequest | AddPartitionsRequest | EndTransactionRequest
+type Response = ProducerResult | tuple[ErrorCode, ...]
 """The response to an `AddPartitionsRequest` has one error code for each partition."""
 
 EPOCH_BUMPS: Final = 2

@@ -32,7 +32,7 @@ REPLICATION_TIMEOUT_MS: Final = 1_000
 The timeout grows, because each attempt also waits for the records that were appended since the previous attempt.
 """
 
-EndGroupTransaction = Callable[[int, TransactionMarker, int, LeaderEpoch | None], Awaitable[ErrorCode]]
+type EndGroupTransaction = Callable[[int, TransactionMarker, int, LeaderEpoch | None], Awaitable[ErrorCode]]
 """Takes a partition of `__consumer_offsets`, the marker, the transaction version, and the leader epoch (None: any)."""
 
 

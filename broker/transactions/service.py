@@ -23,7 +23,7 @@ from ..replication.transactions.verification import AddedPartition, Verification
 from .marker_writer import EndedTransaction, MarkerWriter
 from .requests import TransactionPartition
 
-VerifyPartitions = Callable[[VerificationRequest], Awaitable[Sequence[ErrorCode]]]
+type VerifyPartitions = Callable[[VerificationRequest], Awaitable[Sequence[ErrorCode]]]
 """This broker's coordinator: one error for each partition of the question."""
 
 _EPOCH_MAX: Final = 2**15 - 1  # records hold producer epochs in 16 bits

@@ -22,7 +22,7 @@ from .transaction import Transaction
 
 logger = logging.getLogger(__name__)
 
-TransactionEntry = Entry[Transaction]
+type TransactionEntry = Entry[Transaction]
 
 _PARTITION_BYTES: Final = 4 * PARSED_FACTOR
 

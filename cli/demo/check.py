@@ -21,7 +21,7 @@ from typing import Literal, NamedTuple
 from ...proto.errors import CorruptRecordError
 from ...proto.records.batch import RecordBatchHeader, batches
 
-BreachKind = Literal["lost", "moved", "doubled", "altered", "reordered", "gap", "unread", "differing"]
+type BreachKind = Literal["lost", "moved", "doubled", "altered", "reordered", "gap", "unread", "differing"]
 
 
 class StoredRecord(NamedTuple):

@@ -10,7 +10,7 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from ...client import Consumer, TopicPartition
 from ...client.network.problems import problem_list
@@ -28,8 +28,6 @@ BETWEEN_SECONDS: Final = 1.5
 STOPPED_SECONDS: Final = 1.0
 RECOVERY_SECONDS_MAX: Final = 60.0
 NO_LEADER: Final = -1
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -207,12 +205,12 @@ class FaultScript:
             "recovery",
         )
 
-    def _wait(self, condition: Callable[[], T | None], what: str) -> T:
+    def _wait[T](self, condition: Callable[[], T | None], what: str) -> T:
         return self._cluster.wait_until(
             lambda: self._unless_stopped(condition), timeout_s=RECOVERY_SECONDS_MAX, what=what
         )
 
-    def _unless_stopped(self, condition: Callable[[], T]) -> T:
+    def _unless_stopped[T](self, condition: Callable[[], T]) -> T:
         if self._stop.is_set():
             raise ClusterStateError("the demo was stopped")
         return condition()

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
     from ...proto.broker_pb2 import PartitionDescription
 
-EventKind = Literal["info", "fault", "recovery"]
+type EventKind = Literal["info", "fault", "recovery"]
 """What an event means for the cluster, which gives its color."""
 EVENT_STYLES: Final[dict[EventKind, str]] = {"info": "", "fault": "bold red", "recovery": "green"}
 EVENTS_KEPT: Final = 100

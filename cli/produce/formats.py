@@ -16,7 +16,7 @@ from ...operations.record_json import NewRecord, ParsedLine, parse_json_line, pa
 from ...schemas.record_encoder import key_as_json
 from .encoding import Encoding
 
-Record = tuple[bytes | None, bytes | None, tuple[tuple[str, bytes | None], ...], int | None, int | None]
+type Record = tuple[bytes | None, bytes | None, tuple[tuple[str, bytes | None], ...], int | None, int | None]
 """The fields of a `NewRecord`. A plain tuple takes much less time to create."""
 
 

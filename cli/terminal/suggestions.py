@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Final
 
-CountWords = Callable[[list[str]], int]
+type CountWords = Callable[[list[str]], int]
 """Takes the words after "klamm". Returns how many name a command that takes --bootstrap-servers, or else 0."""
 
 _QUOTED: Final = re.compile(r"""(?<= )'[^'\n]*'(?:"'"'[^'\n]*')*""")

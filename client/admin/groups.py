@@ -8,7 +8,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from ...proto import broker_pb2 as pb
 from ...proto import command_pb2 as cmd
@@ -45,8 +45,7 @@ from ..structs import (
 )
 from .batching import ask_in_batches
 
-Result = TypeVar("Result")
-_Offsets = dict[TopicPartition, OffsetAndMetadata]
+type _Offsets = dict[TopicPartition, OffsetAndMetadata]
 
 _AT_ONCE_MAX: Final = 16
 _REMOVAL_TIMEOUT_MS: Final = 6000
@@ -337,7 +336,7 @@ class AsyncGroupAdmin:
                     raise
         return offsets
 
-    async def _with_coordinator(
+    async def _with_coordinator[Result](
         self,
         name: str,
         what: str,

@@ -56,7 +56,7 @@ class _Wanted(NamedTuple):
         return not has_moved and not position.is_dropped
 
 
-_Changes = dict[TopicPartition, _Wanted | None]
+type _Changes = dict[TopicPartition, _Wanted | None]
 """The changes in one request. None tells the broker to forget the partition."""
 
 

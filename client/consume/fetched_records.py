@@ -7,10 +7,11 @@ loop or a deserializer, are held by their partition until they are handed out.
 import math
 from collections.abc import Callable, Collection
 from functools import partial
+from typing import Any
 
 from ...proto.errors import KafkaError
 from ...proto.identifiers import TopicPartition
-from ..consumer_record import ConsumerRecord, K, V
+from ..consumer_record import ConsumerRecord
 from ..process import without_collector
 from ..serialization.deserializer import RecordDeserializer
 from .assignment import Assignment
@@ -19,8 +20,8 @@ from .callers import Caller, Place
 from .config import ConsumerConfig
 from .positions import BatchReader, PartitionPosition
 
-Polled = dict[TopicPartition, list[ConsumerRecord[V, K]]]
-Only = Collection[TopicPartition]
+type Polled[V = Any, K = Any] = dict[TopicPartition, list[ConsumerRecord[V, K]]]
+type Only = Collection[TopicPartition]
 """The partitions that a read is limited to. If it is empty, all are read."""
 
 

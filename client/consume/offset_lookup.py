@@ -16,8 +16,8 @@ from ..network.cluster_client import ClusterClient
 from ..network.transport import is_refusal
 from ..structs import OffsetAndTimestamp
 
-OnFound = Callable[[TopicPartition, OffsetAndTimestamp | None], None]
-OnResponse = Callable[[TopicPartition, PartitionListOffsetsResponse], None]
+type OnFound = Callable[[TopicPartition, OffsetAndTimestamp | None], None]
+type OnResponse = Callable[[TopicPartition, PartitionListOffsetsResponse], None]
 _CALL_TIMEOUT_MS = 2000
 """Short at first, so that another broker is asked if a leader hangs. A leader may also need longer, to search the
 records of many partitions, so the timeout doubles after the second attempt.

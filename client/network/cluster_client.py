@@ -12,7 +12,7 @@ import math
 import re
 from collections.abc import Callable, Collection
 from random import Random
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from ...base.shielding import shielded
 from ...base.timeouts import GrowingTimeouts
@@ -40,7 +40,6 @@ from .wait_log import CLUSTER, PATIENCE_MS, WaitLog
 
 logger = logging.getLogger(__name__)
 
-Response = TypeVar("Response")
 
 _METADATA_TIMEOUT_MS: Final = 1500
 _SETUP_SHARE: Final = 6

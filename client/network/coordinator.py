@@ -8,7 +8,7 @@ timeout), the next call looks for the coordinator again.
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from ...base.shielding import shielded
 from ...proto.broker_pb2 import GROUP, TRANSACTION, FindCoordinatorRequest, FindCoordinatorResponse, MetadataRequest
@@ -31,7 +31,6 @@ from .transport import call, keep_open
 
 logger = logging.getLogger(__name__)
 
-Response = TypeVar("Response")
 
 _FIND_TIMEOUT_MS: Final = 5000
 _FIND_ATTEMPT_MS: Final = 1500
@@ -133,7 +132,7 @@ class CoordinatorClient:
             self._forget(address)
             raise
 
-    async def retrying(
+    async def retrying[Response](
         self,
         what: str,
         attempt: Callable[[], Awaitable[Response]],

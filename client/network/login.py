@@ -33,7 +33,7 @@ once for each mechanism.
 _TOKEN: Final = re.compile(r"[A-Za-z0-9._~+/=-]+")
 _STREAMS: Final = frozenset({"ProduceStream", "FetchStream", "HoldProducerSession", "TakeJobs"})
 
-Metadata = tuple[tuple[str, str], ...]
+type Metadata = tuple[tuple[str, str], ...]
 
 
 class ClientLogin:

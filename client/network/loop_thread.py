@@ -11,7 +11,7 @@ import threading
 import weakref
 from collections.abc import Coroutine
 from concurrent.futures import CancelledError
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from ...proto.errors import IllegalStateError, KafkaTimeoutError
 from .. import process
@@ -19,8 +19,6 @@ from .fork import inherited_client_error
 from .green_threads import refuse_green_threads
 from .locks import interrupt_safe
 from .waiter import Waiter
-
-Result = TypeVar("Result")
 
 logger = logging.getLogger(__name__)
 
@@ -62,7 +60,7 @@ class LoopThread:
         """Ends `waits_for`. Each wait looks at all locks, and the garbage collector may not free this one for long."""
         self._locks.discard(weakref.ref(lock))
 
-    def run(self, coroutine: Coroutine[Any, Any, Result], timeout_s: float | None = None) -> Result:
+    def run[Result](self, coroutine: Coroutine[Any, Any, Result], timeout_s: float | None = None) -> Result:
         """Runs a coroutine on the loop and waits for it. It is cancelled after a timeout.
 
         :raises KafkaTimeoutError: it took too long

@@ -29,7 +29,7 @@ _CLOSED_EARLY: Final = "the producer was closed before the record was acknowledg
 
 class _OpenCore(NamedTuple):
     thread: LoopThread | None  # None for an AsyncProducer
-    finalizer: weakref.finalize[..., object]
+    finalizer: "weakref.finalize[..., object]"  # noqa: UP037 - only its stub is generic
 
 
 _open: Final[dict[ProducerCore, _OpenCore]] = {}

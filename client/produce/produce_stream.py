@@ -66,9 +66,9 @@ class SentRequest(NamedTuple):
     messages: Sequence[bytes]  # to repeat it after the end of a login; empty for a client that has none
 
 
-Results = list[tuple[SentBatch, PartitionProduceResponse]]
-OnResponse = Callable[[Results], None]
-OnBroken = Callable[["ProduceStream", list[SentBatch], KafkaError], None]
+type Results = list[tuple[SentBatch, PartitionProduceResponse]]
+type OnResponse = Callable[[Results], None]
+type OnBroken = Callable[["ProduceStream", list[SentBatch], KafkaError], None]
 
 
 class ProduceStream:

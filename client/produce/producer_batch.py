@@ -16,7 +16,7 @@ from ..results.batch_owners import BatchOwners
 
 logger = logging.getLogger(__name__)
 
-Listener = Callable[[], None]
+type Listener = Callable[[], None]
 _NONE: Final[frozenset[int]] = frozenset()
 
 

@@ -13,7 +13,7 @@ from functools import partial
 from itertools import chain
 from operator import index as as_integer
 from threading import get_ident
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from ...proto.errors import (
     ArgumentTypeError,
@@ -52,7 +52,6 @@ from .transaction_manager import TransactionManager
 
 logger = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 _BATCH_OVERHEAD_MAX: Final = HEADER_SIZE + RECORD_OVERHEAD_MAX + 15
 """The most bytes that a batch with one record needs in addition to its key, value and headers."""
@@ -423,7 +422,7 @@ class ProducerCore:
 
         return self._alone(make)
 
-    def _alone(self, work: Callable[[], T]) -> T:
+    def _alone[T](self, work: Callable[[], T]) -> T:
         self._refuse_to_nest()
         with self._accumulator.lock, self._accumulator.busy:
             return work()

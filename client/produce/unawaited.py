@@ -13,7 +13,7 @@ from typing import Any, Final, cast
 from ...proto.errors import IllegalStateError
 from ..results.owners import current_owner
 
-_Send = Coroutine[Any, Any, Any]
+type _Send = Coroutine[Any, Any, Any]
 
 
 class _HandlerCall:

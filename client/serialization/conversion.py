@@ -6,9 +6,9 @@ from typing import Any, Literal
 
 from ...proto.errors import KafkaConfigurationError
 
-Part = Literal["key", "value"]
-Direction = Literal["serialize", "deserialize"]
-HeaderList = list[tuple[str, bytes | None]]
+type Part = Literal["key", "value"]
+type Direction = Literal["serialize", "deserialize"]
+type HeaderList = list[tuple[str, bytes | None]]
 
 
 @dataclass(frozen=True, slots=True)

@@ -2,36 +2,33 @@
 
 import asyncio
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final
 
 from ...base.shielding import shielded
 from ..threads import in_thread
 
 _KEPT_MAX: Final = 10_000
 
-_Key = TypeVar("_Key")
-_Result = TypeVar("_Result")
 
-
-class Lookups(dict[_Key, _Result]):
+class Lookups[Key, Result](dict[Key, Result]):
     """A dict that gets missing entries from a function, which may block. A failure is not kept."""
 
-    def __init__(self, look_up: Callable[[_Key], _Result]) -> None:
+    def __init__(self, look_up: Callable[[Key], Result]) -> None:
         self._look_up = look_up
-        self._running: dict[_Key, asyncio.Future[_Result]] = {}
+        self._running: dict[Key, asyncio.Future[Result]] = {}
 
-    def __missing__(self, key: _Key) -> _Result:
+    def __missing__(self, key: Key) -> Result:
         result = self._look_up(key)
         if len(self) >= _KEPT_MAX:
             self.clear()
         self[key] = result
         return result
 
-    def is_running(self, key: _Key) -> bool:
+    def is_running(self, key: Key) -> bool:
         """Returns True if callers of `in_thread` wait for this entry."""
         return key in self._running
 
-    async def in_thread(self, key: _Key) -> _Result:
+    async def in_thread(self, key: Key) -> Result:
         """Returns an entry without blocking the event loop.
 
         Callers share one look-up, which goes on if they are cancelled.

@@ -7,7 +7,7 @@ from ..structs import Headers
 from . import confluent
 from .conversion import Conversion, HeaderList, Part, RecordConversion
 
-Serialized = tuple[bytes | None, bytes | None, Headers | None]
+type Serialized = tuple[bytes | None, bytes | None, Headers | None]
 
 
 class RecordSerializer(RecordConversion):

@@ -22,10 +22,10 @@ logger = logging.getLogger(__name__)
 
 _PAST_TENSE: Final = {pb.ACCEPT: "accepted", pb.RELEASE: "released", pb.REJECT: "rejected", pb.RETURN: "given back"}
 
-_AroundWork = Callable[[ConsumerRecord], AbstractContextManager[object] | None]
+type _AroundWork = Callable[[ConsumerRecord], AbstractContextManager[object] | None]
 
 
-class Job(Generic[V_co, K_co]):
+class Job(Generic[V_co, K_co]):  # noqa: UP046 - a type parameter cannot be declared covariant
     """One record that a share group has delivered to this consumer. Its lock is renewed until it has an outcome.
 
     `with job:` accepts it at the end of the block, and releases it after an exception. The exception propagates unless

@@ -44,7 +44,7 @@ _STABLE_S: Final = 1.0
 _TIMEOUT_MS_MAX: Final = 2**62
 """A longer `job_timeout_ms` does not fit into a subscription, and counts as none."""
 
-SetUpQueue = Callable[[ShareConsumerConfig, ClusterClient, Sequence[str]], Awaitable[None]]
+type SetUpQueue = Callable[[ShareConsumerConfig, ClusterClient, Sequence[str]], Awaitable[None]]
 """Is called with the topics before the first join, if the group has no start offsets, and again with those of them
 that are created later."""
 

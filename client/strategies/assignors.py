@@ -14,7 +14,7 @@ from typing import ClassVar
 from ...proto.consumer_protocol import ConsumerProtocolSubscription
 from ...proto.identifiers import TopicPartition
 
-PartitionCounts = Mapping[str, int]
+type PartitionCounts = Mapping[str, int]
 """The number of partitions of each topic. Unknown topics are missing."""
 
 

@@ -31,7 +31,7 @@ _INT32: Final = struct.Struct(">i")
 _NO_GENERATION: Final = -1
 _VERSION_BYTES: Final = 2
 
-Claim = tuple[Sequence[TopicPartition], int]
+type Claim = tuple[Sequence[TopicPartition], int]
 """The partitions that a member had, and the generation."""
 
 

@@ -32,7 +32,7 @@ _INCLUDED: Final = {
 nothing.
 """
 
-_ByPrincipal = dict[str, list[AccessControlEntry]]
+type _ByPrincipal = dict[str, list[AccessControlEntry]]
 
 
 class _Index:

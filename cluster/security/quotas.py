@@ -24,9 +24,9 @@ CLIENT_QUOTAS: Final = frozenset({PRODUCER_BYTE_RATE, CONSUMER_BYTE_RATE, REQUES
 INTEGER_QUOTAS: Final = frozenset({PRODUCER_BYTE_RATE, CONSUMER_BYTE_RATE, CONNECTION_CREATION_RATE})
 """The quotas whose values must be integers."""
 
-QuotaEntity = tuple[tuple[str, str | None], ...]
+type QuotaEntity = tuple[tuple[str, str | None], ...]
 """The clients that a quota applies to: (type, name) sorted by type. The name None is the default of its type."""
-Quotas = Mapping[QuotaEntity, Mapping[str, float]]
+type Quotas = Mapping[QuotaEntity, Mapping[str, float]]
 """All quotas of a cluster. No inner mapping is empty."""
 
 

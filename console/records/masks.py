@@ -37,7 +37,7 @@ _EXTENSION_STEP: Final = re.compile(r"(?<![^.])\[[A-Za-z_][\w.]*\](?![^.])")
 _OTHER_NOTATION: Final = re.compile(r"[][*,|]|^[\s./^]|^\$(\.|$)|[\s.$]$|\.[\s.]|\s\.")
 """Signs of JSONPath, jq, JSON Pointer, patterns and lists. They would be taken for a part of a name."""
 
-_Paths = frozenset[tuple[str, ...]]
+type _Paths = frozenset[tuple[str, ...]]
 
 
 @dataclass(frozen=True, slots=True)

@@ -35,7 +35,7 @@ PARTITIONS_MAX: Final = 300
 MOMENTS_MAX: Final = 300
 _OFFSETS_MS_MAX: Final = 1_000
 
-Name = tuple[str, int]
+type Name = tuple[str, int]
 """Topic and partition."""
 
 

@@ -20,7 +20,7 @@ from ...cluster.partition import NO_LEADER_EPOCH, PartitionImage
 from ...proto.identifiers import BrokerId
 from .described_log import DescribedLog
 
-Logs = Mapping[BrokerId, DescribedLog]
+type Logs = Mapping[BrokerId, DescribedLog]
 
 
 class _Side(NamedTuple):

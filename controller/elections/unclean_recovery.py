@@ -39,7 +39,7 @@ DEPOSE_AGAIN_MS: Final = 30_000
 """A partition's leader is deposed for being unreachable at most this often."""
 _NEVER: Final = 2**63
 
-_Key = tuple[bytes, int]
+type _Key = tuple[bytes, int]
 
 
 class _Answer(NamedTuple):

@@ -18,7 +18,7 @@ from typing import NamedTuple
 from ...proto.identifiers import NodeId
 from .contract import RaftConfig
 
-Completion = Callable[[bytes | Exception], None]
+type Completion = Callable[[bytes | Exception], None]
 """Called once: with the result of `apply`, with NotRaftLeaderError if nothing was appended, or with
 OutcomeUnknownError."""
 

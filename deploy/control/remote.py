@@ -3,6 +3,7 @@
 import functools
 import inspect
 import socket
+from annotationlib import Format
 from collections.abc import Callable
 from typing import Any, Final
 
@@ -83,7 +84,8 @@ class RemoteControl(ControlServer):
         return problems
 
     def _ask(self, method: str, *arguments: Any, **options: Any) -> Any:
-        given = inspect.signature(getattr(type(self), method)).bind(self, *arguments, **options).arguments
+        signature = inspect.signature(getattr(type(self), method), annotation_format=Format.STRING)
+        given = signature.bind(self, *arguments, **options).arguments
         timeout_s = min(max(0, given.get("timeout_s", 0)) + 2 * CALL_SECONDS_MAX, _SECONDS_MAX)
         try:
             with socket.socket(socket.AF_UNIX) as connection, connection.makefile("rb") as responses:

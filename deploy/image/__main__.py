@@ -27,7 +27,7 @@ import threading
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from ...broker import __main__ as broker
 from ...broker.settings.config import BrokerConfig
@@ -56,7 +56,6 @@ from .shown_settings import without_secrets
 if TYPE_CHECKING:
     from .registry import RegistryBesideNode
 
-Config = TypeVar("Config", BrokerConfig, ControllerConfig, CombinedConfig)
 
 MOUNTED_FILES: Final = tuple(f"{folder}/server.properties" for folder in ("/mnt/shared/config", *CONFIG_FOLDERS))
 READY_LINES: Final = (
@@ -181,7 +180,9 @@ def _run(
             config, log_dir_lost=log_dir_lost, on_ready=partial(on_ready, config), other_processes=other_processes
         )
 
-    def loader(load: Callable[[Path, ConfigErrors], Config]) -> Callable[[Path], Config]:
+    def loader[Config: (BrokerConfig, ControllerConfig, CombinedConfig)](
+        load: Callable[[Path, ConfigErrors], Config],
+    ) -> Callable[[Path], Config]:
         return lambda path: load(path, _errors_so_far(settings))
 
     try:

@@ -30,7 +30,7 @@ STARTING_PREFIX: Final = b"STARTING "
 """The start of a progress line, which a node prints while it loads its logs."""
 READY_OUTPUT_BYTES_MAX: Final = 65536
 
-OnProgress = Callable[[str], None]
+type OnProgress = Callable[[str], None]
 """Called with a line of text for the user."""
 
 

@@ -22,11 +22,9 @@ import time
 TYPE_CHECKING = False  # importing typing would slow down the start
 if TYPE_CHECKING:
     from collections.abc import Callable
-    from typing import TypeVar
 
     import psutil
 
-    T = TypeVar("T")
 
 TOKEN_VARIABLE = "KLAMM_CLUSTER_TOKEN"
 """Set in the environment of all nodes. It identifies nodes that were started but not yet reported."""

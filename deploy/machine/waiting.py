@@ -11,7 +11,7 @@ import threading
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
-from typing import TYPE_CHECKING, Any, ClassVar, Final, TypeVar, cast
+from typing import TYPE_CHECKING, Any, ClassVar, Final, cast
 
 from .errors import WaitTimeoutError
 from .polling import monotonic, pause_after, poll
@@ -23,7 +23,6 @@ WAIT_SECONDS_MAX: Final = 30.0
 _LAST_CHECK_SECONDS: Final = 1.0
 """How long an async function may go on after the timeout."""
 
-T = TypeVar("T")
 type Condition[T] = Callable[[], Awaitable[T | None] | T | None]
 type Check[T] = Callable[[], Awaitable[T] | T]
 
@@ -198,7 +197,7 @@ class _Wait[T](ABC):
         return timed_out(self._timeout_s, self._what or _place_of(self._function), last_seen)
 
 
-class ConditionWait(_Wait[T]):
+class ConditionWait[T](_Wait[T]):
     """Waits for a true result."""
 
     _NAME = "wait_until"
@@ -212,7 +211,7 @@ class ConditionWait(_Wait[T]):
         return bool(self._result)
 
 
-class AssertionWait(_Wait[T]):
+class AssertionWait[T](_Wait[T]):
     """Waits for a call in which no assertion fails."""
 
     _NAME = "eventually"

@@ -16,7 +16,7 @@ import time
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, Final, Generic, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from ...base.background import start_awaited, start_task
 from ...proto.errors import KafkaError
@@ -31,7 +31,7 @@ from .channel import Channel
 
 logger = logging.getLogger(__name__)
 
-Command = Callable[[dict[str, Any]], Awaitable[Any]]
+type Command = Callable[[dict[str, Any]], Awaitable[Any]]
 """Takes the arguments of `ControlServer.call`, and returns something that JSON can encode."""
 _OPERATOR_TOOLS: Final = frozenset({"klamm-cli", "klamm-console", "klamm-status"})
 """The client ids of those who look at a test cluster or prepare it. They are not under test."""
@@ -217,7 +217,7 @@ class Stream:
         self.is_cut = False  # the broker has closed the connection, not the client
         self.throttle: tuple[ActiveFault, float] | None = None  # no request begins until this time
 
-    def serve(self, request: SeenRequest, call: Call[Response]) -> asyncio.Future[Response]:
+    def serve[Response](self, request: SeenRequest, call: Call[Response]) -> asyncio.Future[Response]:
         """Records the request, and serves it with the faults that hit it. Cancel the result if the client has left.
 
         The result raises `ConnectionCutError` if the connection must be closed, and whatever the call raises.
@@ -225,7 +225,7 @@ class Stream:
         return Exchange(self, request, call).response
 
 
-class Exchange(Generic[Response]):
+class Exchange[Response]:
     """One request until it ends, which may be after its client has disconnected."""
 
     def __init__(self, stream: Stream, request: SeenRequest, call: Call[Response]) -> None:

@@ -3,16 +3,14 @@ HTTP.
 """
 
 from collections.abc import Awaitable
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from ...proto.errors import ErrorCode
 from ..fault_rule import FaultRule
 from ..seen_request import SeenRequest
 
-Response = TypeVar("Response")
 
-
-class Call(Protocol[Response]):
+class Call[Response](Protocol):
     """One request, and the ways to answer it. Each `rule` has the action `error`; `FaultRule.fails` says for what."""
 
     def start(self) -> Awaitable[Response]:

@@ -48,7 +48,7 @@ class _Connection(NamedTuple):
     channel: AsyncExitStack  # closes it
 
 
-_Attempt = asyncio.Task[_Connection | None]
+type _Attempt = asyncio.Task[_Connection | None]
 
 
 class LinkProber:

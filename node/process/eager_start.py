@@ -7,9 +7,7 @@ creates a task for each call.
 import asyncio
 from collections.abc import Coroutine, Generator
 from contextlib import suppress
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 
 def start_eagerly[T](work: Coroutine[Any, Any, T]) -> T | Started[T]:
@@ -25,7 +23,7 @@ def start_eagerly[T](work: Coroutine[Any, Any, T]) -> T | Started[T]:
     return Started(work, awaited)
 
 
-class Started(Coroutine[Any, Any, T]):
+class Started[T](Coroutine[Any, Any, T]):
     """The rest of a coroutine that is waiting. It sees a cancellation even if its task has not run yet."""
 
     __slots__ = ("_awaited", "_has_task", "_work")

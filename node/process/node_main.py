@@ -18,7 +18,7 @@ import signal
 from collections.abc import Callable, Coroutine, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 import uvloop
 
@@ -111,9 +111,7 @@ class NodeConfig(Protocol):
         """The lines to log about the configuration file."""
 
 
-Config = TypeVar("Config", bound=NodeConfig)
-
-ExitCodeOf = Callable[[Exception], int | None]
+type ExitCodeOf = Callable[[Exception], int | None]
 """Gives the exit code for an error whose message tells an operator enough; None for a bug, which needs a traceback."""
 
 

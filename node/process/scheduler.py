@@ -27,7 +27,7 @@ _LOOP_ATTRIBUTE: Final = "_klamm_scheduler"
 """Only its loop refers to a scheduler. A global reference would keep a closed loop and its unfinished tasks until the
 interpreter has unloaded asyncio, when finalizing them is no longer safe."""
 
-_Work = Callable[[], None] | asyncio.Future[None]
+type _Work = Callable[[], None] | asyncio.Future[None]
 
 
 def turn_seconds(share: float, foreground_seconds: float) -> float:

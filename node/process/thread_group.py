@@ -5,7 +5,7 @@ from collections.abc import Callable
 from queue import SimpleQueue
 from threading import Thread
 
-Work = Callable[[], object]
+type Work = Callable[[], object]
 
 
 class ThreadGroup:

@@ -7,11 +7,9 @@ again and again, to learn of one line each time.
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import TypeVar, cast
+from typing import cast
 
 from ...proto.errors import KafkaConfigurationError
-
-T = TypeVar("T")
 
 
 class AlreadyReportedError(KafkaConfigurationError):
@@ -53,7 +51,7 @@ class ConfigErrors:
         except KafkaConfigurationError as error:
             self.add(str(error), *names)
 
-    def result(self, read: Callable[[], T]) -> T:
+    def result[T](self, read: Callable[[], T]) -> T:
         """Returns what `read` returns. If that fails, there is no result, and `check` must raise before its use."""
         with self.about():
             return read()

@@ -12,14 +12,12 @@ import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from enum import Enum
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from ...proto.errors import KafkaConfigurationError
 from .config_errors import AlreadyReportedError, ConfigErrors
 from .nearest_name import with_nearest_names
 from .secret_settings import is_secret
-
-T = TypeVar("T")
 
 PORT_MAX: Final = 65_535
 _PROGRAMS: Final = {
@@ -75,7 +73,7 @@ class ConfigValues:
         self._values = values
         self._given = given
 
-    def __getitem__(self, key: NodeConfigKey[T]) -> T:
+    def __getitem__[T](self, key: NodeConfigKey[T]) -> T:
         """Returns the value of a key that the definition declares.
 
         :raises AlreadyReportedError: its value is not valid

@@ -10,7 +10,7 @@ from .cut import Logs
 from .manifest import ArchivedTopic, Damage
 from .scan import IntactBatch
 
-Read = Callable[[TopicPartition, int, int], AsyncIterator[ConsumerRecord]]
+type Read = Callable[[TopicPartition, int, int], AsyncIterator[ConsumerRecord]]
 """Yields all committed records from the first offset to the second.
 
 :raises KafkaError: it cannot get all

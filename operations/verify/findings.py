@@ -10,7 +10,7 @@ from ...base.wording import count_of
 FINDINGS_MAX: Final = 20
 """For one partition. More are only counted."""
 
-Kind = Literal["repaired", "damaged", "different", "lacking", "behind", "not_compared"]
+type Kind = Literal["repaired", "damaged", "different", "lacking", "behind", "not_compared"]
 
 _SENTENCES: Final[dict[Kind, str]] = {
     "repaired": "{offsets} on {brokers}: damaged, and now repaired from another replica",

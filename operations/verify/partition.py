@@ -26,12 +26,12 @@ is not waited for again.
 SUSPECT_KEYS_MAX: Final = 500_000
 _POLL_S: Final = 0.1
 
-Ask = Callable[[int, DigestReplicaRequest], Awaitable[DigestReplicaResponse]]
+type Ask = Callable[[int, DigestReplicaRequest], Awaitable[DigestReplicaResponse]]
 """Sends a request to the broker with this id.
 
 :raises KafkaError: it does not respond
 """
-Responses = dict[int, DigestReplicaResponse]
+type Responses = dict[int, DigestReplicaResponse]
 
 
 class PartitionWalk:

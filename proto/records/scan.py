@@ -17,7 +17,7 @@ from ..kafka_types import Buffer, uvarint
 _VARINT_BYTES_MAX: Final = 10
 """The longest encoding of a 64-bit number."""
 
-ScannedRecord = tuple[int, int, int, bytes | None, bool]
+type ScannedRecord = tuple[int, int, int, bytes | None, bool]
 """Start and end in the records' bytes, offset delta, key, and whether it is a tombstone, which has no value. A plain
 tuple is fastest, and there are millions of them."""
 

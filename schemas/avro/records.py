@@ -26,7 +26,7 @@ from .scalars import expectation, json_of, notation, raw_of, shown
 EMPTY_ITEMS_MAX: Final = 100_000
 """Items such as null take no bytes, so a short record can claim billions of them."""
 
-_Form = Literal["json", "python", "default"]
+type _Form = Literal["json", "python", "default"]
 _CONTAINERS: Final = {"record": dict, "map": dict, "array": list}
 _LONG: Final = Type("long")
 _STRING: Final = Type("string")

@@ -12,7 +12,7 @@ _DEPTHS: Final = (4, 1)
 _VALUE: Final = ("value",)
 _PROPERTY_NAMES: Final = ("property names",)
 
-Trait = tuple[str, ...]
+type Trait = tuple[str, ...]
 """Something that tells alternatives apart: the value itself, the value of one property, or the names of properties."""
 
 

@@ -13,7 +13,7 @@ SIZES: Final = {
 }
 BOUNDS: Final = ("minimum", "exclusiveMinimum", "maximum", "exclusiveMaximum")
 
-_Pair = tuple[Node, Node]
+type _Pair = tuple[Node, Node]
 
 
 def is_lower(keyword: str) -> bool:

@@ -12,7 +12,7 @@ from .graph import COMBINATIONS, DYNAMIC, NO_FRACTION, Node
 from .limits import value_key
 from .patterns import matches, surely_matches
 
-Errors = Iterator[ValidationError]
+type Errors = Iterator[ValidationError]
 
 
 class UndecidedError(Exception):

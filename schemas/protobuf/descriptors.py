@@ -7,7 +7,7 @@ from google.protobuf import unknown_fields
 from google.protobuf.descriptor_pb2 import DescriptorProto, FieldDescriptorProto, FileDescriptorProto
 
 Field: Final = FieldDescriptorProto
-Indexes = tuple[int, ...]
+type Indexes = tuple[int, ...]
 """The position of a message in its file, then in each message around it. A record begins with these."""
 
 

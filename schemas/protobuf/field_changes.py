@@ -2,12 +2,11 @@
 
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from ..schema import Difference, Direction
 from .descriptors import Field, is_map, type_name
 
-T = TypeVar("T")
 NEW_FIELD: Final = "Leave the field as it was, and add another with a new number."
 
 # Types with one encoding can be exchanged. Each has the set of types that hold all of its values.
@@ -33,7 +32,7 @@ class Roles:
 
     direction: Direction
 
-    def old_and_new(self, writer: T, reader: T) -> tuple[T, T]:
+    def old_and_new[T](self, writer: T, reader: T) -> tuple[T, T]:
         return (writer, reader) if self.direction == Direction.BACKWARD else (reader, writer)
 
     def changed(self, writer: object, reader: object) -> str:

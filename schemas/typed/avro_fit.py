@@ -12,7 +12,7 @@ from uuid import UUID
 from ..avro.model import INTEGERS, Type
 from .avro_values import counted_type
 
-Fits = Callable[[Any], bool]
+type Fits = Callable[[Any], bool]
 
 
 def _is_instant(value: Any) -> bool:

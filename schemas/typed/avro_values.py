@@ -29,7 +29,7 @@ from ..avro.resolution import Branches, sources
 from ..avro.scalars import notation
 from ..schema import InvalidRecordError, InvalidSchemaError
 
-Convert = Callable[[Any], Any]
+type Convert = Callable[[Any], Any]
 
 _NANOSECONDS: Final = {
     "timestamp-nanos": Counted("timestamp", "ns"),

@@ -12,8 +12,8 @@ if TYPE_CHECKING:
     from .avro import AvroEvents
     from .protobuf import ProtobufEvents
 
-Encode = Callable[[Any], bytes]
-Decode = Callable[[bytes], Any]
+type Encode = Callable[[Any], bytes]
+type Decode = Callable[[bytes], Any]
 
 
 def check_format(model: Model, schema: Schema) -> None:

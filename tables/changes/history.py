@@ -14,7 +14,7 @@ _STALE: Final = "the column %r of %s %s, so the rows that have not changed since
 _DIGITS_OF_UNITS: Final = {"s": 0, "ms": 3, "us": 6, "ns": 9}
 _DIGITS_OF_FLOATS: Final = {pa.float32(): 9, pa.float64(): 17}
 
-Columns = dict[str, int | None]
+type Columns = dict[str, int | None]
 """The columns in the database's order, each with its digits after the point if it is a number or a time."""
 
 

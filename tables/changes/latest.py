@@ -18,7 +18,7 @@ from .placeholders import filled, warn_of_lost
 from .reader import ChangeReader
 from .snapshots import Snapshots, is_left_behind
 
-Records = Callable[[], Iterator[pa.RecordBatch]]
+type Records = Callable[[], Iterator[pa.RecordBatch]]
 """Reads undecoded records, again at each call."""
 
 

@@ -21,9 +21,9 @@ from .json_reader import JsonReader
 from .json_types import Part
 from .json_values import NUMBERS
 
-Route = tuple[str, ...]
+type Route = tuple[str, ...]
 """The names that lead to a field, with "item" for the values in a list or a map."""
-Choices = dict[Route, pa.DataType]
+type Choices = dict[Route, pa.DataType]
 """The types that some fields get instead of those of their schema."""
 
 _ZONED: Final = pa.timestamp("us", "UTC")

@@ -30,7 +30,7 @@ _NESTED_FIELDS_MAX: Final = 250
 _BLANKS_MAX: Final = 500
 _NUMBER_TYPES: Final = (pa.int64(), pa.decimal128(38, 0), pa.float64())
 
-Kind = tuple[int, type]
+type Kind = tuple[int, type]
 """The levels of lists around the leaves of a value, and their type. All numbers have the type `Decimal`."""
 
 

@@ -34,7 +34,7 @@ _TYPE_KEYWORDS: Final = {"type", "format", "required", NO_FRACTION, *COMBINATION
 _OBJECT_KEYWORDS: Final = {"properties", "patternProperties", "additionalProperties"}
 _USUAL_TYPES: Final = {"string": _STRING, "integer": pa.int64(), "number": pa.float64()}
 
-Alternatives = list[tuple[Node, ...]]
+type Alternatives = list[tuple[Node, ...]]
 """A value fits all nodes of at least one of them."""
 
 

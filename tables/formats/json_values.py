@@ -22,7 +22,7 @@ _DECIMAL_TEXT: Final = re.compile(r"-?[0-9]{1,99}(\.[0-9]{1,99})?([eE][-+]?[0-9]
 """Such as "2.50", which is how many programs keep JSON from rounding a decimal."""
 quote: Final = json.JSONEncoder(ensure_ascii=False).encode
 
-Place = tuple[str | int, ...]
+type Place = tuple[str | int, ...]
 """The names and list indexes that lead to a value in a record."""
 
 

@@ -14,7 +14,7 @@ from ...schemas.schema import InvalidRecordError
 
 DAY_IN: Final = {"s": 86_400, "ms": 86_400 * 10**3, "us": 86_400 * 10**6, "ns": 86_400 * 10**9}
 
-LostTimes = Counter[tuple[str, ...]]
+type LostTimes = Counter[tuple[str, ...]]
 """How many times have become null, by the names that lead to their field."""
 
 

@@ -10,7 +10,7 @@ from ..versions import Column
 from ..writers import Writer
 from .columns import fitted, struct_in
 
-Path = tuple[str, ...]
+type Path = tuple[str, ...]
 """Iceberg's names on the way to a column, with "element" for a list and "value" for a map."""
 
 

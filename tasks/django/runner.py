@@ -10,7 +10,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from enum import StrEnum
 from functools import partial
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from django.db import InterfaceError, OperationalError, connections
 from django.tasks import TaskContext, TaskResult, TaskResultStatus, signals
@@ -28,7 +28,6 @@ from .pools import release_pooled_connections
 
 logger = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 STORE_SECONDS_MAX: Final = 3_600
 """How long a finished task waits for the database. Giving up sooner would only leave more work to the operator."""
@@ -240,7 +239,7 @@ class Runner:
                 logger.exception("result_not_stored id=%r", message.id)
         return outcome
 
-    def _with_database(self, action: Callable[[], T], seconds_max: float) -> T:
+    def _with_database[T](self, action: Callable[[], T], seconds_max: float) -> T:
         """Calls `action`, and repeats it on a new connection while the database of the results is unavailable."""
         results = self._backend.results
         if results is None:

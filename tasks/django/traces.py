@@ -18,7 +18,7 @@ from .message import Message
 if TYPE_CHECKING:
     from opentelemetry.context import Context
 
-TraceContext = dict[str, str]
+type TraceContext = dict[str, str]
 """The headers that continue a trace, such as `traceparent`. It is empty outside of a trace."""
 
 

@@ -17,7 +17,7 @@ _WRITERS_MAX: Final = 30
 _CRC_MASK: Final = 0xFFFFFFFF
 _RECORD_ERRORS: Final = frozenset(error.name for error in RECORD_ERRORS)
 
-_Keys = dict[int, Part]
+type _Keys = dict[int, Part]
 """A batch for the hash of each key that one producer has written to one topic."""
 
 

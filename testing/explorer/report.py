@@ -8,7 +8,7 @@ from ...base.wording import count_of
 from .search import Exploration, Finding
 from .trial import Cause, Run, Trial, family_of, kind_of, outage_seconds_of
 
-Spelling = Callable[[Cause], str]
+type Spelling = Callable[[Cause], str]
 """Writes a fault for the user."""
 _HINTS: Final = {
     "bad_record": "If your program may keep such a record, check the results with klamm.assert_exactly_once, which can "

@@ -64,7 +64,7 @@ _BACKLOG_MB: Final = 96
 _COPY_MBIT: Final = 25
 _BUFFER_BYTES: Final = 8 << 20
 
-Sample = tuple[str, float, str]
+type Sample = tuple[str, float, str]
 
 
 class Run:

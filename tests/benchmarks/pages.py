@@ -17,7 +17,7 @@ END_MARK: Final = "<!-- up to here -->"
 CHART_TITLE: Final = "How many times better Klamm is than Apache Kafka"
 LOSSES_NAMED_MAX: Final = 3
 
-Results = Mapping[str, RowResult]
+type Results = Mapping[str, RowResult]
 
 
 class Line(NamedTuple):

@@ -27,8 +27,8 @@ SOCKET_SECONDS_MAX: Final = 60
 METADATA_SECONDS_MAX: Final = 10
 _NOT_LEADER_OR_FOLLOWER: Final = 6
 
-Partition = tuple[str, int]
-Address = tuple[str, int]
+type Partition = tuple[str, int]
+type Address = tuple[str, int]
 
 
 def connect(address: Address) -> socket.socket:

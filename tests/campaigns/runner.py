@@ -14,7 +14,6 @@ import uuid
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, closing
 from dataclasses import dataclass
-from typing import Generic
 
 from klamm.deploy.machine.errors import WaitTimeoutError
 
@@ -24,11 +23,11 @@ from campaigns.cluster.hosts import Network
 from campaigns.faults.injector import Injector, Testbed, describe_error
 from campaigns.faults.plan import FaultKind
 from campaigns.faults.schedules import OneAtATime, Overlapping
-from campaigns.workload import Checker, Options, Report, W, say
+from campaigns.workload import Checker, Options, Report, W, Workload, say
 
 
 @dataclass(frozen=True)
-class Campaign(Generic[W]):
+class Campaign[W: Workload]:
     """Everything in which one campaign differs from another."""
 
     summary: str
@@ -56,7 +55,7 @@ class Campaign(Generic[W]):
         return self.prefers_secure or any(kind.is_security_change for kind in self.faults)
 
 
-def run(campaign: Campaign[W], options: Options) -> Report:
+def run[W: Workload](campaign: Campaign[W], options: Options) -> Report:
     """Runs the campaign once. An error in any step ends the run, and becomes a problem in the report."""
     report, token = Report(), uuid.uuid4().hex
     with ExitStack() as exits:
@@ -82,7 +81,7 @@ def run(campaign: Campaign[W], options: Options) -> Report:
     return report
 
 
-def _exercise(campaign: Campaign[W], workload: W) -> None:
+def _exercise[W: Workload](campaign: Campaign[W], workload: W) -> None:
     cluster, report = workload.cluster, workload.report
     checker = campaign.checker(workload)
     workload.start()
@@ -101,7 +100,7 @@ def _exercise(campaign: Campaign[W], workload: W) -> None:
     checker.after_stop()
 
 
-def _inject_faults(campaign: Campaign[W], checker: Checker[W]) -> None:
+def _inject_faults[W: Workload](campaign: Campaign[W], checker: Checker[W]) -> None:
     workload = checker.workload
     options, report = workload.options, workload.report
     injector = Injector(Testbed(workload))
@@ -120,7 +119,7 @@ def _inject_faults(campaign: Campaign[W], checker: Checker[W]) -> None:
         report.problems.append("every fault was skipped")
 
 
-def _possible_faults(campaign: Campaign[W], workload: W) -> list[FaultKind]:
+def _possible_faults[W: Workload](campaign: Campaign[W], workload: W) -> list[FaultKind]:
     """Returns the selected kinds of faults that work on this machine, and prints those that do not."""
     options, possible = workload.options, []
     for kind in campaign.faults:

@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Collection
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from campaigns.cluster.cluster import Cluster
 from campaigns.history.history import Fault
@@ -72,9 +72,6 @@ class Workload(ABC):
 
     def close(self) -> None:
         """Kills whatever still runs. It is always called, even if `start` failed."""
-
-
-W = TypeVar("W", bound=Workload)
 
 
 class Checker[W: Workload]:

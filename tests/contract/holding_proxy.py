@@ -10,11 +10,9 @@ import struct
 from collections.abc import Awaitable
 from concurrent.futures import ThreadPoolExecutor
 from types import TracebackType
-from typing import Final, NamedTuple, Self, TypeVar
+from typing import Final, NamedTuple, Self
 
 from harness.waiting import WAIT_S
-
-A = TypeVar("A")
 
 HOST: Final = "127.0.0.1"
 _SIZE: Final = struct.Struct(">i")
@@ -55,7 +53,7 @@ class HoldingProxy:
         self._thread.shutdown()
         self._loop.close()
 
-    def _run(self, work: Awaitable[A]) -> A:
+    def _run[A](self, work: Awaitable[A]) -> A:
         async def run() -> A:
             return await work
 

@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 from docs.reference_examples import REFERENCE, methods
 
-Function = Callable[..., Any]
+type Function = Callable[..., Any]
 
 PARAMETER = re.compile(r"^:param (\w+): +\S", re.MULTILINE)
 CROSS_REFERENCE = re.compile(r"\b(?:like|as)\s+`([\w.]+)`")

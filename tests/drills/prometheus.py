@@ -17,7 +17,7 @@ from harness.alert_rules import RULE_FILES, RULES
 from prometheus_client.parser import text_string_to_metric_families
 from prometheus_client.samples import Sample
 
-Scrape = Mapping[str, float]
+type Scrape = Mapping[str, float]
 """The value of each series, by its name and labels."""
 
 _WORDS_OF_RULES: Final = {word for rule in RULES for word in re.findall(r"\w+", rule["expr"])}

@@ -29,9 +29,9 @@ if TYPE_CHECKING:
     from harness.fake_broker import FakeCluster
 
 
-OffsetPlace = tuple[str, str, int]
+type OffsetPlace = tuple[str, str, int]
 """Group, topic and partition."""
-StoredOffset = tuple[int, int, str]
+type StoredOffset = tuple[int, int, str]
 """Offset, leader epoch and metadata."""
 
 

@@ -65,7 +65,7 @@ class Event(NamedTuple):
     fields: dict[str, Any]
 
 
-Shape = Scalar | Wrapped | Record | Either
+type Shape = Scalar | Wrapped | Record | Either
 
 
 def _logical(kind: str, name: str, **properties: int) -> dict[str, Any]:

@@ -9,7 +9,7 @@ from klamm.proto.records.batch import HEADER_SIZE, parse_header
 from klamm.proto.records.codec import compress, new_builder
 from klamm.proto.records.cursor import RecordCursor
 
-Row = tuple[int, bytes | None, bytes | None, list[tuple[str, bytes]]]
+type Row = tuple[int, bytes | None, bytes | None, list[tuple[str, bytes]]]
 blobs = st.none() | st.binary(max_size=200)
 rows = st.lists(
     st.tuples(st.integers(-(2**40), 2**40), blobs, blobs, st.lists(st.tuples(st.text(max_size=5), st.binary()))),

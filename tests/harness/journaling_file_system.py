@@ -9,7 +9,7 @@ from random import Random
 
 from harness.fake_file_system import FakeFileSystem, _File, _parent
 
-_Change = tuple[tuple[str, _File | None], ...]
+type _Change = tuple[tuple[str, _File | None], ...]
 """Paths with their new files; None: removed."""
 
 

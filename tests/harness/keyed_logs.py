@@ -30,7 +30,7 @@ COMPACTED = LogConfig(
 
 _ATTRIBUTES = 22  # the position of their lower byte in a batch
 
-Pair = tuple[bytes | None, bytes | None]
+type Pair = tuple[bytes | None, bytes | None]
 
 
 class Record(NamedTuple):

@@ -7,7 +7,7 @@ from klamm.broker.log.directory_parts import DirectoryParts
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.syncer import Syncer
 
-OnLog = Callable[[PartitionLog], None]
+type OnLog = Callable[[PartitionLog], None]
 
 
 def _ignore(_: PartitionLog) -> None:

@@ -13,7 +13,7 @@ import pytest
 import yaml
 from harness.repository import ROOT
 
-Manifest = dict[str, Any]
+type Manifest = dict[str, Any]
 
 NAMESPACE: Final = "default"
 DEPLOY: Final = Path(os.environ.get("KLAMM_TESTED_COPY", ROOT)) / "deploy"

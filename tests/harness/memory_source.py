@@ -7,7 +7,7 @@ from klamm.client import TopicPartition
 from klamm.proto.restores import Restore
 from klamm.tables.raw import from_lists
 
-Log = list[tuple[bytes | None, bytes | None] | None]
+type Log = list[tuple[bytes | None, bytes | None] | None]
 """A key and a value at each offset, or None for a marker."""
 
 

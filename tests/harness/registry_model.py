@@ -24,7 +24,7 @@ class SetLevel(NamedTuple):
     level: str | None  # None: remove it
 
 
-Step = Register | Delete | SetLevel
+type Step = Register | Delete | SetLevel
 COMMON_TEXTS: Final = 3
 
 

@@ -9,7 +9,7 @@ from klamm.client import AsyncProducer
 
 HOUR_MS = 3_600_000
 """Longer than any test: something that waits this long never ends in time."""
-Body = Callable[[FakeCluster, AsyncProducer], Awaitable[None]]
+type Body = Callable[[FakeCluster, AsyncProducer], Awaitable[None]]
 
 
 def run(body: Body, *, partitions: int = 1, brokers: int = 3, **arguments: Any) -> None:

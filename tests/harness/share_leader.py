@@ -176,7 +176,7 @@ class ShareLeader:
         assert not outcome.error, outcome.message
 
 
-ShareTest = Callable[[ShareLeader], Awaitable[None]]
+type ShareTest = Callable[[ShareLeader], Awaitable[None]]
 
 
 def with_share_leader(sessions_max: int = 10, **config: Any) -> Callable[[ShareTest], Callable[[Path], None]]:

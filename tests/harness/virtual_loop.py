@@ -9,11 +9,9 @@ import time
 from collections.abc import Callable, Coroutine, Mapping
 from contextvars import Context, copy_context
 from heapq import heapify, heappop, heappush
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from klamm.base.background import watch_failures
-
-T = TypeVar("T")
 
 _RESOLUTION_S: Final = time.get_clock_info("monotonic").resolution
 _TIMERS_MIN: Final = 100
@@ -165,7 +163,7 @@ class VirtualLoop(asyncio.SelectorEventLoop):
             timer.loop = None
             self._ready.append(timer)
 
-    def run_in_executor(self, executor: Any, func: Callable[..., T], *args: Any) -> asyncio.Future[T]:  # type: ignore[override]
+    def run_in_executor[T](self, executor: Any, func: Callable[..., T], *args: Any) -> asyncio.Future[T]:  # type: ignore[override]
         future: asyncio.Future[T] = self.create_future()
         try:
             future.set_result(func(*args))

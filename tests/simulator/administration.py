@@ -7,7 +7,7 @@ from klamm.client import AsyncAdmin
 from klamm.proto.errors import KafkaError
 from simulator.worlds.cluster import ClusterWorld
 
-Work = Callable[[AsyncAdmin], Coroutine[Any, Any, Any]]
+type Work = Callable[[AsyncAdmin], Coroutine[Any, Any, Any]]
 _HOST_NUMBER: Final = 250
 _REQUEST_TIMEOUT_MS: Final = 3_000
 

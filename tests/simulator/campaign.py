@@ -16,7 +16,7 @@ FOLDER: Final = Path(__file__).parents[2] / "build" / "simulator"
 _RUNS_PER_PROGRESS_LINE: Final = 1_000
 _STORIES_MAX: Final = 5
 
-Kinds = tuple[str, ...] | None
+type Kinds = tuple[str, ...] | None
 """The kinds of damage in every run of the world `cluster`. With None, some runs have damage of any kind."""
 
 

@@ -26,7 +26,7 @@ from simulator.machine.process import Process
 from simulator.throttles import throttle, unthrottle
 from simulator.worlds.cluster import BrokerNode, ClusterWorld, ControllerNode, Node
 
-Inject = Callable[[ClusterWorld, Random], Awaitable[None] | None]
+type Inject = Callable[[ClusterWorld, Random], Awaitable[None] | None]
 TOPICS: Final = ("t", "compacted")
 CLEAN_MARKER: Final = "/simulated/broker/.kafka_cleanshutdown"
 

@@ -25,7 +25,7 @@ STEP_S: Final = 0.01
 _HEALED_WITHIN_S: Final = 90.0
 _BUCKET_PROBLEMS: Final = ("BUCKET_UNAVAILABLE", "BUCKET_DAMAGED", "UPLOADS_BEHIND", "BACKUP_BEHIND", "SWEEP_FAILS")
 
-Script = Callable[[ClusterWorld], Awaitable[None]]
+type Script = Callable[[ClusterWorld], Awaitable[None]]
 
 
 @dataclass(frozen=True, slots=True)

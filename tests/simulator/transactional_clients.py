@@ -28,8 +28,8 @@ TOPICS: Final = ("t", "t", "compacted")
 TIMEOUTS_MS: Final = (1_500, 4_000)
 _PAUSES_S: Final = (0.05, 0.5, 1.5)
 
-Acked = Callable[[Any], None]
-Write = Callable[[str, bytes, bytes, Acked], Awaitable[None]]
+type Acked = Callable[[Any], None]
+type Write = Callable[[str, bytes, bytes, Acked], Awaitable[None]]
 """Sends a value with a key to a topic, and has the callback called with the record's metadata when it is acked."""
 
 

@@ -28,7 +28,7 @@ WARNING_BEFORE_S: Final = 30 * 86_400
 _WARN_EVERY_S: Final = 86_400
 _FILE_BYTES_MAX: Final = 1024 * 1024
 
-Source = Path | str
+type Source = Path | str
 """A file in PEM, JKS or PKCS#12, or PEM text itself."""
 
 

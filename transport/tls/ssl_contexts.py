@@ -15,7 +15,7 @@ from .trust import trusting_context
 
 _TRUSTED: Final = "a certificate in the trust store"
 
-Configure = Callable[[ssl.SSLContext], None]
+type Configure = Callable[[ssl.SSLContext], None]
 """Sets what certificates do not say, such as versions and ciphers."""
 
 

@@ -13,7 +13,7 @@ from ....proto.identifiers import Offset
 from ...log.log_config import LogConfig
 from ...log.upkeep.retention import SegmentAge, deletable_segments, newest_ms
 
-MemberKey = tuple[str, str]
+type MemberKey = tuple[str, str]
 """Group id and member id."""
 
 

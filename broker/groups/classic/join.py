@@ -15,7 +15,7 @@ from .static_member import replace_static_member
 
 logger = logging.getLogger(__name__)
 
-NewMemberId = Callable[[str], str]
+type NewMemberId = Callable[[str], str]
 
 
 _TEXT_BYTES_MAX: Final = 32_000

@@ -17,7 +17,7 @@ from ...coordination.effects import Ticket
 from ..group_request import UNKNOWN_MEMBER_ID, JoinedMember, JoinRequest
 from ..records import MemberMetadata
 
-Protocols = tuple[tuple[str, bytes], ...]
+type Protocols = tuple[tuple[str, bytes], ...]
 """Name and metadata of each protocol that a member supports, in its order of preference."""
 _PROTOCOL_OVERHEAD: Final = 200
 """The memory that a protocol takes besides its name and metadata, about."""

@@ -39,9 +39,9 @@ from .records import (
 from .server_assignors import AssignorMember, ServerAssignor
 from .state import ConsumerGroupState
 
-Resolve = Callable[[str], ConsumerGroupRegularExpressionValue]
+type Resolve = Callable[[str], ConsumerGroupRegularExpressionValue]
 """Looks up the topics that an expression matches now."""
-_AskedFor = tuple[frozenset[str], str]
+type _AskedFor = tuple[frozenset[str], str]
 """The topic names and the expression that a member subscribes to."""
 
 

@@ -21,7 +21,7 @@ from .records import NOTHING_HELD, Assignment, HeldPartitions
 
 _NOTHING: frozenset[int] = frozenset()
 
-IsFree = Callable[[TopicId, int], bool]
+type IsFree = Callable[[TopicId, int], bool]
 """True if no member holds this partition."""
 
 

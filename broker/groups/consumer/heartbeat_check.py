@@ -25,7 +25,7 @@ SUBSCRIBED_TOPICS_MAX = 100_000
 """More than a cluster of this size has topics."""
 OWNED_PARTITIONS_MAX = 1_000_000
 
-Refusal = ConsumerGroupHeartbeatResult | None
+type Refusal = ConsumerGroupHeartbeatResult | None
 
 
 def refuse(error: ErrorCode, message: str) -> ConsumerGroupHeartbeatResult:

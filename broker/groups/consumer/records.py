@@ -13,7 +13,7 @@ from ..modern.topics_view import TopicMetadata
 Assignment = Mapping[TopicId, frozenset[int]]
 """Partitions by topic id. It has no empty sets, and is never changed."""
 NO_PARTITIONS: Final[Assignment] = {}
-HeldPartitions = Mapping[TopicId, Mapping[int, int]]
+type HeldPartitions = Mapping[TopicId, Mapping[int, int]]
 """The same, with the member epoch in which the member got each partition (KIP-1251)."""
 NOTHING_HELD: Final[HeldPartitions] = {}
 
@@ -60,7 +60,7 @@ class ConsumerGroupRegularExpressionKey:
     regular_expression: str
 
 
-ConsumerGroupKey = (
+type ConsumerGroupKey = (
     ConsumerGroupMetadataKey
     | ConsumerGroupPartitionMetadataKey
     | ConsumerGroupMemberMetadataKey
@@ -131,7 +131,7 @@ class ConsumerGroupRegularExpressionValue:
     timestamp_ms: int
 
 
-ConsumerGroupValue = (
+type ConsumerGroupValue = (
     ConsumerGroupMetadataValue
     | ConsumerGroupPartitionMetadataValue
     | ConsumerGroupMemberMetadataValue

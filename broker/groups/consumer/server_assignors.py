@@ -24,9 +24,9 @@ class AssignorMember:
     last_target: Assignment = field(default_factory=dict)
 
 
-Assignments = dict[str, Assignment]
+type Assignments = dict[str, Assignment]
 """The target assignment of every member, by member id."""
-ServerAssignor = Callable[[Mapping[str, AssignorMember], Mapping[TopicId, int]], Assignments]
+type ServerAssignor = Callable[[Mapping[str, AssignorMember], Mapping[TopicId, int]], Assignments]
 """Takes the members, and the number of partitions of each topic that any of them subscribes to."""
 
 

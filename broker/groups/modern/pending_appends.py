@@ -11,7 +11,7 @@ from ....proto.errors import ErrorCode
 from ...coordination.append_errors import error_of_append
 from ...coordination.effects import Append, Effects, Reply, StateMachine, StateRecord, Ticket, Token
 
-Refuse = Callable[[ErrorCode], Any]
+type Refuse = Callable[[ErrorCode], Any]
 """Makes the response to a request whose append failed."""
 
 

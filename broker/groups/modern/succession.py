@@ -21,7 +21,7 @@ from ...coordination.effects import Ticket
 RECONNECT_MS: Final = 2_000
 """How much later than expected a heartbeat may come if its connection must be made first."""
 
-IsConnected = Callable[[int], bool]
+type IsConnected = Callable[[int], bool]
 """True while the client connection with this id is open."""
 
 

@@ -45,7 +45,7 @@ class TopicsView(Protocol):
     def name_of(self, topic_id: TopicId) -> str | None: ...
 
 
-NewestTopics = Callable[[], TopicsView]
+type NewestTopics = Callable[[], TopicsView]
 """Returns the topics as they are now. A group keeps no view, because that would keep old metadata in memory."""
 
 

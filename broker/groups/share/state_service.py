@@ -19,7 +19,7 @@ from ..coordinator import GroupCoordinator
 from .slowest_groups import slowest_groups
 from .unfinished_jobs import unfinished_jobs
 
-_Answer = Callable[[str, SharePartitionRequest], Awaitable[SharePartitionResponse]]
+type _Answer = Callable[[str, SharePartitionRequest], Awaitable[SharePartitionResponse]]
 
 _TOPIC_ID_BYTES: Final = 16
 _WITH_SNAPSHOTS: Final = (ShareStateRequest.WRITE, ShareStateRequest.PROGRESS)

@@ -37,7 +37,7 @@ from .stored_records import (
 
 logger = logging.getLogger(__name__)
 
-Changes = Mapping[TopicIdPartition, StoredPartition | None]
+type Changes = Mapping[TopicIdPartition, StoredPartition | None]
 """None deletes a share partition."""
 
 FROM_FIRST_RECORD: Final = encode_snapshot(Snapshot(0))

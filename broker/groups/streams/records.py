@@ -91,7 +91,7 @@ class CurrentAssignment:
         return self.state is MemberState.STABLE and self.member_epoch == target_epoch
 
 
-Value = GroupMetadata | MemberMetadata | int | Tasks | CurrentAssignment | Topology
+type Value = GroupMetadata | MemberMetadata | int | Tasks | CurrentAssignment | Topology
 
 
 class StreamsRecord(NamedTuple):

@@ -11,7 +11,7 @@ from ..group_request import GroupState
 from .records import Endpoint, MemberMetadata
 from .topology import InternalTopic, TaskId, Tasks, Topology
 
-TaskOffsets = Mapping[TaskId, int]
+type TaskOffsets = Mapping[TaskId, int]
 """For each task, the sum of the offsets in its changelog partitions."""
 
 

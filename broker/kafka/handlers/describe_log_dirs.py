@@ -29,7 +29,7 @@ from ..typed.describe_log_dirs import (
 
 FLEXIBLE: Final = 2
 
-_Entry = tuple[PartitionLog, FutureLog | None]
+type _Entry = tuple[PartitionLog, FutureLog | None]
 
 
 async def handle(request: DescribeLogDirsRequest, context: RequestContext) -> bytes:

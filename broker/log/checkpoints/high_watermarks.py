@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterable
 from ....proto.identifiers import Offset, TopicIdPartition, TopicPartition
 from .checkpointed_log import CheckpointedLog
 
-HighWatermarkOf = Callable[[TopicIdPartition], Offset | None]
+type HighWatermarkOf = Callable[[TopicIdPartition], Offset | None]
 
 
 class HighWatermarks:

@@ -44,7 +44,7 @@ from .last_run import LastRun
 
 logger = logging.getLogger(__name__)
 
-Offsets = Mapping[TopicPartition, Offset]
+type Offsets = Mapping[TopicPartition, Offset]
 
 _KAFKAS_FILES: Final = (LOG_START_CHECKPOINT, RECOVERY_POINT_CHECKPOINT, HIGH_WATERMARK_CHECKPOINT, CLEANER_CHECKPOINT)
 """Log starts come before recovery points, so that recovery after a crash in between reads no deleted segment."""

@@ -25,7 +25,7 @@ REPLACED_FILE: Final = ".klamm_replaced"
 _NOTE: Final = struct.Struct(">16siq")  # topic id, partition, metadata offset
 _CHECKED_NOTE: Final = struct.Struct(f">{_NOTE.size}sI")  # with its CRC-32
 
-_Notes = Mapping[TopicIdPartition, int]
+type _Notes = Mapping[TopicIdPartition, int]
 
 
 class ReplacedLogs:

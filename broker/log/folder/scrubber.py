@@ -32,7 +32,7 @@ _FILE_CHECK_MS: Final = 10_000
 _FILES_AT_ONCE: Final = 200
 """About this many files are looked at in `_FILE_CHECK_MS`, so that an idle broker with many logs stays idle."""
 
-_Place = tuple[str, int, int]
+type _Place = tuple[str, int, int]
 _BEGINNING: Final[_Place] = ("", 0, 0)
 
 

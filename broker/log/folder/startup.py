@@ -46,7 +46,7 @@ _BLOCKS_PER_PAGE: Final = 8
 _SLOW_DISK_FACTOR: Final = 3
 """Threads pay off if loading takes this many times as long as the processor works for it."""
 
-OnProgress = Callable[[int, int], None]
+type OnProgress = Callable[[int, int], None]
 """Called with the number of loaded logs, and the number of all logs."""
 
 PROGRESS_MS: Final = 5_000

@@ -25,7 +25,7 @@ logger = logging.getLogger(__name__)
 _END: Final = 2**63
 _base_offset = attrgetter("base_offset")
 
-FindMarkers = Callable[[int], Iterable[AbortMarker]]
+type FindMarkers = Callable[[int], Iterable[AbortMarker]]
 """Reads the entries of the segment with this base offset from its batches."""
 
 

@@ -127,7 +127,7 @@ class ProducerEntry:
         self.epoch = epoch
 
 
-Producers = OrderedDict[int, ProducerEntry]
+type Producers = OrderedDict[int, ProducerEntry]
 """By producer id, in the order of their latest batches."""
 
 

@@ -28,7 +28,7 @@ from ..segments.segment_search import anchor, position_before
 from .open_transactions import AbortMarker
 from .producer_state import ProducerStates
 
-OnAbort = Callable[[int, AbortMarker], None]
+type OnAbort = Callable[[int, AbortMarker], None]
 """Takes the base offset of a segment, and an aborted transaction whose marker lies in it."""
 
 

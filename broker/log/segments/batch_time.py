@@ -13,9 +13,9 @@ from ....proto.records.scan import scan_records, timestamp_delta_at
 
 STEP_RECORDS: Final = 1_000
 
-TimedOffset = tuple[int, int]
+type TimedOffset = tuple[int, int]
 """The timestamp and the offset of a record."""
-FindFirst = Callable[[RecordBatchHeader, Callable[[], bytes], int, int], TimedOffset | None]
+type FindFirst = Callable[[RecordBatchHeader, Callable[[], bytes], int, int], TimedOffset | None]
 """Takes the header of a batch, a function that reads the batch, a time and an offset. Returns the first record that is
 before neither of them, or None."""
 

@@ -10,12 +10,10 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
 from threading import Lock
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 from ....node.process.file_system import FileSystem
 from ..errors import lacks_descriptors
-
-T = TypeVar("T")
 
 _KEPT_OPEN: Final = 8
 """Files that stay open when descriptors are freed."""
@@ -76,7 +74,7 @@ class DescriptorPool:
                     self._open[candidate] = None
             return len(self._open) < before
 
-    def with_descriptor_retry(self, work: Callable[[], T]) -> T:
+    def with_descriptor_retry[T](self, work: Callable[[], T]) -> T:
         """Does the work. If no descriptor is left for it, closes other files and tries again."""
         try:
             return work()

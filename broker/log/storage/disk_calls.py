@@ -20,8 +20,8 @@ from ....node.process.stalls import Stalls
 THREADS_MAX: Final = 32
 """Enough for 3,000 syncs a second on a disk that needs 10 ms for each. They are started when they are needed."""
 
-Step = Callable[[], object]
-Ended = Callable[[Exception | None], None]
+type Step = Callable[[], object]
+type Ended = Callable[[Exception | None], None]
 
 
 class DiskCalls:

@@ -27,7 +27,7 @@ _MASK: Final = 2**64 - 1
 _BATCH: Final = struct.Struct(">qiiI?")
 _RECORD: Final = struct.Struct(">qiqQ?")
 
-_Entry = tuple[int, int, int, int, pb.RecordRole.ValueType]
+type _Entry = tuple[int, int, int, int, pb.RecordRole.ValueType]
 """The fields of `DigestEntry`, in their order."""
 
 

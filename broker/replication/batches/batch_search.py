@@ -16,7 +16,7 @@ from ...log.segments.batch_time import TimedOffset, search, search_header
 from .batch_preparation import codec_lock, in_thread
 from .prepared_batch import IN_LINE_BYTES_MAX, IN_LINE_RECORDS_MAX
 
-_Key = tuple[int, int, int, int]
+type _Key = tuple[int, int, int, int]
 """A search in a batch: base offset, CRC, timestamp and lowest offset."""
 
 

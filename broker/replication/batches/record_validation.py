@@ -24,7 +24,7 @@ STEP_RECORDS: Final = 1_000
 _ERRORS_MAX: Final = 10_000
 _CLOCK_TOLERANCE_MS: Final = 1_000
 
-RecordErrors = tuple[tuple[int, str], ...]
+type RecordErrors = tuple[tuple[int, str], ...]
 """The index and the reason for each of the first ten thousand invalid records."""
 
 

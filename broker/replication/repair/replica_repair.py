@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-AskPeer = Callable[[BrokerId, FetchRangeRequest], Awaitable[FetchRangeResponse]]
+type AskPeer = Callable[[BrokerId, FetchRangeRequest], Awaitable[FetchRangeResponse]]
 """Raises as `ReplicaTransport.fetch_range`."""
 
 _PIECE_BYTES: Final = 8 << 20

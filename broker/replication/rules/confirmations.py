@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable
 
 from ....proto.identifiers import BrokerId
 
-Done = Callable[[bool], None]
+type Done = Callable[[bool], None]
 """Told once: True if the leadership lasted to the begin of the round, False if it is over."""
 
 

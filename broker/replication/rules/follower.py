@@ -117,7 +117,7 @@ class SetAsideFirst:
     is_overruled: bool
 
 
-Action = AppendRecords | TruncateTo | StartOverAt | AskAgain | BackOff | Discard | StopFollowing | SetAsideFirst
+type Action = AppendRecords | TruncateTo | StartOverAt | AskAgain | BackOff | Discard | StopFollowing | SetAsideFirst
 
 _APPEND: Final = AppendRecords()
 _ASK_AGAIN: Final = AskAgain()

@@ -10,18 +10,16 @@ from collections.abc import Awaitable, Callable, Hashable, Sequence
 from functools import partial
 from itertools import islice
 from random import Random
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 from ....base.backoff import Backoff, equal_jitter
 from ....proto.command_pb2 import Command, CommandResponse
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import BrokerEpoch
 
-T = TypeVar("T", bound=Hashable)
-
 logger = logging.getLogger(__name__)
 
-Submit = Callable[[Command], Awaitable[CommandResponse]]
+type Submit = Callable[[Command], Awaitable[CommandResponse]]
 
 _REPLICAS_MAX: Final = 250
 """Replicas of one command: it is built, and its answer applied, without a pause."""
@@ -29,7 +27,7 @@ _RETRY_MS: Final = 20
 _RETRY_MS_MAX: Final = 1_000
 
 
-class CommandKind(Protocol[T]):
+class CommandKind[T: Hashable](Protocol):
     """How one kind of command is built, and what its answer means."""
 
     def build(self, replicas: Sequence[T], broker_epoch: BrokerEpoch) -> tuple[Command, list[object]]:

@@ -16,7 +16,7 @@ Pure.
 from collections.abc import Iterable
 from typing import Final
 
-_Key = tuple[bytes, int]  # a `PartitionKey`
+type _Key = tuple[bytes, int]  # a `PartitionKey`
 
 SMALL: Final = 0
 LARGE: Final = 1

@@ -42,7 +42,7 @@ REGISTRATION_SECONDS: Final = 5.0
 """How long a stream waits for the metadata with the registration of its follower. They are usually there."""
 
 
-PartitionOf = Callable[[str, int], "Partition | None"]
+type PartitionOf = Callable[[str, int], "Partition | None"]
 _NONE: Final = -1
 
 

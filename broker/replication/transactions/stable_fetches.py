@@ -11,7 +11,7 @@ from typing import Final
 from ....proto.identifiers import Offset
 from ..purgatory import FetchQueue
 
-CommittedBatch = tuple[Offset, int]
+type CommittedBatch = tuple[Offset, int]
 """The end offset of a batch, and its size in bytes."""
 
 _HIDDEN_MAX: Final = 1_000

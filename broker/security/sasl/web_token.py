@@ -21,7 +21,7 @@ _CURVES: Final = {"ES256": ("P-256", 32), "ES384": ("P-384", 48), "ES512": ("P-5
 ALGORITHMS: Final = ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512", *_CURVES)
 """Signatures by a private key. "none" and those by a password (HS256 ...) are never accepted."""
 
-Json = Mapping[str, Any]
+type Json = Mapping[str, Any]
 
 
 def _parse_audiences(text: str) -> tuple[str, ...]:

@@ -100,8 +100,8 @@ class WakeUser:
     """poll() has something to do: revoke partitions, take over an assignment, or raise an error."""
 
 
-Instruction = SendJoin | ComputeAssignment | SendSync | SendHeartbeat | SendLeave | WakeUser
-Instructions = list[Instruction]
+type Instruction = SendJoin | ComputeAssignment | SendSync | SendHeartbeat | SendLeave | WakeUser
+type Instructions = list[Instruction]
 
 _RETRIED = frozenset({ErrorCode.REBALANCE_IN_PROGRESS})
 _MEMBERSHIP_LOST = frozenset({ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.ILLEGAL_GENERATION})

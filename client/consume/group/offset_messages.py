@@ -13,7 +13,7 @@ from ...structs import ConsumerGroupMetadata, OffsetAndMetadata
 if TYPE_CHECKING:  # the admin client needs this module, but none of the code that reads records
     from ..positions import PartitionPosition
 
-Offsets = Mapping[TopicPartition, OffsetAndMetadata]
+type Offsets = Mapping[TopicPartition, OffsetAndMetadata]
 
 
 class ConsumedOffset(OffsetAndMetadata):

@@ -43,10 +43,10 @@ from .offset_messages import ConsumedOffset, Offsets, commit_request, fetched_of
 
 logger = logging.getLogger(__name__)
 
-CommitCallback = Callable[[dict[TopicPartition, OffsetAndMetadata], KafkaError | None], Any]
+type CommitCallback = Callable[[dict[TopicPartition, OffsetAndMetadata], KafkaError | None], Any]
 
-_Offsets = dict[TopicPartition, OffsetAndMetadata]
-_Wait = Callable[[float], Awaitable[None]]
+type _Offsets = dict[TopicPartition, OffsetAndMetadata]
+type _Wait = Callable[[float], Awaitable[None]]
 
 _GRACE_S: Final = 0.05
 """Lets a commit end at its own timeout, because its error has the reason."""

@@ -50,7 +50,7 @@ class InUserCode:
     arguments: tuple[Any, ...]
 
 
-Steps = Generator[OnLoop | InUserCode, Any]
+type Steps = Generator[OnLoop | InUserCode, Any]
 
 
 class Rebalance:

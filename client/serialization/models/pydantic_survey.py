@@ -7,7 +7,7 @@ new feature of pydantic can cost time, but cannot hide a change.
 from collections.abc import Mapping
 from typing import Any, Final
 
-CoreSchema = Mapping[str, Any]
+type CoreSchema = Mapping[str, Any]
 
 _EXACT_KINDS: Final = {
     *("none", "bool", "int", "float", "decimal", "str", "bytes", "uuid", "literal", "enum"),

@@ -21,7 +21,7 @@ from ....node.settings.node_config import parse_properties
 from ....proto.errors import KafkaConfigurationError
 from .options import add_connection_options, pairs, settings_from
 
-Entity = dict[str, str | None]
+type Entity = dict[str, str | None]
 """The name for each type. An empty name stands for the defaults, and None for all of the type."""
 
 _RESOURCES: Final = {"topic": 2, "broker": 4, "broker-logger": 8, "client-metrics": 16, "group": 32}

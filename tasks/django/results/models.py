@@ -59,7 +59,7 @@ _PRUNE_BATCH_ROWS: Final = 500
 """Django loads the rows that it deletes if the site has a receiver of `post_delete` for all models."""
 _TIMES: Final = ("started_at", "last_attempted_at", "finished_at")
 
-Send = Callable[[str, Message, TraceContext], None]
+type Send = Callable[[str, Message, TraceContext], None]
 """Sends a message to a queue, or raises a `KafkaError`."""
 
 

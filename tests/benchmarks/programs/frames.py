@@ -29,7 +29,7 @@ from klamm.tables import scan
 PARTITIONS = 3
 RUNS = 2
 PLACE = {"partition": pa.int32(), "offset": pa.int64(), "timestamp": pa.int64(), "key": pa.binary()}
-Row = dict[str, Any]
+type Row = dict[str, Any]
 
 
 def orders(count: int) -> pl.DataFrame:

@@ -45,7 +45,7 @@ CHECKPOINT_SECONDS: Final = 12
 SLOW_SECONDS_MAX: Final = 900.0
 _OFFSET_AND_LENGTH: Final = struct.Struct(">qi")
 
-_IsFormed = Callable[[Sequence[int]], bool]
+type _IsFormed = Callable[[Sequence[int]], bool]
 """Decides whether a group is formed, from the number of partitions that each member has."""
 
 

@@ -89,7 +89,7 @@ def brokers() -> Iterator[list[FakeBroker]]:
         broker.close()
 
 
-Metadata = dict[Partition, int] | None
+type Metadata = dict[Partition, int] | None
 """The leader of each partition, or None if no broker responds."""
 
 
@@ -115,7 +115,7 @@ def set_metadata(monkeypatch: pytest.MonkeyPatch) -> Callable[[Sequence[Metadata
     return set_responses
 
 
-SetMetadata = Callable[[Sequence[Metadata]], None]
+type SetMetadata = Callable[[Sequence[Metadata]], None]
 
 
 def test_the_partitions_of_a_leader_share_one_request(brokers: list[FakeBroker], set_metadata: SetMetadata) -> None:

@@ -30,7 +30,7 @@ from campaigns.faults.injector import CLAIM_SECONDS_MAX, Injection
 from campaigns.faults.plan import FaultKind
 from campaigns.history.history import Revocation
 
-Change = Injection[ClientWorkload]
+type Change = Injection[ClientWorkload]
 
 COMMAND_SECONDS_MAX: Final = 120.0
 """Faults can delay a command for a long time."""

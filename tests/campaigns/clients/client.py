@@ -20,7 +20,7 @@ SESSION_TIMEOUT_MS: Final = 6_000
 HEARTBEAT_INTERVAL_MS: Final = 500
 COMMIT_SECONDS: Final = 8.0
 
-PartitionKey = tuple[str, int]
+type PartitionKey = tuple[str, int]
 """Topic and partition."""
 
 

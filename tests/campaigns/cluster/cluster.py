@@ -15,7 +15,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from harness.s3_servers import SERVERS
 from klamm.deploy.machine.cluster_observer import ClusterObserver
@@ -57,8 +57,6 @@ _UNEXPECTED_ERROR: Final = re.compile(
 )
 _ERRORS_SHOWN_MAX: Final = 20
 _LINES_OF_AN_ERROR: Final = 25
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -287,7 +285,7 @@ class Cluster:
     def logged_errors(self) -> list[str]:
         return unexpected_errors_in_logs({spec.name: spec.log_path for spec in self.layout.nodes})
 
-    def wait_until(
+    def wait_until[T](
         self, condition: Callable[[], T | None], *, timeout_s: float, what: str, poll_s: float = POLL_SECONDS
     ) -> T:
         """Calls `condition` until its result is true, and returns that. :raises WaitTimeoutError: that took too long"""

@@ -12,7 +12,7 @@ from collections.abc import Collection, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import replace
 from random import Random
-from typing import Any, Final, Generic
+from typing import Any, Final
 
 from klamm.deploy.machine.errors import DeployError
 from klamm.deploy.machine.layout import NodeSpec
@@ -21,7 +21,7 @@ from campaigns.cluster.cuts import union
 from campaigns.cluster.hosts import Route
 from campaigns.faults.plan import PlannedFault
 from campaigns.history.history import Fault
-from campaigns.workload import W, say
+from campaigns.workload import W, Workload, say
 
 CLAIM_SECONDS_MAX: Final = 60.0
 
@@ -30,7 +30,7 @@ class Skipped(Exception):
     """The fault is not possible at the moment, for example because no broker leads, or another fault holds the node."""
 
 
-class Testbed(Generic[W]):
+class Testbed[W: Workload]:
     """The state that all faults of a run share."""
 
     __test__ = False  # not a class of tests, in spite of its name
@@ -90,7 +90,7 @@ class Testbed(Generic[W]):
             self.cluster.network.set_cuts(union(self._cuts))
 
 
-class Injection(Generic[W]):
+class Injection[W: Workload]:
     """One fault in progress. This is the argument of `FaultKind.inject`."""
 
     def __init__(self, testbed: Testbed[W], planned: PlannedFault) -> None:

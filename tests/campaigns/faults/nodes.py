@@ -10,8 +10,8 @@ from klamm.proto.broker_pb2 import PartitionDescription
 from campaigns.cluster.cluster import Cluster
 from campaigns.faults.injector import Injection, Skipped
 
-Disruption = Callable[[Cluster, NodeSpec], AbstractContextManager[None]]
-Target = Callable[[Injection[Any]], NodeSpec]
+type Disruption = Callable[[Cluster, NodeSpec], AbstractContextManager[None]]
+type Target = Callable[[Injection[Any]], NodeSpec]
 
 
 def hit(

@@ -20,7 +20,7 @@ from campaigns.faults.schedules import FAULTS_AT_ONCE_MAX, OneAtATime, Overlappi
 from campaigns.workload import Options
 
 SPECS = [NodeSpec("broker", number, "127.0.0.1", 0, Path("/")) for number in (1, 2, 3)]
-Inject = Callable[[Injection[Any]], None]
+type Inject = Callable[[Injection[Any]], None]
 
 
 def new_testbed() -> Testbed[Any]:

@@ -208,7 +208,7 @@ class Requests:
         return tuple([make(self) for _ in range(self._random.choice(_LENGTHS))])
 
 
-_Make = Callable[[Requests], Any]
+type _Make = Callable[[Requests], Any]
 
 
 @cache

@@ -13,7 +13,7 @@ from campaigns.fuzz.visitor import REFUSED
 ATTEMPTS_MAX: Final = 400
 _WAIT_S: Final = 12.0
 
-Search = Generator[Visit, bool, Visit | None]
+type Search = Generator[Visit, bool, Visit | None]
 """Yields connections to try, is told whether they cause the fault, and returns the shortest one that does."""
 
 

@@ -18,7 +18,7 @@ _READ_BYTES_MAX: Final = 64 * 1024
 REFUSED: Final = "a valid request has closed the connection"
 _NONE: Final = -1, -1
 """For a request without a header, with which the broker closes the connection."""
-Expected = tuple[int, int]
+type Expected = tuple[int, int]
 """Correlation id and API key of a request."""
 
 

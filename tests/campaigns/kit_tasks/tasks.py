@@ -20,7 +20,7 @@ MADE_AT_IMPORT = {library: writer(library) for library in LIBRARIES}
 for made in MADE_AT_IMPORT.values():
     atexit.register(made.close)
 
-Start = Callable[..., None]
+type Start = Callable[..., None]
 
 
 @pytest.fixture

@@ -52,7 +52,7 @@ _WRITES: Final = 25
 _ROUNDS_MAX: Final = 4
 _CORES: Final = sorted(os.sched_getaffinity(0)) if sys.platform == "linux" else []
 _RECORD: Final = os.urandom(500_000)
-Write = Callable[[], object]
+type Write = Callable[[], object]
 
 
 def _sample(writes: Sequence[Write], samples: Sequence[list[float]], goes_on: Callable[[int], bool]) -> None:

@@ -27,7 +27,7 @@ _NAMES_PER_REQUEST: Final = 200
 _ATTEMPTS: Final = 4
 _USER: Final = f"{PREFIX}flood"
 
-Visit = Callable[[KafkaClient, str], Awaitable[object]]
+type Visit = Callable[[KafkaClient, str], Awaitable[object]]
 
 
 class Flood:

@@ -22,7 +22,7 @@ _WINDOW_SHARE: Final = 1 / 12
 AGES_S: Final = (10.0, 35.0)
 HEADING: Final = f"{'process':26}{'metric':20}{'lives':>6}{'level':>14}{'rise per hour':>16}{'at least':>16}"
 
-Lives = Sequence[Mapping[str, Sequence[Point]]]
+type Lives = Sequence[Mapping[str, Sequence[Point]]]
 """The series of one node or client by metric, for each time that it was started."""
 
 TOLERANCES: Final[Mapping[str, Tolerance]] = {

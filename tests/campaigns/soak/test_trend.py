@@ -11,7 +11,7 @@ MEGABYTE = 1e6
 TOLERANCE = Tolerance(1 * MEGABYTE, 0.01)
 SECONDS = range(0, 900, 2)
 
-Series = Callable[[int, Random], float]
+type Series = Callable[[int, Random], float]
 
 
 def verdict(series: Series, seed: int = 1, tolerance: Tolerance = TOLERANCE) -> bool:

@@ -14,7 +14,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-Point = tuple[float, float]
+type Point = tuple[float, float]
 """Seconds, value."""
 
 POINTS_MIN: Final = 6

@@ -13,7 +13,7 @@ SDK: Final = "sdk"
 CONFLUENT: Final = "confluent-kafka"
 _POLL_SECONDS: Final = 0.2
 
-OnResult = Callable[[int | Exception | None], None]
+type OnResult = Callable[[int | Exception | None], None]
 """Takes the offset of an acknowledged record, or the error with which it has failed.
 
 librdkafka reports no offset if it has concluded from the acknowledgement of a later batch that this one is stored.

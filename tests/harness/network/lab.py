@@ -34,7 +34,7 @@ NAME_SERVERS: Final = (53, 54)
 OBSERVER: Final = 101
 """A second address of the host CLIENT. Like the name servers, it is affected only by faults that name it."""
 
-Hosts = int | Iterable[int]
+type Hosts = int | Iterable[int]
 
 _TESTS: Final = Path(__file__).parents[2]
 _RELAY: Final = "from harness.network.relay import main; main()"

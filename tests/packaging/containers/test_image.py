@@ -41,7 +41,7 @@ for name, module in list(sys.modules.items()):
 """
 KILL_REGISTRY = "kill -KILL $(grep -ls 'image[.]registry' /proc/[0-9]*/cmdline | cut -d/ -f3)"
 
-Start = Callable[..., Container]
+type Start = Callable[..., Container]
 
 
 @pytest.fixture

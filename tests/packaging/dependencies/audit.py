@@ -21,7 +21,7 @@ LOCKS: Final = tuple(ROOT / "deploy" / "image" / f"{kind}requirements.txt" for k
 VULNERABLE: Final = "jinja2==3.1.0"  # CVE-2024-22195 and others
 _PIP_AUDIT: Final = (Path(sys.executable).with_name("uv"), "tool", "run", "--quiet", "--from=pip-audit>=2.9")
 
-Package = dict[str, Any]
+type Package = dict[str, Any]
 """An entry of pip-audit's report: `name`, and either `version` and `vulns`, or `skip_reason`."""
 
 

@@ -30,8 +30,8 @@ SECTOR_BYTES: Final = 512
 """No disk loses less at a time, so a broker does not try to read a part of a sector that has failed."""
 _UNREADABLE: Final = b"\xee"
 
-Files = Mapping[str, bytes]
-Changes = Mapping[str, bytes | None]
+type Files = Mapping[str, bytes]
+type Changes = Mapping[str, bytes | None]
 """New contents by path; None: the file is lost."""
 
 

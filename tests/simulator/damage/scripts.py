@@ -10,7 +10,7 @@ BLACKOUT: Final = "blackout"
 SCRUB_SETTINGS: Final[Mapping[str, str]] = {"log.scrub.interval.ms": "2000", "log.scrub.bytes.per.second": str(1 << 30)}
 """With these, the scrub finds all damage within the seconds of a run."""
 
-Step = tuple[int, str]
+type Step = tuple[int, str]
 """The pause in ms after the step before, and a fault."""
 _SHORT_MS: Final = (0, 10, 100, 400)
 

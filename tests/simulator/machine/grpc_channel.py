@@ -21,9 +21,9 @@ from simulator.machine.process import Process
 _BACKOFF_S: Final = 0.1
 _OVER: Final = "RPC already finished."
 
-Serializer = Callable[[Any], bytes]
-Deserializer = Callable[[bytes], Any]
-Status = tuple[grpc.StatusCode, str, Any]
+type Serializer = Callable[[Any], bytes]
+type Deserializer = Callable[[bytes], Any]
+type Status = tuple[grpc.StatusCode, str, Any]
 """Code, details and trailing metadata."""
 
 

@@ -9,7 +9,7 @@ from collections import deque
 from collections.abc import Callable
 from contextvars import Context, copy_context
 from heapq import heappop, heappush
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from harness.virtual_loop import Deadlock, VirtualLoop
 from klamm.node.process.scheduler import Scheduler
@@ -20,7 +20,6 @@ from simulator.machine.tcp import TcpTransport
 if TYPE_CHECKING:
     from simulator.machine.network import Network
 
-T = TypeVar("T")
 
 _TICK_S: Final = 1e-9
 

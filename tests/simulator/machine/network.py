@@ -32,7 +32,7 @@ _TIME: Final = struct.Struct("<d")
 FIN: Final = "closed by the peer"
 RESET: Final = "connection reset by peer"
 
-Accept = Callable[["End"], None]
+type Accept = Callable[["End"], None]
 
 
 @dataclass(slots=True)

@@ -24,7 +24,7 @@ _SPLITS: Final = 0.1
 _SHORT_BYTES: Final = 8
 _WRITE_BUFFER_BYTES: Final = 64 * 1024
 
-Factory = Callable[[], asyncio.BaseProtocol]
+type Factory = Callable[[], asyncio.BaseProtocol]
 
 
 class TcpTransport(asyncio.Transport):

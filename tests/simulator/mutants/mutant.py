@@ -20,7 +20,7 @@ from klamm.compiled import is_compiled
 from simulator.oracles.breach import Rule
 
 LIVENESS: Final = 0
-Swap = tuple[str, str]
+type Swap = tuple[str, str]
 """Words in the source, and their replacement."""
 
 

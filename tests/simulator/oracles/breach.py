@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from typing import Final
 
-Rule = int | str
+type Rule = int | str
 """A number in docs/internals/rules.md, or an invariant of transactions such as "T9". Rule 0 stands for failures that no
 rule describes.
 """
@@ -18,7 +18,7 @@ class Breach(AssertionError):
         self.text: Final = text
 
 
-Report = Callable[[Rule, str], None]
+type Report = Callable[[Rule, str], None]
 """Takes the rule's number and a sentence. It does not raise, because the code under test may be on the stack."""
 
 

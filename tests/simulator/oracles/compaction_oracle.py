@@ -40,7 +40,7 @@ class CleanBatch(NamedTuple):
     has_marker: bool = False
 
 
-Offsets = Mapping[bytes | None, Collection[int]]
+type Offsets = Mapping[bytes | None, Collection[int]]
 """The offsets of each key's records."""
 
 

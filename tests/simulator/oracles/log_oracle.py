@@ -15,7 +15,7 @@ from klamm.proto.identifiers import TopicIdPartition
 from simulator.oracles.breach import Report
 from simulator.oracles.replica_logs import Batch, ReplicaLog, ReplicaLogs
 
-Entries = Sequence[tuple[int, int]]
+type Entries = Sequence[tuple[int, int]]
 """Leader epochs and their start offsets."""
 
 

@@ -17,10 +17,10 @@ from klamm.proto.command_pb2 import AlterPartitionCommand, Command, ReplicaFaile
 from klamm.proto.identifiers import BrokerId, TopicId, TopicIdPartition
 from simulator.oracles.breach import Report
 
-HasRecords = Callable[[int, str], bool]
+type HasRecords = Callable[[int, str], bool]
 """Tells whether a broker's disk has records of a partition, such as "t-0"."""
 
-PartitionChanged = Callable[[str, PartitionImage | None, PartitionImage, MetadataImage], None]
+type PartitionChanged = Callable[[str, PartitionImage | None, PartitionImage, MetadataImage], None]
 
 
 class MetadataOracle:

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 
 from simulator.oracles.breach import Report
 
-Entry = tuple[bytes, int, int]
+type Entry = tuple[bytes, int, int]
 """Content, index, term."""
 
 

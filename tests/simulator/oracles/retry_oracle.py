@@ -20,7 +20,7 @@ from simulator.worlds.share_clients import JOBS
 if TYPE_CHECKING:
     from simulator.worlds.delays import DelayWorld
 
-_Name = tuple[bytes | None, int]
+type _Name = tuple[bytes | None, int]
 
 
 def name_of(record: Record) -> _Name:

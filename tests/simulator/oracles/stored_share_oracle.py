@@ -13,7 +13,7 @@ from klamm.proto.identifiers import LeaderEpoch, TopicIdPartition
 from simulator.oracles.breach import Report
 from simulator.oracles.hooks import Hooks
 
-_Version = tuple[int, float]
+type _Version = tuple[int, float]
 """State epoch and sequence."""
 
 

@@ -16,7 +16,7 @@ from simulator.worlds.cluster import ClusterWorld, Node
 
 pytestmark = [pytest.mark.rules("44"), pytest.mark.job("network")]
 
-Links = set[tuple[str, str]]
+type Links = set[tuple[str, str]]
 
 
 def named_in(message: str) -> list[str]:

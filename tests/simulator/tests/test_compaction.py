@@ -23,7 +23,7 @@ from simulator.worlds.replication_oracles import Oracles
 ONE_SEED = os.environ.get("KLAMM_SEED")
 SEEDS = range(int(os.environ.get("KLAMM_SEEDS", "8"))) if ONE_SEED is None else [int(ONE_SEED)]
 
-Content = tuple[bytes | None, bytes | None]
+type Content = tuple[bytes | None, bytes | None]
 
 
 class Acked(NamedTuple):

@@ -20,7 +20,7 @@ pytestmark = [pytest.mark.rules("33", "38"), pytest.mark.job("network")]
 
 LAG_TIME_S = 10
 """The default of replica.lag.time.max.ms. The simulated clock decides, so these tests can tell sooner from later."""
-Script = Callable[[ClusterWorld, AsyncProducer], Awaitable[None]]
+type Script = Callable[[ClusterWorld, AsyncProducer], Awaitable[None]]
 
 
 def run(script: Script, *, brokers: dict[str, str] | None = None, controllers: dict[str, str] | None = None) -> None:

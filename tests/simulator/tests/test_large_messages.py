@@ -15,7 +15,7 @@ pytestmark = pytest.mark.rules("38")
 RECORD = bytes(2_000)
 FROM_LEADER = [(1, 2), (1, 3)]
 TO_LEADER = [(2, 1), (3, 1)]
-Links = Iterable[tuple[int, int]]
+type Links = Iterable[tuple[int, int]]
 
 
 def state_of(world: ClusterWorld) -> PartitionImage:

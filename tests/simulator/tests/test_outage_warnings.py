@@ -13,8 +13,8 @@ from simulator.lone_client import simulate_client
 from simulator.topic_creation import create_topics
 from simulator.worlds.cluster import ClusterWorld
 
-Settings = dict[str, Any]
-Program = Callable[[Settings], Coroutine[Any, Any, None]]
+type Settings = dict[str, Any]
+type Program = Callable[[Settings], Coroutine[Any, Any, None]]
 pytestmark = pytest.mark.job("sdk")
 
 

@@ -88,8 +88,8 @@ class Disaster:
         return offsets[T].offset if offsets else None
 
 
-Scenario = Callable[[Disaster], Awaitable[None]]
-Run = Callable[[Scenario], None]
+type Scenario = Callable[[Disaster], Awaitable[None]]
+type Run = Callable[[Scenario], None]
 
 
 @pytest.fixture(params=["bucket", "directory"])

@@ -18,7 +18,7 @@ from simulator.worlds.folder_backup import Operator
 from simulator.worlds.restore import machine_of, start
 from simulator.worlds.tiered_topic import T
 
-Test = Callable[[Operator, ClusterWorld], Awaitable[None]]
+type Test = Callable[[Operator, ClusterWorld], Awaitable[None]]
 
 
 def run(folder: Path, test: Test, brokers: int = 1, **topic_settings: str) -> None:

@@ -11,7 +11,7 @@ import pytest
 from klamm.controller.service import TIMEOUT_EXCESS_MAX
 from simulator.tests.two_grpcs import Pair, Scenario, run_real, run_simulated
 
-Run = Callable[[dict[str, Any], Scenario], None]
+type Run = Callable[[dict[str, Any], Scenario], None]
 
 
 @pytest.fixture(params=[run_real, run_simulated], ids=["real", "simulated"])

@@ -11,7 +11,7 @@ from simulator.machine.network import KEEPALIVE_S
 from simulator.machine.tcp import WINDOW_BYTES
 from simulator.tests.two_tcps import Hosts, Scenario, SimulatedHosts, run_real, run_simulated
 
-Run = Callable[[Scenario], None]
+type Run = Callable[[Scenario], None]
 FEW_SEEDS = range(5)
 
 

@@ -34,7 +34,7 @@ class Pair(Protocol):
         """Both ends hear of it."""
 
 
-Scenario = Callable[[Pair], Awaitable[None]]
+type Scenario = Callable[[Pair], Awaitable[None]]
 
 
 def run_real(handlers: dict[str, Any], scenario: Scenario) -> None:

@@ -10,7 +10,7 @@ from simulator.machine.network import Network
 from simulator.machine.process import Process
 
 _PORT: Final = 9092
-Factory = Callable[[], Any]
+type Factory = Callable[[], Any]
 
 
 class Hosts(Protocol):
@@ -24,7 +24,7 @@ class Hosts(Protocol):
     async def connect(self, factory: Factory) -> tuple[Any, Any]: ...
 
 
-Scenario = Callable[[Any], Awaitable[None]]
+type Scenario = Callable[[Any], Awaitable[None]]
 
 
 class RealHosts:

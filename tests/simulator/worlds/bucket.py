@@ -13,7 +13,7 @@ import itertools
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
 from contextlib import ExitStack, asynccontextmanager, contextmanager, suppress
 from random import Random
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from unittest.mock import Mock, patch
 
 from klamm.broker.bucket.round_objects import restore_point_names
@@ -39,8 +39,6 @@ from simulator.schedule import BUCKET_SETTINGS
 from simulator.topic_creation import create_topics
 from simulator.worlds.cluster import WALL_BEGIN_MS, BrokerNode, ClusterWorld, Node, simulate
 from simulator.worlds.restore import empty_cluster, frequent_uploads, machine_of, read, restore_points_of, start
-
-T = TypeVar("T")
 
 TOPICS: Final = ("tiered", "tiered", "tiered", "plain", "compacted")
 _BROKER_SETTINGS: Final = {
@@ -174,7 +172,7 @@ class BucketWorld:
         with suppress(KafkaError):
             await fault(self)
 
-    def as_client(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+    def as_client[T](self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         number = next(self._numbers)
         task: asyncio.Task[T] = self.world.client(f"client-{number}", number % 200).run(asyncio.create_task, work)
         return task

@@ -20,7 +20,7 @@ from klamm.broker.groups.group_request import (
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import Offset
 
-TopicPartition = tuple[UUID, int]
+type TopicPartition = tuple[UUID, int]
 SESSION_MS = 45_000
 STEPS = 300
 

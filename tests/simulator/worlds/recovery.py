@@ -7,7 +7,6 @@ acknowledged record must be on every replica in the end, once, and no process ma
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from random import Random
-from typing import TypeVar
 
 from klamm.broker.membership.metadata_store import COPY_FILE, POSITION_FILE
 from klamm.client import AsyncAdmin, AsyncProducer, NewTopic
@@ -22,8 +21,6 @@ from simulator.damage.injector import BROKER_FOLDER, CONTROLLER_FOLDER
 from simulator.oracles.breach import Breach
 from simulator.topic_creation import create_topics
 from simulator.worlds.cluster import WALL_BEGIN_MS, ClusterWorld, ControllerNode, Node, simulate
-
-T = TypeVar("T")
 
 
 class Cluster:
@@ -40,7 +37,7 @@ class Cluster:
         await self.create("orders")
         await self.write("orders")
 
-    async def as_client(self, work: Callable[[], Awaitable[T]]) -> T:
+    async def as_client[T](self, work: Callable[[], Awaitable[T]]) -> T:
         async def run() -> T:
             return await work()
 

@@ -7,7 +7,7 @@ from klamm.proto.identifiers import Offset, TopicIdPartition
 from klamm.proto.records.batch import batches
 from simulator.worlds.replicas import ReplicaWorld, SimulatedBroker
 
-Replica = tuple[SimulatedBroker, Partition]
+type Replica = tuple[SimulatedBroker, Partition]
 
 
 def read_log(log: PartitionLog) -> dict[int, bytes]:

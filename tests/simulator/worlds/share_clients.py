@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from functools import partial
 from random import Random
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from harness.record_batches import record_batch
 from klamm.broker.groups.share_request import ShareHeartbeatRequest, ShareHeartbeatResult
@@ -21,7 +21,6 @@ if TYPE_CHECKING:
     from simulator.worlds.share_broker import ShareBroker
     from simulator.worlds.shares import ShareWorld
 
-A = TypeVar("A")
 
 GROUP: Final = "workers"
 JOBS: Final = "out"
@@ -70,7 +69,7 @@ class Member:
         finally:
             self._disconnect()
 
-    async def _ask(self, broker_id: BrokerId | None, work: Callable[[ShareBroker], Awaitable[A]]) -> A | None:
+    async def _ask[A](self, broker_id: BrokerId | None, work: Callable[[ShareBroker], Awaitable[A]]) -> A | None:
         return None if broker_id is None else await self.world.call(self.connection, broker_id, work, 1.2)
 
     async def heartbeat(self, *, leaves: bool = False) -> bool:

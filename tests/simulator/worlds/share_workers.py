@@ -17,7 +17,7 @@ _STEP_S: Final = 0.05
 _JOBS_MAX: Final = 2
 """It leaves other members some of the partition's locks."""
 
-RunningJobs = dict[Claim, bytes | None]
+type RunningJobs = dict[Claim, bytes | None]
 """With the value of each record."""
 
 

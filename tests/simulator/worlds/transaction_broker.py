@@ -5,7 +5,7 @@ Only the network between them is simulated. The controllers are a single state m
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from klamm.broker.coordination.client_connection import ClientConnection
 from klamm.broker.coordination.replica_log import ReplicaStateLogs
@@ -29,7 +29,6 @@ from simulator.worlds.replicas import SimulatedBroker
 if TYPE_CHECKING:
     from simulator.worlds.transactions import TransactionWorld
 
-A = TypeVar("A")
 
 _GROUPS: Final = GroupConfig(offsets_commit_timeout_ms=500, offsets_topic_num_partitions=1)
 
@@ -68,7 +67,7 @@ class SimulatedPeers:
         if not telling.cancelled():
             telling.exception()  # it may be lost
 
-    async def _ask(
+    async def _ask[A](
         self, broker_id: BrokerId, timeout_ms: int, work: Callable[[Any], Awaitable[A]], late: float = 0.0
     ) -> A:
         world, own = self._broker.world, self._broker

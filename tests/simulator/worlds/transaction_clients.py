@@ -12,7 +12,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from random import Random
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from harness.record_batches import record_batch
 from klamm.broker.groups.group_request import (
@@ -39,7 +39,6 @@ if TYPE_CHECKING:
     from simulator.worlds.transaction_broker import TransactionBroker
     from simulator.worlds.transactions import TransactionWorld
 
-A = TypeVar("A")
 
 STATE_TOPIC: Final = "__transaction_state"
 SOURCE: Final = "in"
@@ -239,13 +238,13 @@ class Copier:
             raise Deposed(f"adding {what}: {error.name}")
         self._joined.add(what)
 
-    async def _coordinator(self, work: Callable[[TransactionBroker], Awaitable[A]]) -> A:
+    async def _coordinator[A](self, work: Callable[[TransactionBroker], Awaitable[A]]) -> A:
         """Asks the transaction coordinator until its answer is final."""
         place = self.world.state_of(self.transactional_id)
         response: A = await self._until_decided(place, work)
         return response
 
-    async def _write_at(self, place: Place, work: Callable[[Any], Awaitable[A]], *, attempts: int) -> A:
+    async def _write_at[A](self, place: Place, work: Callable[[Any], Awaitable[A]], *, attempts: int) -> A:
         """Asks the leader of a partition to write something in the transaction."""
         response: A = await self._until_decided(place, work, attempts)
         error = error_of(response)

@@ -12,7 +12,7 @@ import os
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from random import Random
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from unittest.mock import patch
 
 from harness.threads_in_line import threads_in_line
@@ -35,8 +35,6 @@ from simulator.worlds.transaction_broker import TransactionBroker
 from simulator.worlds.transaction_clients import SOURCE, Copier
 from simulator.worlds.transaction_end import check_end
 from simulator.worlds.transaction_faults import STRIKES, clean
-
-A = TypeVar("A")
 
 FAULTS: Final = (
     *("move", "move", "usurp", "usurp", "depose", "depose", "kill", "kill", "kill_all"),
@@ -100,7 +98,7 @@ class TransactionWorld(ReplicaWorld):
 
     # --- the network -----------------------------------------------------------------------------------------
 
-    async def call(
+    async def call[A](
         self,
         source: int,
         target: BrokerId,
@@ -142,7 +140,7 @@ class TransactionWorld(ReplicaWorld):
         await asyncio.sleep(self.random.choice(_HELD_S))
         await self._carry_out(source, target, work)
 
-    async def _carry_out(self, source: int, target: BrokerId, work: Callable[[Any], Awaitable[A]]) -> A | None:
+    async def _carry_out[A](self, source: int, target: BrokerId, work: Callable[[Any], Awaitable[A]]) -> A | None:
         broker = self.brokers[target]
         process = broker.process
         if not broker.serves:

@@ -44,7 +44,7 @@ class Done:
     errors: str
 
 
-Klamm = Callable[..., Done]
+type Klamm = Callable[..., Done]
 
 
 @pytest.fixture

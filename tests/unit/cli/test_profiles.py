@@ -24,7 +24,7 @@ HERE = "127.0.0.1:19192"
 PRODUCTION = "10.0.0.1:9192,10.0.0.2:9192"
 VARIABLE = "KLAMM_BOOTSTRAP_SERVERS"
 
-Connection = tuple[str | None, dict[str, str]]
+type Connection = tuple[str | None, dict[str, str]]
 
 
 @pytest.fixture(autouse=True)

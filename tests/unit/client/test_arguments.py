@@ -13,7 +13,6 @@ from klamm import client
 from klamm.client import CommonArguments, ConsumerArguments, ProducerArguments, ShareConsumerArguments
 from klamm.client.config import CommonConfig, admin_config
 from klamm.client.consume.config import consumer_config
-from klamm.client.consumer_record import K, V
 from klamm.client.produce.config import producer_config
 from klamm.client.share.config import share_consumer_config
 
@@ -52,8 +51,9 @@ def test_constructors_declare_the_fields_of_their_config(
     assert others - without_field == names - without_argument
     assert not declaration.__required_keys__
     for kind in (name, f"Async{name}"):
-        unpacked = Unpack[declaration] if name == "Admin" else Unpack[declaration[V, K]]
-        assert get_type_hints(getattr(client, kind).__init__)["arguments"] == unpacked
+        made = getattr(client, kind)
+        unpacked = Unpack[declaration] if name == "Admin" else Unpack[declaration[*made.__type_params__]]
+        assert get_type_hints(made.__init__)["arguments"] == unpacked
 
 
 @pytest.mark.job("sdk")

@@ -23,7 +23,7 @@ from klamm.proto.errors import (
     TopicAuthorizationFailedError,
 )
 
-Body = Callable[[FakeCluster, AsyncConsumer], Awaitable[None]]
+type Body = Callable[[FakeCluster, AsyncConsumer], Awaitable[None]]
 ORDERS = TopicPartition("orders", 0)
 
 

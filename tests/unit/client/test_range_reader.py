@@ -31,7 +31,7 @@ from klamm.proto.records.batch import RETRY_FLAG, set_offset_and_epoch
 
 pytestmark = pytest.mark.job("slow")
 
-ReadAll = Callable[..., list[ConsumerRecord]]
+type ReadAll = Callable[..., list[ConsumerRecord]]
 NOON = 1_769_860_800_000  # 2026-01-31T12:00:00Z
 HOUR = 3_600_000
 ONE_BATCH: dict[str, Any] = {"max_partition_fetch_bytes": 1}

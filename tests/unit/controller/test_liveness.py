@@ -15,7 +15,7 @@ ACCEPTED = Event.PROBE_ACCEPTED
 ENDED = Event.PROBE_ENDED
 REFUSED = Event.PROBE_REFUSED
 
-Script = Sequence[tuple[int, Event]]
+type Script = Sequence[tuple[int, Event]]
 """Events with their times. The session begins at 0."""
 
 EVENTS_TO_REACH = {

@@ -11,7 +11,7 @@ from klamm.controller.config import QUORUM_ID, ControllerConfig
 from klamm.deploy.node.config import CombinedConfig
 
 SAMPLES = ROOT / "deploy" / "samples"
-Sample = Callable[[str], Path]
+type Sample = Callable[[str], Path]
 
 
 @pytest.fixture(scope="module")

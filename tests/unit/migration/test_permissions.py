@@ -8,7 +8,7 @@ from klamm.migration.ledger import Ledger
 from klamm.migration.permissions import follow_acls
 from klamm.proto.access_control import AccessControlEntry, Operation, PatternType, Permission, ResourceType
 
-Acls = set[AccessControlEntry]
+type Acls = set[AccessControlEntry]
 
 ALLOW = AccessControlEntry(
     ResourceType.TOPIC, PatternType.LITERAL, "wages", "User:*", "*", Operation.READ, Permission.ALLOW

@@ -13,7 +13,7 @@ from klamm.migration.tiering import bytes_on_disk, tiering_changes
 from klamm.proto.errors import OffsetNotAvailableError
 from klamm.proto.identifiers import TopicPartition
 
-Settings = dict[str, str]
+type Settings = dict[str, str]
 ON = {"remote.storage.enable": "true"}
 A_MONTH = {"local.retention.ms": "2592000000"}
 A_MINUTE = {"local.retention.ms": "60000"}

@@ -17,7 +17,7 @@ from klamm.transport.tls.authority import CertificateAuthority
 from starlette.responses import Response
 
 GET = b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n"
-Send = Callable[[bytes], Awaitable[asyncio.StreamReader]]
+type Send = Callable[[bytes], Awaitable[asyncio.StreamReader]]
 
 
 async def echo(scope: Any, receive: Any, send: Any) -> None:

@@ -14,7 +14,7 @@ from klamm.tables import InvalidRecordError, scan
 from klamm.tables.connection import Connection
 
 AMOUNT = "90071992547409.93"
-Read = Callable[..., pa.Table]
+type Read = Callable[..., pa.Table]
 
 
 @pytest.fixture

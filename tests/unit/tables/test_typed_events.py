@@ -65,7 +65,7 @@ COMBINATIONS = [
     ("protobuf", "protobuf", True),
     ("protobuf", "protobuf", False),
 ]
-Cell = tuple[str, pa.DataType | None, Any]
+type Cell = tuple[str, pa.DataType | None, Any]
 """A column's path, its type, and its value in one row. Within JSON text there are no types."""
 
 

@@ -16,7 +16,7 @@ from klamm.deploy.machine.reaper import process_start_time
 from klamm.testing.program import Program, ProgramError
 from klamm.testing.waiting import Waits
 
-Run = Callable[..., Program]
+type Run = Callable[..., Program]
 
 
 @pytest.fixture

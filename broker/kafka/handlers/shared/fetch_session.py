@@ -34,9 +34,9 @@ SESSION_PARTITIONS_MAX: Final = ELEMENTS_MAX
 """A session with more partitions is closed. Each of its requests, however short, takes as long as one that names all
 partitions, and other requests must wait."""
 
-PartitionKey = tuple[str | int, int]
+type PartitionKey = tuple[str | int, int]
 """Has the topic's name, or its id as a number, because a `UUID` is slow to hash."""
-Answered = tuple[FetchPartition, FetchOutcome]
+type Answered = tuple[FetchPartition, FetchOutcome]
 
 
 def partition_key(partition: FetchPartition) -> PartitionKey:

@@ -24,9 +24,9 @@ _NO_ERROR: Final = bytes(3)  # the code 0, and null for the message
 _LEADER: Final = struct.Struct(">iib")  # id, epoch, and the number of tagged fields
 _NO_LEADER: Final = _LEADER.pack(NONE_ID, NONE_ID, 0)
 
-ShareRequest = share_fetch.ShareFetchRequest | share_acknowledge.ShareAcknowledgeRequest
-_Batch = share_fetch.RequestAcknowledgementBatch | share_acknowledge.RequestAcknowledgementBatch
-Errors = dict[TopicIdPartition, ErrorCode]
+type ShareRequest = share_fetch.ShareFetchRequest | share_acknowledge.ShareAcknowledgeRequest
+type _Batch = share_fetch.RequestAcknowledgementBatch | share_acknowledge.RequestAcknowledgementBatch
+type Errors = dict[TopicIdPartition, ErrorCode]
 
 
 class Refusal(NamedTuple):

@@ -21,7 +21,7 @@ INITIAL_EPOCH: Final = 0
 FINAL_EPOCH: Final = -1
 _EPOCH_MAX: Final = 2**31 - 1
 
-_Key = tuple[str, str]
+type _Key = tuple[str, str]
 """The ids of the group and of the member."""
 
 

@@ -53,7 +53,7 @@ _TIME_ENTRY_BYTES: Final = 12
 _ABORT_CHECK_SECONDS: Final = 0.01
 """How often `leave_alone` checks whether an aborted compaction has ended."""
 
-_Rank = tuple[bool, float, TopicIdPartition]
+type _Rank = tuple[bool, float, TopicIdPartition]
 """The smallest is cleaned first: overdue logs before others, then by descending dirty ratio."""
 
 

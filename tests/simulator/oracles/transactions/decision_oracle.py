@@ -25,9 +25,9 @@ _BEFORE: Final[dict[State, tuple[State | None, ...]]] = {
 }
 """From which states each one may be entered; None: the id is new."""
 
-Move = tuple[str, StateRecord | None, StateRecord]
+type Move = tuple[str, StateRecord | None, StateRecord]
 """A transactional id, with its record before (None: it is new) and its record now."""
-IsMarked = Callable[[str, int, StateRecord], bool]
+type IsMarked = Callable[[str, int, StateRecord], bool]
 """True if a partition has the marker of this Prepare record on all its replicas in sync, or no longer exists."""
 
 

@@ -32,7 +32,7 @@ def batches_of(log: PartitionLog) -> Iterator[tuple[RecordBatchHeader, bytes]]:
             offset = header.next_offset
 
 
-ReadBatches = Callable[[PartitionLog], Iterator[tuple[RecordBatchHeader, bytes]]]
+type ReadBatches = Callable[[PartitionLog], Iterator[tuple[RecordBatchHeader, bytes]]]
 
 
 class _Known:

@@ -28,7 +28,7 @@ class Found(NamedTuple):
     fate: Fate
 
 
-Evidence = Mapping[bytes, Sequence[Found]]
+type Evidence = Mapping[bytes, Sequence[Found]]
 """Where each value is, in the logs of all partitions."""
 
 

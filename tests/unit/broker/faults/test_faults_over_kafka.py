@@ -24,7 +24,7 @@ from klamm.proto.command_pb2 import AlterScramCredentialsCommand
 from klamm.proto.errors import ErrorCode, KafkaError
 
 FOREVER = 3600.0
-Test = Callable[[FaultyListener, KafkaClient], Awaitable[None]]
+type Test = Callable[[FaultyListener, KafkaClient], Awaitable[None]]
 
 
 @pytest.fixture

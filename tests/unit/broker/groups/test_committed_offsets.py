@@ -67,7 +67,7 @@ def test_nothing_is_left_of_a_group_whose_offsets_are_gone() -> None:
     assert offsets.group_ids() == []
 
 
-Write = tuple[Change | bool, ProducerId | None]
+type Write = tuple[Change | bool, ProducerId | None]
 """A change, perhaps in a producer's transaction, or its end: True commits it."""
 
 

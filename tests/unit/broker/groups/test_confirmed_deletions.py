@@ -9,7 +9,7 @@ from harness.virtual_loop import VirtualLoop, run_virtual
 from klamm.proto.errors import ErrorCode
 from klamm.proto.metadata_pb2 import CONFIG_RESOURCE_GROUP
 
-Delete = Callable[[CoordinatorUnderTest], Awaitable[ErrorCode]]
+type Delete = Callable[[CoordinatorUnderTest], Awaitable[ErrorCode]]
 
 
 async def delete_offset(under_test: CoordinatorUnderTest) -> ErrorCode:

@@ -35,7 +35,7 @@ BROKERS = (1, 2)
 GROUPS = ("a", "b")
 PARTITIONS = tuple((topic, number) for topic in ("t", "u") for number in (0, 1))
 NONE = ErrorCode.NONE
-Commit = tuple[tuple[str, str, int], OffsetValue | None]
+type Commit = tuple[tuple[str, str, int], OffsetValue | None]
 """Group, topic and partition, and the offset that was committed for them."""
 
 

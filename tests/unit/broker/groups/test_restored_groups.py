@@ -11,7 +11,7 @@ from klamm.broker.tiering.restored_groups import RestoredGroups
 from klamm.cluster.records import CONFIG_RESOURCE_TOPIC, config_record
 from klamm.proto.restores import RESTORES, Restore, id_floor, with_restore
 
-Join = Callable[[CoordinatorUnderTest], Awaitable[int]]
+type Join = Callable[[CoordinatorUnderTest], Awaitable[int]]
 """Joins the group `g`, and returns the member's epoch."""
 TOPICS = {"t": 1, **streams_groups.all_topics(1)}
 

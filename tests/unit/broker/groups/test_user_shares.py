@@ -30,7 +30,7 @@ from klamm.proto.errors import ErrorCode
 
 NONE = ErrorCode.NONE
 FULL = ErrorCode.GROUP_MAX_SIZE_REACHED
-Add = Callable[[GroupCoordinator, str, int], Awaitable[ErrorCode]]
+type Add = Callable[[GroupCoordinator, str, int], Awaitable[ErrorCode]]
 
 
 def run(scenario: Callable[[CoordinatorUnderTest], Awaitable[None]], **limits: Any) -> None:

@@ -34,7 +34,7 @@ SASL = SaslConfig(("PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"), failure_delay_ms=
 SHORT = replace(SASL, lifetimes_ms=dict.fromkeys(SASL.mechanisms, 3_600_000))
 SCRAM = ScramMechanism.SCRAM_SHA_256
 PASSWORD = "secret"
-Test = Callable[[Serving], Awaitable[None]]
+type Test = Callable[[Serving], Awaitable[None]]
 
 
 def run(test: Test, sasl: SaslConfig = SASL, **config: Any) -> Handlers:

@@ -38,7 +38,7 @@ from klamm.transport.tls.authority import CertificateAuthority
 from klamm.transport.tls.certificates import Certificates, TlsFiles
 from klamm.transport.tls.ssl_contexts import client_context
 
-Test = Callable[[Serving], Awaitable[None]]
+type Test = Callable[[Serving], Awaitable[None]]
 
 
 @pytest.fixture(autouse=True)

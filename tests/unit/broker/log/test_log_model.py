@@ -19,7 +19,7 @@ from klamm.proto.errors import KafkaStorageError, OffsetOutOfRangeError
 from klamm.proto.identifiers import LeaderEpoch, Offset
 from klamm.proto.records.batch import parse_header
 
-Batch = tuple[int, int, int, bytes]
+type Batch = tuple[int, int, int, bytes]
 """Base offset, next offset, epoch, bytes."""
 
 CONFIG = LogConfig(segment_bytes=500, index_interval_bytes=120, segment_index_bytes=400, retention_ms=1000)

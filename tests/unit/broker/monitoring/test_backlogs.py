@@ -9,7 +9,7 @@ from klamm.broker.monitoring.backlogs import Backlogs, Subscription
 
 MINUTE_MS = 60_000
 BILLING = Subscription("billing", "orders", is_queue=False, limit_ms=30 * MINUTE_MS)
-History = Callable[[int], tuple[int, int] | None]
+type History = Callable[[int], tuple[int, int] | None]
 """Returns the position and the end offset of a partition in a minute, or None if its leader does not answer."""
 
 

@@ -19,7 +19,7 @@ from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import MAX_TOPIC_NAME_LENGTH
 from simulator.worlds.replicas import ReplicaWorld
 
-Test = Callable[[ReplicaWorld], Awaitable[None]]
+type Test = Callable[[ReplicaWorld], Awaitable[None]]
 
 
 def simulated(test: Test, **configs: str) -> None:

@@ -34,7 +34,7 @@ _CRC = 17  # its position in a batch; it covers everything after it
 _ATTRIBUTES_LOW_BYTE = 22
 _CONTROL = 0x20
 
-Test = Callable[[ReplicaWorld], Awaitable[None]]
+type Test = Callable[[ReplicaWorld], Awaitable[None]]
 
 
 # --- produce -------------------------------------------------------------------------------------------------

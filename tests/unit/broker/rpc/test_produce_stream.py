@@ -5,7 +5,7 @@ failure reported.
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from types import SimpleNamespace
-from typing import Any, TypeVar
+from typing import Any
 from weakref import ref
 
 import pytest
@@ -19,8 +19,6 @@ from klamm.broker.rpc.service import BrokerService
 from klamm.proto import broker_pb2
 from klamm.proto.errors import ErrorCode
 from simulator.worlds.replicas import ReplicaWorld
-
-T = TypeVar("T")
 
 
 class Desk:
@@ -200,7 +198,7 @@ UNPREPARED_BYTES_MAX = 250_000
 
 @pytest.fixture
 def _little_memory(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def in_thread(work: Callable[[], T]) -> T:
+    async def in_thread[T](work: Callable[[], T]) -> T:
         await asyncio.sleep(0.05)
         return work()
 

@@ -30,7 +30,7 @@ from klamm.proto.records.transaction_marker import TransactionMarker
 LONG_MS = 60_000
 """A test whose member is not woken runs into its time-out long before this."""
 ACCEPT, RELEASE, RENEW = AcknowledgeType.ACCEPT, AcknowledgeType.RELEASE, AcknowledgeType.RENEW
-Taking = asyncio.Task[list[Acquisition]]
+type Taking = asyncio.Task[list[Acquisition]]
 
 
 def take(member: ShareMember, count: int = 500, **limits: Any) -> Taking:

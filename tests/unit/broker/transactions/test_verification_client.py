@@ -15,7 +15,7 @@ from klamm.proto.errors import ErrorCode, NetworkError
 from klamm.proto.identifiers import BrokerId, ProducerEpoch, ProducerId, TopicPartition
 
 OWN = BrokerId(1)
-Response = Callable[[VerificationRequest], Awaitable[Sequence[ErrorCode]]]
+type Response = Callable[[VerificationRequest], Awaitable[Sequence[ErrorCode]]]
 
 
 def question(epoch: int = 0, transactional_id: str = "t", partitions: int = 2) -> VerificationRequest:

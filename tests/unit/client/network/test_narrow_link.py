@@ -30,7 +30,7 @@ FETCH = FetchRequest(
     ],
 )
 
-Test = Callable[[FakeCluster, Relay, dict[str, Any]], Awaitable[None]]
+type Test = Callable[[FakeCluster, Relay, dict[str, Any]], Awaitable[None]]
 
 
 def run(test: Test, values: list[bytes]) -> None:

@@ -24,7 +24,7 @@ from klamm.client.strategies.sticky_assignor import CooperativeStickyAssignor, S
 from klamm.proto.consumer_protocol import ConsumerProtocolSubscription, encode_topic_partitions
 from klamm.proto.identifiers import TopicPartition
 
-Assignment = dict[str, list[TopicPartition]]
+type Assignment = dict[str, list[TopicPartition]]
 TOPICS = ("t0", "t1", "t2")
 
 

@@ -154,7 +154,7 @@ def test_a_user_is_changed_once_in_a_request(cluster: MetadataCluster) -> None:
     assert not cluster.image.scram_credentials
 
 
-Entity = tuple[tuple[str, str | None], ...]
+type Entity = tuple[tuple[str, str | None], ...]
 
 
 def alter_quota(cluster: MetadataCluster, entity: Entity, validate_only: bool = False, **limits: float | None) -> int:

@@ -24,7 +24,7 @@ from klamm.proto.identifiers import BrokerId
 
 BROKERS = st.integers(1, 4)
 NUMBERS = st.integers(0, 2**16)
-PartitionKey = tuple[UUID, int]
+type PartitionKey = tuple[UUID, int]
 
 
 EXPECTED_ERRORS = {

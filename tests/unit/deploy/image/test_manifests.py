@@ -29,7 +29,7 @@ pytestmark = pytest.mark.job("operations")
 
 EXTERNAL = {"type": "LoadBalancer", "addresses": [f"kafka-{node}.example.org:9094" for node in range(4)]}
 SECURITY = {"adminSecretName": "ours"}
-Start = Callable[[list[Manifest], str], BrokerConfig | CombinedConfig]
+type Start = Callable[[list[Manifest], str], BrokerConfig | CombinedConfig]
 
 
 @cache

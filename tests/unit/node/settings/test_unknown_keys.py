@@ -15,7 +15,7 @@ from klamm.proto.errors import KafkaConfigurationError
 FILE = {"node.id": "1", "log.dirs": "/data", "controller.quorum.voters": "1@localhost:9093"}
 HONOURED = BROKER_DEFINITION.keys.keys() | CONTROLLER_DEFINITION.keys.keys() | TRANSLATED
 ROLES = (BrokerConfig, ControllerConfig, CombinedConfig)
-Role = type[BrokerConfig] | type[ControllerConfig] | type[CombinedConfig]
+type Role = type[BrokerConfig] | type[ControllerConfig] | type[CombinedConfig]
 
 
 def remarks(text: str, role: Role = CombinedConfig) -> tuple[str, ...]:

@@ -15,7 +15,7 @@ from klamm.transport.tls.pem import read_key_store
 CA = CertificateAuthority.create("Test CA", time.time())
 OTHER_CA = CertificateAuthority.create("Other CA", time.time())
 NODE = CA.issue("node") + CA.certificate
-Write = Callable[..., bytes]
+type Write = Callable[..., bytes]
 FORMATS = pytest.mark.parametrize("write", [as_jks, as_pkcs12])
 
 

@@ -10,7 +10,7 @@ from cryptography.x509.oid import NameOID
 from klamm.transport.tls.names import CertificateNames, certificate_names
 
 NOW = datetime.datetime(2026, 12, 1)
-Part = list[tuple[x509.ObjectIdentifier, str]]
+type Part = list[tuple[x509.ObjectIdentifier, str]]
 
 
 def names(*parts: Part) -> CertificateNames:

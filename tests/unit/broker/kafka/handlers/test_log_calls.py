@@ -15,7 +15,7 @@ from klamm.node.process import scheduler
 from klamm.proto.identifiers import BrokerId
 from simulator.worlds.replicas import ReplicaWorld
 
-Ask = Callable[..., Awaitable[Any]]
+type Ask = Callable[..., Awaitable[Any]]
 
 EARLIEST, LATEST, MAX, LOCAL, TIERED, PENDING = -2, -1, -3, -4, -5, -6
 FIRST_MS = 1_000

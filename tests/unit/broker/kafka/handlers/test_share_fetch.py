@@ -26,7 +26,7 @@ from klamm.proto.identifiers import TopicIdPartition
 
 LONG = timedelta(seconds=60)
 ONE = FetchLimits(1, is_strict=True, max_bytes=1, min_bytes=1, max_wait_ms=60_000)
-Batch = tuple[int, int, tuple[int, ...]]
+type Batch = tuple[int, int, tuple[int, ...]]
 """First and last offset, and the types."""
 
 

@@ -24,7 +24,7 @@ from klamm.proto.records.compression import DECOMPRESSED_BYTES_MAX
 
 MANY = 20_000
 LARGE = bytes(keyed_batch([(b"key", b"value " * 20_000)], timestamp=1_700_000_000_000))
-Test = Callable[[OneBroker, Serving], Coroutine[Any, Any, None]]
+type Test = Callable[[OneBroker, Serving], Coroutine[Any, Any, None]]
 
 
 def run(tmp_path: Path, test: Test) -> None:

@@ -30,7 +30,7 @@ from klamm.proto.identifiers import BrokerEpoch, BrokerId, Offset, TopicId, Topi
 TOPIC_ID = UUID(int=1)
 KEY = TopicIdPartition(TOPIC_ID, 0)
 CONFIG = LogConfig(segment_bytes=400, index_interval_bytes=100)
-Place = tuple[FakeFileSystem, FakeClock]
+type Place = tuple[FakeFileSystem, FakeClock]
 
 
 @pytest.fixture

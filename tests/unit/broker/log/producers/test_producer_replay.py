@@ -85,7 +85,7 @@ def for_an_upload(_: FakeFileSystem, log: PartitionLog) -> ProducerStates:
     return run_in_line(producers_at(log, END - 1))
 
 
-Replay = Callable[[FakeFileSystem, PartitionLog], ProducerStates]
+type Replay = Callable[[FakeFileSystem, PartitionLog], ProducerStates]
 REPLAYS = [after_a_start, after_a_truncation, for_an_upload]
 
 

@@ -4,7 +4,7 @@ import pytest
 from klamm.broker.log.formats.epoch_cache import EpochCache, EpochEntry
 from klamm.broker.log.recovery.epoch_recovery import EpochRun, EpochVerdict, decide_epochs, epochs_of
 
-Pairs = list[tuple[int, int]]
+type Pairs = list[tuple[int, int]]
 
 
 def decided(

@@ -31,7 +31,7 @@ pytestmark = pytest.mark.job("slow")
 CONFIG = LogConfig(segment_bytes=1_000, index_interval_bytes=200, segment_index_bytes=4096)
 COUNT = 40
 GAP_END = 6 * 10**14
-Harm = Callable[[FakeFileSystem, str], None]
+type Harm = Callable[[FakeFileSystem, str], None]
 
 
 def _filled() -> tuple[FakeFileSystem, PartitionLog]:

@@ -13,7 +13,7 @@ from klamm.proto.identifiers import Offset, TopicPartition
 from klamm.proto.records.batch import batches
 from simulator.worlds.transactional_replicas import TransactionalReplicas
 
-Test = Callable[[TransactionalReplicas], Awaitable[None]]
+type Test = Callable[[TransactionalReplicas], Awaitable[None]]
 LATEST, NEWEST = -1, -3
 
 

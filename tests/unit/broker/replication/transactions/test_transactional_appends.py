@@ -16,7 +16,7 @@ from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import BrokerId, LeaderEpoch, ProducerEpoch, ProducerId, TopicPartition
 from simulator.worlds.transactional_replicas import V1, V2, TransactionalReplicas
 
-Test = Callable[[TransactionalReplicas], Awaitable[None]]
+type Test = Callable[[TransactionalReplicas], Awaitable[None]]
 PARTITION = TopicPartition("t", 0)
 V1_ABORTABLE = ProducerTransaction("id", adds_partitions=False)
 
