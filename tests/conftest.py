@@ -1,8 +1,10 @@
 """For all tests."""
 
+import asyncio
 import contextlib
 import functools
 import gc
+import inspect
 import os
 import signal
 from collections.abc import Generator
@@ -71,6 +73,18 @@ def pytest_configure(config: pytest.Config) -> None:
         os.environ.update(variables_for_limit(limit_mib))
     config.pluginmanager.register(Watchdog(), "watchdog")
     os.fork = refuse_fork
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> Generator[None, object, object]:
+    """Runs each `async def` test in an event loop of its own. Its fixtures stay outside of that loop."""
+    test = pyfuncitem.obj
+    if inspect.iscoroutinefunction(test):
+        pyfuncitem.obj = lambda **fixtures: asyncio.run(test(**fixtures))
+    try:
+        return (yield)
+    finally:
+        pyfuncitem.obj = test
 
 
 @pytest.hookimpl(wrapper=True)

@@ -24,56 +24,47 @@ async def until(condition: Callable[[], bool]) -> None:
 
 @pytest.mark.job("main-paths")
 @pytest.mark.parametrize("compression", [None, "gzip", "snappy", "lz4", "zstd"])
-def test_idempotent_producer(three_servers: str, name: str, compression: str | None) -> None:
-    async def main() -> None:
-        async with AIOKafkaProducer(
-            bootstrap_servers=three_servers, enable_idempotence=True, compression_type=compression
-        ) as producer:
-            sent = await asyncio.gather(*[await producer.send(name, b"%d" % n, partition=0) for n in range(200)])
-        assert [response.offset for response in sent] == list(range(200))
-        async with AIOKafkaConsumer(name, bootstrap_servers=three_servers, auto_offset_reset="earliest") as consumer:
-            assert await read(consumer, 200) == [b"%d" % n for n in range(200)]
-
-    asyncio.run(main())
+async def test_idempotent_producer(three_servers: str, name: str, compression: str | None) -> None:
+    async with AIOKafkaProducer(
+        bootstrap_servers=three_servers, enable_idempotence=True, compression_type=compression
+    ) as producer:
+        sent = await asyncio.gather(*[await producer.send(name, b"%d" % n, partition=0) for n in range(200)])
+    assert [response.offset for response in sent] == list(range(200))
+    async with AIOKafkaConsumer(name, bootstrap_servers=three_servers, auto_offset_reset="earliest") as consumer:
+        assert await read(consumer, 200) == [b"%d" % n for n in range(200)]
 
 
 @pytest.mark.job("main-paths")
-def test_group_commit_and_resume(servers: str, name: str) -> None:
+async def test_group_commit_and_resume(servers: str, name: str) -> None:
     options = {"bootstrap_servers": servers, "group_id": name, "auto_offset_reset": "earliest"}
 
-    async def main() -> None:
-        async with AIOKafkaProducer(bootstrap_servers=servers) as producer:
-            for number in range(10):
-                await producer.send_and_wait(name, b"%d" % number)
-        async with AIOKafkaConsumer(name, enable_auto_commit=False, **options) as consumer:
-            assert await read(consumer, 4) == [b"0", b"1", b"2", b"3"]
-            await consumer.commit()
-            assert await consumer.committed(TopicPartition(name, 0)) == 4
-        async with AIOKafkaConsumer(name, **options) as consumer:
-            assert await read(consumer, 6) == [b"4", b"5", b"6", b"7", b"8", b"9"]
-            await consumer.seek_to_beginning()
-            assert await read(consumer, 1) == [b"0"]
-            assert await consumer.end_offsets([TopicPartition(name, 0)]) == {TopicPartition(name, 0): 10}
-
-    asyncio.run(main())
+    async with AIOKafkaProducer(bootstrap_servers=servers) as producer:
+        for number in range(10):
+            await producer.send_and_wait(name, b"%d" % number)
+    async with AIOKafkaConsumer(name, enable_auto_commit=False, **options) as consumer:
+        assert await read(consumer, 4) == [b"0", b"1", b"2", b"3"]
+        await consumer.commit()
+        assert await consumer.committed(TopicPartition(name, 0)) == 4
+    async with AIOKafkaConsumer(name, **options) as consumer:
+        assert await read(consumer, 6) == [b"4", b"5", b"6", b"7", b"8", b"9"]
+        await consumer.seek_to_beginning()
+        assert await read(consumer, 1) == [b"0"]
+        assert await consumer.end_offsets([TopicPartition(name, 0)]) == {TopicPartition(name, 0): 10}
 
 
-def test_two_members_and_one_leaves(servers: str, name: str) -> None:
+async def test_two_members_and_one_leaves(servers: str, name: str) -> None:
     create_topic(servers, name, 2)
 
-    async def main() -> None:
-        first, second = (
-            AIOKafkaConsumer(name, bootstrap_servers=servers, group_id=name, heartbeat_interval_ms=300) for _ in "12"
-        )
-        await first.start()
-        await second.start()
-        try:
-            await until(lambda: len(first.assignment()) == len(second.assignment()) == 1)
-        finally:
-            await second.stop()
-        try:
-            await until(lambda: len(first.assignment()) == 2)
-        finally:
-            await first.stop()
-
-    asyncio.run(main())
+    first, second = (
+        AIOKafkaConsumer(name, bootstrap_servers=servers, group_id=name, heartbeat_interval_ms=300) for _ in "12"
+    )
+    await first.start()
+    await second.start()
+    try:
+        await until(lambda: len(first.assignment()) == len(second.assignment()) == 1)
+    finally:
+        await second.stop()
+    try:
+        await until(lambda: len(first.assignment()) == 2)
+    finally:
+        await first.stop()

@@ -134,23 +134,20 @@ def test_a_running_kafka_notices_nothing(kafka: ApacheKafka, tmp_path: Path) -> 
     assert [record.error() for record in records] == [None] * (1000 + len(errors))
 
 
-def test_kafka_answers_as_the_table_says(kafka: ApacheKafka) -> None:
+async def test_kafka_answers_as_the_table_says(kafka: ApacheKafka) -> None:
     names = {tuple(strange.topic.items()): f"topic-{uuid.uuid4().hex}" for strange in STRANGE.values()}
     for config, name in names.items():
         create_topic(kafka.servers, name, 1, **dict(config))
 
-    async def main() -> None:
-        responses, expected = {}, {}
-        async with KafkaClient.connect(*kafka.addresses[1]) as client:
-            for name, strange in STRANGE.items():
-                batch = strange.batch(int(time.time() * 1000))
-                response = await produce_one(client, names[tuple(strange.topic.items())], batch)
-                wrong = tuple(error.batch_index for error in response.record_errors)
-                responses[name] = (response.error_code.value, wrong)
-                expected[name] = (strange.error, strange.wrong_records)
-        assert responses == expected
-
-    asyncio.run(main())
+    responses, expected = {}, {}
+    async with KafkaClient.connect(*kafka.addresses[1]) as client:
+        for name, strange in STRANGE.items():
+            batch = strange.batch(int(time.time() * 1000))
+            response = await produce_one(client, names[tuple(strange.topic.items())], batch)
+            wrong = tuple(error.batch_index for error in response.record_errors)
+            responses[name] = (response.error_code.value, wrong)
+            expected[name] = (strange.error, strange.wrong_records)
+    assert responses == expected
 
 
 def write_with_kafka(servers: str) -> int:

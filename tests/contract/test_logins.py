@@ -161,20 +161,17 @@ def test_kafka_python(broker: SecureBroker, name: str, mechanism: str) -> None:
 
 
 @pytest.mark.parametrize("mechanism", MECHANISMS)
-def test_aiokafka(broker: SecureBroker, name: str, mechanism: str) -> None:
+async def test_aiokafka(broker: SecureBroker, name: str, mechanism: str) -> None:
     tls = ssl.create_default_context(cafile=str(broker.authority))
 
-    async def main() -> None:
-        config = {**broker.of_kafka_python(mechanism), "ssl_context": tls}
-        async with asyncio.timeout(WAIT_S), AIOKafkaProducer(**config) as producer:
-            assert (await producer.send_and_wait(name, b"1")).offset == 0
-        async with (
-            asyncio.timeout(WAIT_S),
-            AIOKafkaConsumer(name, auto_offset_reset="earliest", group_id=name, **config) as consumer,
-        ):
-            assert (await consumer.getone()).value == b"1"
-
-    asyncio.run(main())
+    config = {**broker.of_kafka_python(mechanism), "ssl_context": tls}
+    async with asyncio.timeout(WAIT_S), AIOKafkaProducer(**config) as producer:
+        assert (await producer.send_and_wait(name, b"1")).offset == 0
+    async with (
+        asyncio.timeout(WAIT_S),
+        AIOKafkaConsumer(name, auto_offset_reset="earliest", group_id=name, **config) as consumer,
+    ):
+        assert (await consumer.getone()).value == b"1"
 
 
 @pytest.mark.parametrize("mechanism", MECHANISMS)

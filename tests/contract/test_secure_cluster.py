@@ -61,17 +61,14 @@ def test_confluent_kafka(secure_cluster: LocalCluster, allowed: str) -> None:
     consumer.close()
 
 
-def test_aiokafka(secure_cluster: LocalCluster, allowed: str) -> None:
+async def test_aiokafka(secure_cluster: LocalCluster, allowed: str) -> None:
     settings = secure_cluster.client_settings("aiokafka")
 
-    async def main() -> None:
-        async with asyncio.timeout(WAIT_S), AIOKafkaProducer(**settings) as producer:
-            assert (await producer.send_and_wait(allowed, b"1")).offset == 0
-        consumer = AIOKafkaConsumer(allowed, auto_offset_reset="earliest", group_id=allowed, **settings)
-        async with asyncio.timeout(WAIT_S), consumer:
-            assert (await consumer.getone()).value == b"1"
-
-    asyncio.run(main())
+    async with asyncio.timeout(WAIT_S), AIOKafkaProducer(**settings) as producer:
+        assert (await producer.send_and_wait(allowed, b"1")).offset == 0
+    consumer = AIOKafkaConsumer(allowed, auto_offset_reset="earliest", group_id=allowed, **settings)
+    async with asyncio.timeout(WAIT_S), consumer:
+        assert (await consumer.getone()).value == b"1"
 
 
 @pytest.mark.job("java")

@@ -167,14 +167,11 @@ def test_uvicorn_has_its_protocol_and_server_state() -> None:
     assert {"connections", "tasks"} <= set(dir(state))
 
 
-def test_asyncio_marks_a_future_that_is_awaited() -> None:
-    async def check() -> None:
-        future = asyncio.get_running_loop().create_future()
-        before = future._asyncio_future_blocking
-        next(future.__await__())
-        assert (before, future._asyncio_future_blocking) == (False, True)
-
-    asyncio.run(check())
+async def test_asyncio_marks_a_future_that_is_awaited() -> None:
+    future = asyncio.get_running_loop().create_future()
+    before = future._asyncio_future_blocking
+    next(future.__await__())
+    assert (before, future._asyncio_future_blocking) == (False, True)
 
 
 def test_the_handler_of_asyncio_for_ctrl_c_is_recognized() -> None:

@@ -83,17 +83,14 @@ def test_invalid_topic_name(cluster: LocalCluster, name: str) -> None:
     assert re.search(r"empty|'\.' or '\.\.'|illegal|ASCII|longer|long", str(error)), str(error)
 
 
-def test_a_producer_of_an_invalid_topic_gets_an_error(cluster: LocalCluster) -> None:
-    async def main() -> None:
-        patient = {"max_block_ms": PATIENT_MS, "delivery_timeout_ms": PATIENT_MS}
-        async with AsyncProducer(bootstrap_servers=cluster.bootstrap_servers, **patient) as producer:
-            with pytest.raises(KafkaError) as caught:
-                async with asyncio.timeout(CALL_SECONDS):
-                    await producer.send_and_wait("no such name!", b"value")
-            assert caught.value.error_code is ErrorCode.INVALID_TOPIC_EXCEPTION
-            assert "no such name!" in str(caught.value)
-
-    asyncio.run(main())
+async def test_a_producer_of_an_invalid_topic_gets_an_error(cluster: LocalCluster) -> None:
+    patient = {"max_block_ms": PATIENT_MS, "delivery_timeout_ms": PATIENT_MS}
+    async with AsyncProducer(bootstrap_servers=cluster.bootstrap_servers, **patient) as producer:
+        with pytest.raises(KafkaError) as caught:
+            async with asyncio.timeout(CALL_SECONDS):
+                await producer.send_and_wait("no such name!", b"value")
+        assert caught.value.error_code is ErrorCode.INVALID_TOPIC_EXCEPTION
+        assert "no such name!" in str(caught.value)
 
 
 @pytest.mark.parametrize("factor", [4, 0, -2, 32767])

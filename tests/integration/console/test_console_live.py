@@ -65,30 +65,27 @@ async def happened(watcher: Watcher, title: str) -> Moment:
     return await until(watcher, find)
 
 
-def test_a_leader_is_cut_off_and_comes_back(cluster: StandingCluster) -> None:
+async def test_a_leader_is_cut_off_and_comes_back(cluster: StandingCluster) -> None:
     servers = cluster.layout.bootstrap_servers
     with Admin(bootstrap_servers=servers) as admin:
         admin.create_topics([NewTopic("letters", 1, 3)])
         leader = admin.describe_topics(["letters"])[0].partitions[0].leader
 
-    async def main() -> None:
-        visitors = Visitors({"bootstrap_servers": servers}, FolderNodes(cluster.layout.folder), with_login=False)
-        async with browser(visitors) as client:
-            await client.get(f"/?token={visitors.token}")
-            watcher = visitors._own.watcher
-            await until(watcher, lambda view: view.partitions)
-            assert "no other node can reach it" in await act(client, "cut off", f"broker-{leader}")
-            await happened(watcher, f"Node {leader} was cut off")
-            elected = await happened(watcher, f"leads now instead of broker {leader}")
-            shown = (await client.get(f"/live/moments/{elected.number}")).json()
-            assert {each["process"] for each in shown["brokers"] if each["broker_id"] == leader} == {"cut off"}
-            await until(watcher, lambda view: view.partitions[0].stale_leaders == (leader,))
-            assert "reaches the other nodes again" in await act(client, "reconnect", f"broker-{leader}")
-            await happened(watcher, f"broker {leader} joined the ISR")
-            await until(watcher, lambda view: not view.partitions[0].stale_leaders)
-        await visitors.close()
-
-    asyncio.run(main())
+    visitors = Visitors({"bootstrap_servers": servers}, FolderNodes(cluster.layout.folder), with_login=False)
+    async with browser(visitors) as client:
+        await client.get(f"/?token={visitors.token}")
+        watcher = visitors._own.watcher
+        await until(watcher, lambda view: view.partitions)
+        assert "no other node can reach it" in await act(client, "cut off", f"broker-{leader}")
+        await happened(watcher, f"Node {leader} was cut off")
+        elected = await happened(watcher, f"leads now instead of broker {leader}")
+        shown = (await client.get(f"/live/moments/{elected.number}")).json()
+        assert {each["process"] for each in shown["brokers"] if each["broker_id"] == leader} == {"cut off"}
+        await until(watcher, lambda view: view.partitions[0].stale_leaders == (leader,))
+        assert "reaches the other nodes again" in await act(client, "reconnect", f"broker-{leader}")
+        await happened(watcher, f"broker {leader} joined the ISR")
+        await until(watcher, lambda view: not view.partitions[0].stale_leaders)
+    await visitors.close()
 
 
 def test_the_consumer_of_the_load_is_a_member_of_a_group_that_commits(cluster: StandingCluster) -> None:
@@ -125,18 +122,15 @@ def test_the_command_shows_the_cluster_of_its_folder(cluster: StandingCluster) -
             console.terminate()
 
 
-def test_nodes_of_other_clusters_cannot_be_touched() -> None:
+async def test_nodes_of_other_clusters_cannot_be_touched() -> None:
     """This also holds for a visitor who logs in to a cluster on this machine."""
 
-    async def main() -> None:
-        visitors = Visitors({"bootstrap_servers": "127.0.0.1:1"}, None, with_login=False)
-        async with browser(visitors) as client:
-            page = (await client.get(f"/?token={visitors.token}")).text
-            assert 'data-can-break="no"' in page and 'id="act"' not in page
-            (visit,) = visitors._visits.values()
-            form = {"token": visit.form_token, "action": "cut off", "node": "broker-1"}
-            response = await client.post("/live/nodes", data=form, headers={"Accept": "application/json"})
-            assert "only nodes that `klamm up` has started" in response.json()["text"]
-        await visitors.close()
-
-    asyncio.run(main())
+    visitors = Visitors({"bootstrap_servers": "127.0.0.1:1"}, None, with_login=False)
+    async with browser(visitors) as client:
+        page = (await client.get(f"/?token={visitors.token}")).text
+        assert 'data-can-break="no"' in page and 'id="act"' not in page
+        (visit,) = visitors._visits.values()
+        form = {"token": visit.form_token, "action": "cut off", "node": "broker-1"}
+        response = await client.post("/live/nodes", data=form, headers={"Accept": "application/json"})
+        assert "only nodes that `klamm up` has started" in response.json()["text"]
+    await visitors.close()

@@ -72,18 +72,15 @@ def test_a_server_keeps_the_promises_of_a_store(server: S3Server) -> None:
     asyncio.run(keeps_its_promises(server.store("some/prefix"), 1_010))  # a page of a listing has 1,000
 
 
-def test_wrong_keys_are_an_outage_until_their_file_is_corrected(server: S3Server, tmp_path: Path) -> None:
-    async def main() -> None:
-        (keys := tmp_path / "keys").write_text(f"AWS_ACCESS_KEY_ID={server.key_id}\nAWS_SECRET_ACCESS_KEY=wrong\n")
-        store = store_with(server.settings() | {"remote.log.storage.credentials.location": str(keys)})
-        with pytest.raises(BucketError, match="403") as raised:
-            await store.get("missing")
-        assert type(raised.value) is BucketError
-        keys.write_bytes((server.folder / "keys").read_bytes())
-        with pytest.raises(MissingObjectError):
-            await store.get("missing")
-
-    asyncio.run(main())
+async def test_wrong_keys_are_an_outage_until_their_file_is_corrected(server: S3Server, tmp_path: Path) -> None:
+    (keys := tmp_path / "keys").write_text(f"AWS_ACCESS_KEY_ID={server.key_id}\nAWS_SECRET_ACCESS_KEY=wrong\n")
+    store = store_with(server.settings() | {"remote.log.storage.credentials.location": str(keys)})
+    with pytest.raises(BucketError, match="403") as raised:
+        await store.get("missing")
+    assert type(raised.value) is BucketError
+    keys.write_bytes((server.folder / "keys").read_bytes())
+    with pytest.raises(MissingObjectError):
+        await store.get("missing")
 
 
 def test_a_broker_serves_the_history_from_a_server(server: S3Server, monkeypatch: pytest.MonkeyPatch) -> None:

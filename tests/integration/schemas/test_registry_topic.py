@@ -97,22 +97,19 @@ def test_the_documented_permissions_suffice_unless_the_topic_must_be_changed() -
             asyncio.run(start(arguments, "unflushed"))
 
 
-def test_nothing_is_written_to_a_topic_that_was_created_again(cluster: LocalCluster) -> None:
-    async def run() -> None:
-        async with (
-            started_store(cluster, "lost") as old,
-            AsyncAdmin(bootstrap_servers=cluster.bootstrap_servers) as admin,
-        ):
-            await old.write(lambda state: set_config(state, "a", {"strict": True}))
-            await old.current()
-            await admin.delete_topics(["lost"])
-            await admin.create_topics([NewTopic("lost", 1, topic_configs={"cleanup.policy": "compact"})])
-            with pytest.raises(RegistryError, match="klamm schemas export"):
-                await old.write(lambda state: set_config(state, "b", {"strict": True}))
-            assert list((await old.current()).configs) == ["a"]
-            assert (await admin.list_offsets({("lost", 0): -1}))["lost", 0].offset == 0
-
-    asyncio.run(run())
+async def test_nothing_is_written_to_a_topic_that_was_created_again(cluster: LocalCluster) -> None:
+    async with (
+        started_store(cluster, "lost") as old,
+        AsyncAdmin(bootstrap_servers=cluster.bootstrap_servers) as admin,
+    ):
+        await old.write(lambda state: set_config(state, "a", {"strict": True}))
+        await old.current()
+        await admin.delete_topics(["lost"])
+        await admin.create_topics([NewTopic("lost", 1, topic_configs={"cleanup.policy": "compact"})])
+        with pytest.raises(RegistryError, match="klamm schemas export"):
+            await old.write(lambda state: set_config(state, "b", {"strict": True}))
+        assert list((await old.current()).configs) == ["a"]
+        assert (await admin.list_offsets({("lost", 0): -1}))["lost", 0].offset == 0
 
 
 def test_the_sample_of_the_page_registers_a_schema(cluster: LocalCluster, tmp_path: Path) -> None:

@@ -1,6 +1,5 @@
 """`klamm schemas`, records with schemas, backups of them, and confluent-kafka's serializers in the SDK."""
 
-import asyncio
 import csv
 import json
 import re
@@ -237,41 +236,36 @@ def test_a_search_and_a_queue_decode_records(shell: Shell) -> None:
     assert counts("--share finders -n 1") == [1]
 
 
-def test_async_serializers_lose_no_record_around_a_bad_one(shell: Shell) -> None:
+async def test_async_serializers_lose_no_record_around_a_bad_one(shell: Shell) -> None:
     shell("topics create async --partitions 1")
     order = TEA | {"item": "coffee"}  # confluent-kafka cannot read up to 5 bytes, even with the GUID in a header
     servers, partition = shell.cluster.bootstrap_servers, TopicPartition("async", 0)
 
-    async def run() -> None:
-        async with AsyncSchemaRegistryClient({"url": shell.url}) as registry:
-            conf = {"schema.id.serializer": header_schema_id_serializer}
-            writing = {
-                "key_serializer": StringSerializer(),
-                "value_serializer": await AsyncAvroSerializer(registry, ORDER, conf=conf),
-            }
-            reading = {
-                "key_deserializer": StringDeserializer(),
-                "value_deserializer": await AsyncAvroDeserializer(registry),
-            }
-            with pytest.raises(KafkaConfigurationError, match="AsyncProducer"):
-                Producer(bootstrap_servers=servers, **writing)
-            async with AsyncProducer(bootstrap_servers=servers, **writing) as producer:
-                await producer.send_and_wait("async", order, "ann")
-                shell("produce async --raw", "no schema")
-                await producer.send_and_wait("async", order, "bob")
-            async with AsyncConsumer(
-                "async", bootstrap_servers=servers, auto_offset_reset="earliest", **reading
-            ) as consumer:
-                assert [(each.key, each.value) for each in (await consumer.poll(WAIT_MS))[partition]] == [
-                    ("ann", order)
-                ]
-                with pytest.raises(BadRecordError):
-                    await consumer.poll(WAIT_MS)
-                assert await consumer.position(partition) == 1
-                consumer.seek(partition, 2)
-                assert (await consumer.getone()).key == "bob" and await consumer.position(partition) == 3
-
-    asyncio.run(run())
+    async with AsyncSchemaRegistryClient({"url": shell.url}) as registry:
+        conf = {"schema.id.serializer": header_schema_id_serializer}
+        writing = {
+            "key_serializer": StringSerializer(),
+            "value_serializer": await AsyncAvroSerializer(registry, ORDER, conf=conf),
+        }
+        reading = {
+            "key_deserializer": StringDeserializer(),
+            "value_deserializer": await AsyncAvroDeserializer(registry),
+        }
+        with pytest.raises(KafkaConfigurationError, match="AsyncProducer"):
+            Producer(bootstrap_servers=servers, **writing)
+        async with AsyncProducer(bootstrap_servers=servers, **writing) as producer:
+            await producer.send_and_wait("async", order, "ann")
+            shell("produce async --raw", "no schema")
+            await producer.send_and_wait("async", order, "bob")
+        async with AsyncConsumer(
+            "async", bootstrap_servers=servers, auto_offset_reset="earliest", **reading
+        ) as consumer:
+            assert [(each.key, each.value) for each in (await consumer.poll(WAIT_MS))[partition]] == [("ann", order)]
+            with pytest.raises(BadRecordError):
+                await consumer.poll(WAIT_MS)
+            assert await consumer.position(partition) == 1
+            consumer.seek(partition, 2)
+            assert (await consumer.getone()).key == "bob" and await consumer.position(partition) == 3
 
 
 def give_history(shell: Shell, name: str) -> int:

@@ -1,6 +1,5 @@
 """Hostile schemas and records harm only themselves, and no process of the sandbox is left behind."""
 
-import asyncio
 import os
 import subprocess
 import sys
@@ -82,22 +81,19 @@ def wait_until_nothing_is_left(spinning: Path) -> None:
     wait_for(lambda: not any(map(is_running, pids)) and not Path(folder).exists(), timeout_s=PROMPT_S)
 
 
-def test_every_function_with_asyncio() -> None:
-    async def main() -> None:
-        async with Sandbox() as sandbox:
-            sandbox.start()
-            assert await sandbox.check(Schema(SchemaType.AVRO, '{"type": "int"}')) == Forms('"int"', '"int"')
-            with pytest.raises(InvalidSchemaError, match="not JSON"):
-                await sandbox.check(Schema(SchemaType.AVRO, "{"))
-            assert await sandbox.render(STRING, "resolved") == '"string"'
-            [hazard] = await sandbox.compare(Schema(SchemaType.AVRO, '"bytes"'), STRING, Direction.FORWARD)
-            assert not hazard.is_incompatible
-            assert await sandbox.decode([(STRING, b"\4\xc3\xa9")]) == [Decoded('"é"')]
-            good, bad = await sandbox.encode([(STRING, b'"a"'), (STRING, b"a")])
-            assert good == Encoded(b"\2a")
-            assert bad.problem.startswith("it is not JSON")
-
-    asyncio.run(main())
+async def test_every_function_with_asyncio() -> None:
+    async with Sandbox() as sandbox:
+        sandbox.start()
+        assert await sandbox.check(Schema(SchemaType.AVRO, '{"type": "int"}')) == Forms('"int"', '"int"')
+        with pytest.raises(InvalidSchemaError, match="not JSON"):
+            await sandbox.check(Schema(SchemaType.AVRO, "{"))
+        assert await sandbox.render(STRING, "resolved") == '"string"'
+        [hazard] = await sandbox.compare(Schema(SchemaType.AVRO, '"bytes"'), STRING, Direction.FORWARD)
+        assert not hazard.is_incompatible
+        assert await sandbox.decode([(STRING, b"\4\xc3\xa9")]) == [Decoded('"é"')]
+        good, bad = await sandbox.encode([(STRING, b'"a"'), (STRING, b"a")])
+        assert good == Encoded(b"\2a")
+        assert bad.problem.startswith("it is not JSON")
 
 
 def test_a_bad_record_costs_only_itself(sandbox: BlockingSandbox) -> None:

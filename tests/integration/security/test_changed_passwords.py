@@ -53,19 +53,16 @@ async def log_in(client: KafkaClient, user: str, password: str) -> None:
 
 
 @pytest.mark.hole("65-open-connection")
-def test_a_thief_is_disconnected(cluster: LocalCluster, tmp_path: Path) -> None:
+async def test_a_thief_is_disconnected(cluster: LocalCluster, tmp_path: Path) -> None:
     password = cluster.add_user("ops")
     cluster.allow("ops", "alter")
     tls = ssl.create_default_context(cafile=cluster.client_settings("klamm")["ssl_cafile"])
     host, _, port = cluster.kafka_bootstrap_servers.rpartition(":")
 
-    async def main() -> None:
-        async with KafkaClient.connect(host, int(port), tls=tls) as thief:
-            await log_in(thief, "ops", password)
-            assert "User:ops" in run_as_admin(cluster, sample("stolen-password") + sample("stolen-review"), tmp_path)
-            assert await thief.is_closed()
-
-    asyncio.run(main())
+    async with KafkaClient.connect(host, int(port), tls=tls) as thief:
+        await log_in(thief, "ops", password)
+        assert "User:ops" in run_as_admin(cluster, sample("stolen-password") + sample("stolen-review"), tmp_path)
+        assert await thief.is_closed()
 
 
 @pytest.fixture
@@ -144,20 +141,17 @@ def test_a_tool_that_sets_its_own_password_again_only_reconnects(cluster: LocalC
 
 
 @pytest.mark.hole("65-console-visit")
-def test_a_visit_to_the_console_ends_with_its_password(cluster: LocalCluster) -> None:
+async def test_a_visit_to_the_console_ends_with_its_password(cluster: LocalCluster) -> None:
     password = cluster.add_user("ann")
     settings = cluster.client_settings("klamm", "ann")
     del settings["sasl_plain_username"], settings["sasl_plain_password"]
 
-    async def main() -> None:
-        visitors = Visitors(settings, None, with_login=True)
-        async with browser(visitors) as client:
-            await client.post("/login", data={"user": "ann", "password": password})
-            await asyncio.to_thread(cluster.add_user, "ann", password)
-            assert (await client.get("/topics")).url.path.endswith("/topics")
-            await asyncio.to_thread(cluster.add_user, "ann", "another")
-            await soon(lambda: not visitors._visits)
-            assert (await client.get("/learn")).url.path == "/login"
-        await visitors.close()
-
-    asyncio.run(main())
+    visitors = Visitors(settings, None, with_login=True)
+    async with browser(visitors) as client:
+        await client.post("/login", data={"user": "ann", "password": password})
+        await asyncio.to_thread(cluster.add_user, "ann", password)
+        assert (await client.get("/topics")).url.path.endswith("/topics")
+        await asyncio.to_thread(cluster.add_user, "ann", "another")
+        await soon(lambda: not visitors._visits)
+        assert (await client.get("/learn")).url.path == "/login"
+    await visitors.close()

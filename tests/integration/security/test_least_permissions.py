@@ -282,7 +282,7 @@ def test_a_standby(admin: Admin, new_user: NewUser, tmp_path: Path) -> None:
         assert standby_admin.describe_topics(["mails.delayed"])[0].delays_for
 
 
-def test_the_console(new_user: NewUser) -> None:
+async def test_the_console(new_user: NewUser) -> None:
     user = new_user("Viewing all of the console")
     pages = {
         "/topics": "orders",
@@ -298,19 +298,16 @@ def test_the_console(new_user: NewUser) -> None:
         "/access": "producer_byte_rate",
     }
 
-    async def visit() -> None:
-        visitors = Visitors(user.settings, None, with_login=True)
-        try:
-            async with browser(visitors) as client:
-                await client.post("/login", data={"user": user.name, "password": user.password})
-                for path, expected in pages.items():
-                    response = await client.get(path)
-                    assert response.status_code == 200 and expected in response.text, path
-                    assert "you need the permission" not in response.text, path
-        finally:
-            await visitors.close()
-
-    asyncio.run(visit())
+    visitors = Visitors(user.settings, None, with_login=True)
+    try:
+        async with browser(visitors) as client:
+            await client.post("/login", data={"user": user.name, "password": user.password})
+            for path, expected in pages.items():
+                response = await client.get(path)
+                assert response.status_code == 200 and expected in response.text, path
+                assert "you need the permission" not in response.text, path
+    finally:
+        await visitors.close()
 
 
 @pytest.fixture(scope="module")

@@ -1,6 +1,5 @@
 """Faults injected into the requests of real Kafka clients, on the cluster that the fixture `klamm` shares."""
 
-import asyncio
 import subprocess
 import sys
 from contextlib import ExitStack, closing
@@ -81,19 +80,16 @@ def test_a_paused_broker_keeps_no_call_waiting_and_gets_the_fault_later(klamm: K
     assert fault.wait().broker == 2
 
 
-def test_async_code_holds_a_request_and_lets_it_go_on(klamm: Kit) -> None:
-    async def main() -> None:
-        orders = await klamm.aio.topic("orders")
-        async with AIOKafkaProducer(**klamm.client_settings("aiokafka")) as producer:
-            async with klamm.aio.on("Produce").hold() as held:
-                sent = await producer.send("orders", b"a")
-                assert (await held.wait()).outcome == "pending"
-                assert await orders.records() == []
-                await held.release()
-            assert (await sent).offset == 0
-        assert [each.fault for each in await klamm.aio.requests("Produce")] == ["hold()"]
-
-    asyncio.run(main())
+async def test_async_code_holds_a_request_and_lets_it_go_on(klamm: Kit) -> None:
+    orders = await klamm.aio.topic("orders")
+    async with AIOKafkaProducer(**klamm.client_settings("aiokafka")) as producer:
+        async with klamm.aio.on("Produce").hold() as held:
+            sent = await producer.send("orders", b"a")
+            assert (await held.wait()).outcome == "pending"
+            assert await orders.records() == []
+            await held.release()
+        assert (await sent).offset == 0
+    assert [each.fault for each in await klamm.aio.requests("Produce")] == ["hold()"]
 
 
 def test_a_fault_that_does_not_fire_says_what_was_seen_instead(klamm: Kit) -> None:

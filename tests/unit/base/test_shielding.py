@@ -34,10 +34,7 @@ def test_work_that_fails_after_its_caller_was_cancelled_is_not_logged(another_wa
     assert not logged
 
 
-def test_the_caller_gets_the_result() -> None:
-    async def main() -> None:
-        work = asyncio.create_task(asyncio.sleep(0, "done"))
-        assert await shielded(work) == "done"
-        assert await shielded(work) == "done"
-
-    asyncio.run(main())
+async def test_the_caller_gets_the_result() -> None:
+    work = asyncio.create_task(asyncio.sleep(0, "done"))
+    assert await shielded(work) == "done"
+    assert await shielded(work) == "done"

@@ -79,42 +79,39 @@ def open_files_and_sockets() -> set[tuple[str, int]]:
 
 
 @pytest.mark.parametrize("step", BEFORE_REGISTRATION + AFTER_REGISTRATION)
-def test_a_failed_start_leaves_nothing_open(step: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_failed_start_leaves_nothing_open(step: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(f"klamm.broker.{step}", fail)
 
-    async def main() -> None:
-        await leave_clean_logs(tmp_path)
-        async with FakeQuorum() as quorum:
-            quorum.on_command = quorum.register
-            properties = {
-                "node.id": "1",
-                "log.dirs": str(tmp_path),
-                # The broker reserves a port for gRPC only if the settings name one.
-                "listeners": f"GRPC://127.0.0.1:{free_port()},KAFKA://127.0.0.1:0",
-                "controller.quorum.bootstrap.servers": f"127.0.0.1:{quorum.nodes[0].port}",
-            }
-            open_before = open_files_and_sockets()
-            server = BrokerServer(BrokerConfig.from_properties(properties))
-            with pytest.raises(PlantedError):
-                await server.start()
-            await server.stop()
+    await leave_clean_logs(tmp_path)
+    async with FakeQuorum() as quorum:
+        quorum.on_command = quorum.register
+        properties = {
+            "node.id": "1",
+            "log.dirs": str(tmp_path),
+            # The broker reserves a port for gRPC only if the settings name one.
+            "listeners": f"GRPC://127.0.0.1:{free_port()},KAFKA://127.0.0.1:0",
+            "controller.quorum.bootstrap.servers": f"127.0.0.1:{quorum.nodes[0].port}",
+        }
+        open_before = open_files_and_sockets()
+        server = BrokerServer(BrokerConfig.from_properties(properties))
+        with pytest.raises(PlantedError):
+            await server.start()
+        await server.stop()
+        if step in AFTER_REGISTRATION:
+            del server
+
+        def count_left_open() -> int:
             if step in AFTER_REGISTRATION:
-                del server
+                # A cancelled stream keeps the connection of its closed channel until the call object is freed,
+                # which is possible only once gRPC has completed the cancellation.
+                gc.collect()
+            return len(open_files_and_sockets() - open_before)
 
-            def count_left_open() -> int:
-                if step in AFTER_REGISTRATION:
-                    # A cancelled stream keeps the connection of its closed channel until the call object is freed,
-                    # which is possible only once gRPC has completed the cancellation.
-                    gc.collect()
-                return len(open_files_and_sockets() - open_before)
+        kept_by_grpc = 1 if step in WHILE_GRPC_IS_ONLY_BOUND else 0
+        await until(lambda: count_left_open() <= kept_by_grpc)
+    await until(lambda: asyncio.all_tasks() == {asyncio.current_task()})
 
-            kept_by_grpc = 1 if step in WHILE_GRPC_IS_ONLY_BOUND else 0
-            await until(lambda: count_left_open() <= kept_by_grpc)
-        await until(lambda: asyncio.all_tasks() == {asyncio.current_task()})
-
-        logs = open_logs(tmp_path)  # this fails if the folder is still locked
-        clean_epoch = logs.previous_broker_epoch
-        await logs.shutdown(clean=False)
-        assert clean_epoch == (LAST_EPOCH if step in BEFORE_REGISTRATION else None)
-
-    asyncio.run(main())
+    logs = open_logs(tmp_path)  # this fails if the folder is still locked
+    clean_epoch = logs.previous_broker_epoch
+    await logs.shutdown(clean=False)
+    assert clean_epoch == (LAST_EPOCH if step in BEFORE_REGISTRATION else None)

@@ -97,20 +97,17 @@ def stopped(
     return asyncio.run(main()), calls
 
 
-def test_brokers_may_have_a_port_for_each_other_without_certificates(tmp_path: Path) -> None:
+async def test_brokers_may_have_a_port_for_each_other_without_certificates(tmp_path: Path) -> None:
     path = tmp_path / "node.properties"
     path.write_text(
         f"node.id=1\nlog.dirs={tmp_path}\ncontroller.quorum.bootstrap.servers=127.0.0.1:9292\n"
         "listeners=GRPC://127.0.0.1:9192,NODES://127.0.0.1:0\n"
     )
 
-    async def main() -> None:
-        ports = GrpcPorts(BrokerConfig.load(path))
-        assert ports._bind_for_nodes() is not None
-        assert ports.nodes_port not in (0, 9192)
-        await ports.stop(0)
-
-    asyncio.run(main())
+    ports = GrpcPorts(BrokerConfig.load(path))
+    assert ports._bind_for_nodes() is not None
+    assert ports.nodes_port not in (0, 9192)
+    await ports.stop(0)
 
 
 @pytest.mark.parametrize(
@@ -265,21 +262,20 @@ def test_a_broker_that_is_stopped_before_its_start_does_not_begin(tmp_path: Path
     assert not (tmp_path / "data").exists()
 
 
-def test_a_start_that_fails_while_it_is_cancelled_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def main() -> None:
-        server = a_broker(tmp_path)
-        loop = asyncio.get_running_loop()
-        cancelled = threading.Event()
+async def test_a_start_that_fails_while_it_is_cancelled_is_reported(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    server = a_broker(tmp_path)
+    loop = asyncio.get_running_loop()
+    cancelled = threading.Event()
 
-        def fails(*_: object, **__: object) -> None:
-            loop.call_soon_threadsafe(server.request_stop)
-            loop.call_soon_threadsafe(loop.call_later, 0.01, cancelled.set)
-            assert cancelled.wait(10)
-            raise LogDirectoryError("the disk is gone")
+    def fails(*_: object, **__: object) -> None:
+        loop.call_soon_threadsafe(server.request_stop)
+        loop.call_soon_threadsafe(loop.call_later, 0.01, cancelled.set)
+        assert cancelled.wait(10)
+        raise LogDirectoryError("the disk is gone")
 
-        monkeypatch.setattr(LogManager, "open", fails)
-        with pytest.raises(LogDirectoryError, match="gone"):
-            await server.start_or_stop()
-        await server.stop()
-
-    asyncio.run(main())
+    monkeypatch.setattr(LogManager, "open", fails)
+    with pytest.raises(LogDirectoryError, match="gone"):
+        await server.start_or_stop()
+    await server.stop()

@@ -116,28 +116,25 @@ def test_series_keep_their_places_until_they_are_gone() -> None:
     assert "t0" not in history.topics and history.topics["a"][0].to_json() == [20]
 
 
-def test_the_page_says_when_a_series_is_not_kept(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_page_says_when_a_series_is_not_kept(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Workspace, "begin", lambda _: None)
     visitors = Visitors({"bootstrap_servers": "127.0.0.1:1"}, None, with_login=False)
     many = [topic(f"t{number}") for number in range(TOPICS_MAX + 1)]
     for step in (1, 2):
         visitors._own.sampler.history.add(sample(step, *many, lags={f"g{n}": Lag(n) for n in range(GROUPS_MAX + 1)}))
 
-    async def main() -> None:
-        async with browser(visitors) as client:
-            await client.get(f"/charts/rates.json?token={visitors.token}")
-            for query, has_charts, has_note in (
-                ("topic=t0", True, False),
-                ("group=g0", True, False),
-                (f"topic=t{TOPICS_MAX}", False, True),
-                (f"group=g{GROUPS_MAX}", False, True),
-                ("", True, True),
-            ):
-                found = (await client.get(f"/charts/lines.json?{query}")).json()
-                assert (bool(found["charts"]), bool(found["note"])) == (has_charts, has_note)
-            assert dict((await client.get("/charts/rates.json")).json())[f"t{TOPICS_MAX}"] == 20
-
-    asyncio.run(main())
+    async with browser(visitors) as client:
+        await client.get(f"/charts/rates.json?token={visitors.token}")
+        for query, has_charts, has_note in (
+            ("topic=t0", True, False),
+            ("group=g0", True, False),
+            (f"topic=t{TOPICS_MAX}", False, True),
+            (f"group=g{GROUPS_MAX}", False, True),
+            ("", True, True),
+        ):
+            found = (await client.get(f"/charts/lines.json?{query}")).json()
+            assert (bool(found["charts"]), bool(found["note"])) == (has_charts, has_note)
+        assert dict((await client.get("/charts/rates.json")).json())[f"t{TOPICS_MAX}"] == 20
 
 
 @pytest.mark.parametrize("with_login", [False, True])

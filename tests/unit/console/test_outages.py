@@ -38,18 +38,15 @@ def test_a_page_that_times_out_names_the_outage(monkeypatch: pytest.MonkeyPatch)
         asyncio.run(site.failing_fast(page)(request))  # type: ignore[arg-type]
 
 
-def test_pages_do_not_wait_for_a_cluster_that_is_gone() -> None:
+async def test_pages_do_not_wait_for_a_cluster_that_is_gone() -> None:
     """Each of their requests would be tried again for ten minutes here."""
 
-    async def main() -> None:
-        visitors = Visitors({"bootstrap_servers": "127.0.0.1:1", "request_timeout_ms": 600_000}, None, with_login=False)
-        async with browser(visitors) as client:
-            await client.get(f"/?token={visitors.token}")
-            for page in ("/topics", "/topics/orders/messages", "/groups/billing", "/clients", "/brokers", "/access"):
-                response = await client.get(page)
-                assert response.status_code == 502 and "The cluster does not answer: no broker" in response.text
-            watcher = visitors._own.watcher
-            await soon(lambda: "no broker responds" in watcher.problem)
-        await visitors.close()
-
-    asyncio.run(main())
+    visitors = Visitors({"bootstrap_servers": "127.0.0.1:1", "request_timeout_ms": 600_000}, None, with_login=False)
+    async with browser(visitors) as client:
+        await client.get(f"/?token={visitors.token}")
+        for page in ("/topics", "/topics/orders/messages", "/groups/billing", "/clients", "/brokers", "/access"):
+            response = await client.get(page)
+            assert response.status_code == 502 and "The cluster does not answer: no broker" in response.text
+        watcher = visitors._own.watcher
+        await soon(lambda: "no broker responds" in watcher.problem)
+    await visitors.close()

@@ -22,24 +22,21 @@ from klamm.console.visitors import ROOTS, VISIT_S_MAX, Visitors, Workspace
 from klamm.proto.errors import SaslAuthenticationFailedError
 
 
-def test_a_visit_ends_when_its_browser_has_asked_for_nothing_for_long() -> None:
+async def test_a_visit_ends_when_its_browser_has_asked_for_nothing_for_long() -> None:
     """Even if nobody else has come in since."""
 
-    async def main() -> None:
-        visitors = Visitors({"bootstrap_servers": "127.0.0.1:1"}, None, with_login=False)
-        async with browser(visitors, follow_redirects=False) as client:
-            await client.get(f"/?token={visitors.token}")
-            (visit,) = visitors._visits.values()
-            visit._used_s -= VISIT_S_MAX + 1
-            async with visit.request():  # such as an export
-                assert (await client.get("/learn")).status_code == 200
+    visitors = Visitors({"bootstrap_servers": "127.0.0.1:1"}, None, with_login=False)
+    async with browser(visitors, follow_redirects=False) as client:
+        await client.get(f"/?token={visitors.token}")
+        (visit,) = visitors._visits.values()
+        visit._used_s -= VISIT_S_MAX + 1
+        async with visit.request():  # such as an export
             assert (await client.get("/learn")).status_code == 200
-            visit._used_s -= VISIT_S_MAX + 1
-            assert (await client.get("/learn")).headers["location"] == "/login"
-            assert not visitors._visits
-        await visitors.close()
-
-    asyncio.run(main())
+        assert (await client.get("/learn")).status_code == 200
+        visit._used_s -= VISIT_S_MAX + 1
+        assert (await client.get("/learn")).headers["location"] == "/login"
+        assert not visitors._visits
+    await visitors.close()
 
 
 def test_the_address_on_the_command_line_of_a_browser_is_good_for_one_visit(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -82,20 +79,17 @@ ANN = {"user": "ann", "password": "right"}
 
 
 @pytest.mark.hole("22-cookie-path")
-def test_the_cookie_goes_to_no_address_that_others_know(team: Visitors) -> None:
-    async def main() -> None:
-        async with browser(team) as client, browser(team) as stranger:
-            await client.post("/login", data=ANN)
-            assert "cookie" in client.build_request("GET", "/learn").headers
-            for path in ("/", "/learn", ROOTS, f"{ROOTS}guessed/"):
-                assert "cookie" not in client.build_request("GET", f"http://console:9999{path}").headers
-                assert client.base_url.path.rstrip("/") not in (await stranger.get(path)).text
-            shared = await stranger.get(f"{client.base_url}learn")
-            assert shared.url.path == "/login"
-            assert (await stranger.post(shared.url, data=ANN)).url == f"{stranger.base_url}learn"
-            assert stranger.base_url != client.base_url
-
-    asyncio.run(main())
+async def test_the_cookie_goes_to_no_address_that_others_know(team: Visitors) -> None:
+    async with browser(team) as client, browser(team) as stranger:
+        await client.post("/login", data=ANN)
+        assert "cookie" in client.build_request("GET", "/learn").headers
+        for path in ("/", "/learn", ROOTS, f"{ROOTS}guessed/"):
+            assert "cookie" not in client.build_request("GET", f"http://console:9999{path}").headers
+            assert client.base_url.path.rstrip("/") not in (await stranger.get(path)).text
+        shared = await stranger.get(f"{client.base_url}learn")
+        assert shared.url.path == "/login"
+        assert (await stranger.post(shared.url, data=ANN)).url == f"{stranger.base_url}learn"
+        assert stranger.base_url != client.base_url
 
 
 def test_no_page_links_to_an_address_outside_of_its_visit() -> None:
@@ -170,24 +164,23 @@ def test_the_logins_of_one_user_end_no_visit_of_another(team: Visitors, monkeypa
 
 
 @pytest.mark.hole("23-live-views")
-def test_logging_out_takes_the_form_token_and_ends_searches(team: Visitors, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_logging_out_takes_the_form_token_and_ends_searches(
+    team: Visitors, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async def never(*_: object) -> None:
         await asyncio.Event().wait()
 
     monkeypatch.setattr(live_records, "described_topic", never)
 
-    async def main() -> None:
-        async with browser(team) as client:
-            await client.post("/login", data=ANN)
-            (visit,) = team._visits.values()
-            live = asyncio.create_task(client.get("/topics/orders/messages/live"))
-            await soon(lambda: visit._requests)
-            assert (await client.post("/logout")).status_code == 403 and not live.done()
-            assert (await client.post("/logout", data={"token": visit.form_token})).url.path == "/login"
-            await soon(live.done)
-            assert live.result().url.path == "/login"
-
-    asyncio.run(main())
+    async with browser(team) as client:
+        await client.post("/login", data=ANN)
+        (visit,) = team._visits.values()
+        live = asyncio.create_task(client.get("/topics/orders/messages/live"))
+        await soon(lambda: visit._requests)
+        assert (await client.post("/logout")).status_code == 403 and not live.done()
+        assert (await client.post("/logout", data={"token": visit.form_token})).url.path == "/login"
+        await soon(live.done)
+        assert live.result().url.path == "/login"
 
 
 def test_a_shared_console_starts_without_a_password_of_its_own(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:

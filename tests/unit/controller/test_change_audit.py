@@ -1,6 +1,5 @@
 """Every change leaves a line with the principal, the address and the names, and no line has a secret."""
 
-import asyncio
 import logging
 from typing import Any
 from uuid import uuid4
@@ -64,32 +63,29 @@ def lines(caplog: pytest.LogCaptureFixture) -> pytest.LogCaptureFixture:
 
 
 @pytest.mark.hole("21-no-audit-trail")
-def test_every_change_leaves_a_line_that_says_who_made_it(lines: pytest.LogCaptureFixture) -> None:
-    async def main() -> None:
-        node = OneController()
-        node.raft.lead()
-        await until(lambda: node.controller.is_active)
-        await node.sessions.stop()  # the broker sends no heartbeats, and must not be fenced
-        node.machine.on_change = lambda: None
+async def test_every_change_leaves_a_line_that_says_who_made_it(lines: pytest.LogCaptureFixture) -> None:
+    node = OneController()
+    node.raft.lead()
+    await until(lambda: node.controller.is_active)
+    await node.sessions.stop()  # the broker sends no heartbeats, and must not be fenced
+    node.machine.on_change = lambda: None
+    lines.clear()
+    register = register_command()
+    register.register_broker.metadata_version = METADATA_VERSION
+    epoch = (await node.submit(register)).register_broker.broker_epoch
+    unfence: Any = {"broker_id": 1, "broker_epoch": epoch}
+    await node.controller.propose(Command(request_id=uuid4().bytes, unfence_broker=unfence))
+    await node.submit(of_ann(delete_topics={"topics": [{"name": "missing"}]}))
+    assert "changed" not in lines.text, "neither the routine of nodes, nor what has failed"
+    for content, words in CHANGES:
         lines.clear()
-        register = register_command()
-        register.register_broker.metadata_version = METADATA_VERSION
-        epoch = (await node.submit(register)).register_broker.broker_epoch
-        unfence: Any = {"broker_id": 1, "broker_epoch": epoch}
-        await node.controller.propose(Command(request_id=uuid4().bytes, unfence_broker=unfence))
-        await node.submit(of_ann(delete_topics={"topics": [{"name": "missing"}]}))
-        assert "changed" not in lines.text, "neither the routine of nodes, nor what has failed"
-        for content, words in CHANGES:
-            lines.clear()
-            response = await node.submit(of_ann(**content))
-            assert [line for line in lines.messages if line.startswith(WHO) and words in line], (
-                lines.messages,
-                response,
-            )
-            assert "hush" not in lines.text
-        await node.stop()
-
-    asyncio.run(main())
+        response = await node.submit(of_ann(**content))
+        assert [line for line in lines.messages if line.startswith(WHO) and words in line], (
+            lines.messages,
+            response,
+        )
+        assert "hush" not in lines.text
+    await node.stop()
 
 
 @pytest.mark.parametrize("kind", [field.name for field in MetadataRecord.DESCRIPTOR.fields])

@@ -1,6 +1,5 @@
 """Which brokers each controller hears, and when the active one should hand over to a standby."""
 
-import asyncio
 from collections.abc import Collection, Iterable, Mapping
 from typing import Any
 
@@ -115,29 +114,26 @@ def test_old_reports_do_not_count() -> None:
     assert controller.contacts.of(NodeId(2)) is None
 
 
-def test_a_question_counts_only_if_certificates_can_confirm_its_broker_and_it_is_of_this_cluster() -> None:
-    async def main() -> None:
-        node = OneController()
-        node.raft.lead()
-        await until(lambda: node.controller.is_active)
-        controller = Controller(fenced=())
-        controller.now_ms = WINDOW_MS
-        service = ControllerService(
-            node_id=ACTIVE,
-            raft=node.raft,
-            machine=node.machine,
-            controller=node.controller,
-            sessions=node.sessions,
-            contacts=controller.contacts,
-        )
-        context: Any = None
-        ours = MetadataPosition(cluster_id=node.machine.image.cluster_id)
-        for broker_id, seen in ((1, None), (2, MetadataPosition(cluster_id="another")), (3, ours)):
-            await service.DescribeQuorum(DescribeQuorumRequest(broker_id=broker_id, seen=seen), context)
-        assert controller.contacts.of(ACTIVE) == ControllerContacts(brokers=[3], controllers=VOTERS)
-        await node.stop()
-
-    asyncio.run(main())
+async def test_a_question_counts_only_if_certificates_can_confirm_its_broker_and_it_is_of_this_cluster() -> None:
+    node = OneController()
+    node.raft.lead()
+    await until(lambda: node.controller.is_active)
+    controller = Controller(fenced=())
+    controller.now_ms = WINDOW_MS
+    service = ControllerService(
+        node_id=ACTIVE,
+        raft=node.raft,
+        machine=node.machine,
+        controller=node.controller,
+        sessions=node.sessions,
+        contacts=controller.contacts,
+    )
+    context: Any = None
+    ours = MetadataPosition(cluster_id=node.machine.image.cluster_id)
+    for broker_id, seen in ((1, None), (2, MetadataPosition(cluster_id="another")), (3, ours)):
+        await service.DescribeQuorum(DescribeQuorumRequest(broker_id=broker_id, seen=seen), context)
+    assert controller.contacts.of(ACTIVE) == ControllerContacts(brokers=[3], controllers=VOTERS)
+    await node.stop()
 
 
 def test_a_controller_reports_the_brokers_of_its_last_window_once_it_has_run_that_long() -> None:

@@ -40,7 +40,7 @@ class Machine(MetadataStateMachine):
         return self.now
 
 
-def test_it_hands_over_as_soon_as_the_maintenance_begins() -> None:
+async def test_it_hands_over_as_soon_as_the_maintenance_begins() -> None:
     class Raft:
         def __init__(self) -> None:
             self.asked: asyncio.Future[Collection[NodeId]] = asyncio.Future()
@@ -49,14 +49,11 @@ def test_it_hands_over_as_soon_as_the_maintenance_begins() -> None:
             self.asked.set_result(avoid)
             return None
 
-    async def main() -> None:
-        raft, machine = Raft(), Machine(MetadataLog())
-        task = asyncio.create_task(leave_during_maintenance(NodeId(1), raft, machine))
-        await asyncio.sleep(0)
-        assert not raft.asked.done()
-        machine.now = image(1, 1)
-        machine.log.wake()
-        assert await raft.asked == {1}
-        task.cancel()
-
-    asyncio.run(main())
+    raft, machine = Raft(), Machine(MetadataLog())
+    task = asyncio.create_task(leave_during_maintenance(NodeId(1), raft, machine))
+    await asyncio.sleep(0)
+    assert not raft.asked.done()
+    machine.now = image(1, 1)
+    machine.log.wake()
+    assert await raft.asked == {1}
+    task.cancel()

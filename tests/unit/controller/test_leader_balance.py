@@ -87,22 +87,19 @@ class Controller:
         return CommandResponse()
 
 
-def test_only_the_active_controller_elects() -> None:
-    async def main() -> None:
-        state = image(leader=2, isr=(2, 1))
-        idle = Controller(state, active=False)
-        assert await balance_once(idle) == 0
-        assert idle.proposed == []
-        active = Controller(state, active=True)
-        assert await balance_once(active) == 1
-        (command,) = active.proposed
-        assert command.elect_leaders.election_type == ELECTION_PREFERRED
-        assert [(entry.topic, entry.partition) for entry in command.elect_leaders.partitions] == [("t", 0)]
-        balanced = Controller(image(leader=1, isr=(1, 2)), active=True)
-        assert await balance_once(balanced) == 0
-        assert balanced.proposed == []
-
-    asyncio.run(main())
+async def test_only_the_active_controller_elects() -> None:
+    state = image(leader=2, isr=(2, 1))
+    idle = Controller(state, active=False)
+    assert await balance_once(idle) == 0
+    assert idle.proposed == []
+    active = Controller(state, active=True)
+    assert await balance_once(active) == 1
+    (command,) = active.proposed
+    assert command.elect_leaders.election_type == ELECTION_PREFERRED
+    assert [(entry.topic, entry.partition) for entry in command.elect_leaders.partitions] == [("t", 0)]
+    balanced = Controller(image(leader=1, isr=(1, 2)), active=True)
+    assert await balance_once(balanced) == 0
+    assert balanced.proposed == []
 
 
 def test_a_broker_that_has_just_started_gets_nothing_back_until_the_next_check() -> None:

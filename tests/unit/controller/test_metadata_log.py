@@ -84,21 +84,18 @@ def test_who_was_up_to_date_needs_no_snapshot_for_a_large_command(bounds: dict[s
     assert log.start_offset > known
 
 
-def test_reset_begins_at_a_snapshot_and_wakes_readers() -> None:
-    async def main() -> None:
-        log = MetadataLog()
-        waiting = asyncio.ensure_future(log.wait_for_change())
-        await asyncio.sleep(0)
-        log.reset(50)
-        await asyncio.wait_for(waiting, 5)
-        assert (log.start_offset, log.end_offset) == (50, 50)
-        later = asyncio.ensure_future(log.wait_for_change())
-        await asyncio.sleep(0)
-        assert not later.done()
-        log.append(records(1))
-        await asyncio.wait_for(later, 5)
-
-    asyncio.run(main())
+async def test_reset_begins_at_a_snapshot_and_wakes_readers() -> None:
+    log = MetadataLog()
+    waiting = asyncio.ensure_future(log.wait_for_change())
+    await asyncio.sleep(0)
+    log.reset(50)
+    await asyncio.wait_for(waiting, 5)
+    assert (log.start_offset, log.end_offset) == (50, 50)
+    later = asyncio.ensure_future(log.wait_for_change())
+    await asyncio.sleep(0)
+    assert not later.done()
+    log.append(records(1))
+    await asyncio.wait_for(later, 5)
 
 
 @pytest.mark.job("slow")

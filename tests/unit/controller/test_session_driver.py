@@ -268,18 +268,15 @@ def test_a_broker_that_wants_to_leave_is_informed_when_it_may_without_asking_aga
     run(test)
 
 
-def test_answers_are_not_queued() -> None:
-    async def main() -> None:
-        stream = SessionStream()
-        for offset in range(1_000):
-            stream.respond(BrokerHeartbeatResponse(active_controller_id=offset))
-        stream.end()
-        response = await stream.next_response()
-        assert response is not None
-        assert response.active_controller_id == 999
-        assert await stream.next_response() is None
-
-    asyncio.run(main())
+async def test_answers_are_not_queued() -> None:
+    stream = SessionStream()
+    for offset in range(1_000):
+        stream.respond(BrokerHeartbeatResponse(active_controller_id=offset))
+    stream.end()
+    response = await stream.next_response()
+    assert response is not None
+    assert response.active_controller_id == 999
+    assert await stream.next_response() is None
 
 
 def test_all_brokers_learn_whose_disk_is_full_and_whoever_asks_how_full_each_is() -> None:

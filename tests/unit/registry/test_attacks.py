@@ -165,18 +165,15 @@ class SlowParser(InlineParser):
 
 
 @pytest.mark.buffers("schemas to parse")
-def test_the_slow_schemas_of_one_client_neither_hold_up_others_nor_pile_up() -> None:
-    async def main() -> None:
-        parser = SlowParser()
-        asked = decision_runner.DecisionRunner(parser)
-        schemas = [Schema(SchemaType.AVRO, str(number)) for number in range(decision_runner.WAITING_PER_CLIENT_MAX + 1)]
-        *waiting, too_many = (asyncio.create_task(check(asked, "mallory", each)) for each in schemas)
-        other = asyncio.create_task(check(asked, "ann", Schema(SchemaType.AVRO, MONEY)))
-        await asyncio.sleep(0)
-        assert other.done() and other.exception() is None
-        assert isinstance(error := too_many.exception(), RegistryError) and error.code is Code.UNAVAILABLE
-        parser.released.set()
-        await asyncio.gather(*waiting, check(asked, "ann", schemas[-1]))
-        await check(asked, "mallory", Schema(SchemaType.AVRO, FORGED))
-
-    asyncio.run(main())
+async def test_the_slow_schemas_of_one_client_neither_hold_up_others_nor_pile_up() -> None:
+    parser = SlowParser()
+    asked = decision_runner.DecisionRunner(parser)
+    schemas = [Schema(SchemaType.AVRO, str(number)) for number in range(decision_runner.WAITING_PER_CLIENT_MAX + 1)]
+    *waiting, too_many = (asyncio.create_task(check(asked, "mallory", each)) for each in schemas)
+    other = asyncio.create_task(check(asked, "ann", Schema(SchemaType.AVRO, MONEY)))
+    await asyncio.sleep(0)
+    assert other.done() and other.exception() is None
+    assert isinstance(error := too_many.exception(), RegistryError) and error.code is Code.UNAVAILABLE
+    parser.released.set()
+    await asyncio.gather(*waiting, check(asked, "ann", schemas[-1]))
+    await check(asked, "mallory", Schema(SchemaType.AVRO, FORGED))

@@ -58,16 +58,13 @@ async def until_closed(reader: asyncio.StreamReader) -> bytes:
         ("IDLE_S_MAX", GET + GET[:10]),
     ],
 )
-def test_a_slow_client_is_disconnected(monkeypatch: pytest.MonkeyPatch, limit: str, data: bytes) -> None:
+async def test_a_slow_client_is_disconnected(monkeypatch: pytest.MonkeyPatch, limit: str, data: bytes) -> None:
     for each in ("FIRST_REQUEST_S_MAX", "REQUEST_S_MAX", "IDLE_S_MAX"):
         monkeypatch.setattr(listener, each, 0.05 if each == limit else 1000)
 
-    async def run() -> None:
-        async with serving() as (listeners, send):
-            await until_closed(await send(data))
-            assert not listeners.limits.connections.total
-
-    asyncio.run(run())
+    async with serving() as (listeners, send):
+        await until_closed(await send(data))
+        assert not listeners.limits.connections.total
 
 
 def test_endless_headers_are_refused() -> None:
@@ -79,15 +76,12 @@ def test_endless_headers_are_refused() -> None:
 
 
 @pytest.mark.buffers("http_connections")
-def test_silent_connections_cannot_keep_a_client_out() -> None:
-    async def run() -> None:
-        async with serving(max_connections="2") as (listeners, send):
-            silent = [await send(b"") for _ in range(4)]
-            assert b" 200 " in await (await send(GET)).readline()
-            assert [await until_closed(each) for each in silent[:3]] == [b""] * 3
-            assert listeners.limits.connections.total == 2
-
-    asyncio.run(run())
+async def test_silent_connections_cannot_keep_a_client_out() -> None:
+    async with serving(max_connections="2") as (listeners, send):
+        silent = [await send(b"") for _ in range(4)]
+        assert b" 200 " in await (await send(GET)).readline()
+        assert [await until_closed(each) for each in silent[:3]] == [b""] * 3
+        assert listeners.limits.connections.total == 2
 
 
 @pytest.mark.parametrize(("proxies", "seen"), [("", "127.0.0.1"), ("10.0.0.9", "127.0.0.1"), ("127.0.0.1", "10.1.1.1")])
@@ -99,22 +93,19 @@ def test_only_a_trusted_proxy_may_tell_the_clients_address(proxies: str, seen: s
     assert asyncio.run(run()).endswith(f"from {seen}.".encode())
 
 
-def test_a_connection_that_is_closed_with_unsent_data_ends_without_an_error() -> None:
+async def test_a_connection_that_is_closed_with_unsent_data_ends_without_an_error() -> None:
     body, serving_tasks = bytes(16 << 20), list[asyncio.Task[None]]()
 
-    async def run() -> None:
-        async def large(scope: Any, receive: Any, send: Any) -> None:
-            serving_tasks.extend(listeners._serving)
-            scope[EXCHANGE].transport.write(body)  # more than the socket takes at once
-            scope[EXCHANGE].transport.close()
-            while (await receive())["type"] != "http.disconnect":
-                pass
+    async def large(scope: Any, receive: Any, send: Any) -> None:
+        serving_tasks.extend(listeners._serving)
+        scope[EXCHANGE].transport.write(body)  # more than the socket takes at once
+        scope[EXCHANGE].transport.close()
+        while (await receive())["type"] != "http.disconnect":
+            pass
 
-        async with serving(large) as (listeners, send):
-            assert len(await until_closed(await send(GET))) == len(body)
-            assert await asyncio.gather(*serving_tasks) == [None]
-
-    asyncio.run(run())
+    async with serving(large) as (listeners, send):
+        assert len(await until_closed(await send(GET))) == len(body)
+        assert await asyncio.gather(*serving_tasks) == [None]
 
 
 def test_a_request_under_way_is_answered_during_a_stop() -> None:
@@ -138,14 +129,11 @@ def test_a_request_under_way_is_answered_during_a_stop() -> None:
     assert asyncio.run(run()).endswith(b"from 127.0.0.1.")
 
 
-def test_a_port_that_is_taken_is_named() -> None:
-    async def run() -> None:
-        async with serving() as (listeners, _):
-            second = listener.Listeners(RegistrySettings.from_properties({"listeners": str(listeners.urls[0])}))
-            with pytest.raises(OSError, match=f"cannot listen on {listeners.urls[0]}: .*choose another one"):
-                second.hold()
-
-    asyncio.run(run())
+async def test_a_port_that_is_taken_is_named() -> None:
+    async with serving() as (listeners, _):
+        second = listener.Listeners(RegistrySettings.from_properties({"listeners": str(listeners.urls[0])}))
+        with pytest.raises(OSError, match=f"cannot listen on {listeners.urls[0]}: .*choose another one"):
+            second.hold()
 
 
 async def connect(stack: AsyncExitStack, listeners: listener.Listeners, host: str, data: bytes) -> asyncio.StreamReader:
@@ -156,36 +144,30 @@ async def connect(stack: AsyncExitStack, listeners: listener.Listeners, host: st
 
 
 @pytest.mark.buffers("http_requests")
-def test_unfinished_bodies_of_one_address_leave_room_for_another() -> None:
+async def test_unfinished_bodies_of_one_address_leave_room_for_another() -> None:
     post = b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\n"
 
-    async def run() -> None:
-        async with serving() as (listeners, send), AsyncExitStack() as stack:
-            requests = listeners.limits.requests
-            requests.limit = 100_000
-            await connect(stack, listeners, "127.0.0.2", post % 99_999 + bytes(40_000))
-            await soon(lambda: requests.total == 40_000)
-            assert not await until_closed(await connect(stack, listeners, "127.0.0.2", post % 99_999 + bytes(40_000)))
-            assert b" 200 " in await (await send(post % 20_000 + bytes(20_000))).readline()
-            await soon(lambda: requests.total == 40_000)
-
-    asyncio.run(run())
+    async with serving() as (listeners, send), AsyncExitStack() as stack:
+        requests = listeners.limits.requests
+        requests.limit = 100_000
+        await connect(stack, listeners, "127.0.0.2", post % 99_999 + bytes(40_000))
+        await soon(lambda: requests.total == 40_000)
+        assert not await until_closed(await connect(stack, listeners, "127.0.0.2", post % 99_999 + bytes(40_000)))
+        assert b" 200 " in await (await send(post % 20_000 + bytes(20_000))).readline()
+        await soon(lambda: requests.total == 40_000)
 
 
 @pytest.mark.buffers("http_responses")
-def test_unread_responses_of_one_address_are_closed_and_another_is_served() -> None:
+async def test_unread_responses_of_one_address_are_closed_and_another_is_served() -> None:
     body = bytes(16 << 20)
 
-    async def run() -> None:
-        async with serving(Response(body)) as (listeners, send), AsyncExitStack() as stack:
-            responses = listeners.limits.responses
-            for _ in range(6):
-                await (await connect(stack, listeners, "127.0.0.2", GET)).readline()
-            assert responses.actions["closed"] == 2 and responses.total <= responses.limit // 2
-            is_intact = (await until_closed(await send(GET[:-2] + b"Connection: close\r\n\r\n"))).endswith(body)
-            assert is_intact
-
-    asyncio.run(run())
+    async with serving(Response(body)) as (listeners, send), AsyncExitStack() as stack:
+        responses = listeners.limits.responses
+        for _ in range(6):
+            await (await connect(stack, listeners, "127.0.0.2", GET)).readline()
+        assert responses.actions["closed"] == 2 and responses.total <= responses.limit // 2
+        is_intact = (await until_closed(await send(GET[:-2] + b"Connection: close\r\n\r\n"))).endswith(body)
+        assert is_intact
 
 
 @pytest.mark.parametrize("uris", [[], [str(NodeName("orders", NodeRole.BROKER, 1))]], ids=["server", "node"])

@@ -1,6 +1,5 @@
 """A node reaches another one at its last known address, but only while the name servers do not answer."""
 
-import asyncio
 import socket
 import threading
 import uuid
@@ -56,49 +55,40 @@ def name_servers(monkeypatch: pytest.MonkeyPatch) -> NameServers:
 @pytest.mark.parametrize(
     ("address", "target"), [("10.0.0.1", "ipv4:10.0.0.1:9292"), ("fd00::1", "ipv6:[fd00::1]:9292")]
 )
-def test_the_last_address_is_used_until_a_name_server_answers(
+async def test_the_last_address_is_used_until_a_name_server_answers(
     name_servers: NameServers, address: str, target: str
 ) -> None:
-    async def main() -> None:
-        addresses = KnownAddresses(name_servers.host)
-        await name_servers.answer(addresses, address)
-        await name_servers.answer(addresses, socket.EAI_AGAIN)
-        assert addresses.fallback("9292") == target
-        await name_servers.answer(addresses, address)
-        await until(lambda: addresses.fallback("9292") is None)
-
-    asyncio.run(main())
+    addresses = KnownAddresses(name_servers.host)
+    await name_servers.answer(addresses, address)
+    await name_servers.answer(addresses, socket.EAI_AGAIN)
+    assert addresses.fallback("9292") == target
+    await name_servers.answer(addresses, address)
+    await until(lambda: addresses.fallback("9292") is None)
 
 
-def test_the_address_of_a_name_that_was_removed_is_forgotten(name_servers: NameServers) -> None:
-    async def main() -> None:
-        addresses = KnownAddresses(name_servers.host)
-        for result in ("10.0.0.1", socket.EAI_NONAME, socket.EAI_AGAIN):
-            await name_servers.answer(addresses, result)
-        assert addresses.fallback("9292") is None
-
-    asyncio.run(main())
+async def test_the_address_of_a_name_that_was_removed_is_forgotten(name_servers: NameServers) -> None:
+    addresses = KnownAddresses(name_servers.host)
+    for result in ("10.0.0.1", socket.EAI_NONAME, socket.EAI_AGAIN):
+        await name_servers.answer(addresses, result)
+    assert addresses.fallback("9292") is None
 
 
 @pytest.mark.job("slow")
-def test_a_channel_connects_while_a_look_up_hangs(name_servers: NameServers) -> None:
+async def test_a_channel_connects_while_a_look_up_hangs(name_servers: NameServers) -> None:
     async def echo(request: bytes, context: object) -> bytes:
         return request
 
-    async def main() -> None:
-        methods = {"Echo": grpc.unary_unary_rpc_method_handler(echo)}
-        server = grpc.aio.server(handlers=[grpc.method_handlers_generic_handler("Test", methods)])
-        port = server.add_insecure_port("127.0.0.1:0")
-        await server.start()
-        addresses = known_addresses(name_servers.host)
-        await name_servers.answer(addresses, "127.0.0.1")
-        name_servers.may_answer.clear()
-        try:
-            await until(lambda: addresses.look_up() or addresses.fallback(str(port)))
-            async with channels.controller_channel(f"{name_servers.host}:{port}", TCP) as channel:
-                assert await channel.unary_unary("/Test/Echo")(b"hello") == b"hello"
-        finally:
-            name_servers.may_answer.set()
-            await server.stop(None)
-
-    asyncio.run(main())
+    methods = {"Echo": grpc.unary_unary_rpc_method_handler(echo)}
+    server = grpc.aio.server(handlers=[grpc.method_handlers_generic_handler("Test", methods)])
+    port = server.add_insecure_port("127.0.0.1:0")
+    await server.start()
+    addresses = known_addresses(name_servers.host)
+    await name_servers.answer(addresses, "127.0.0.1")
+    name_servers.may_answer.clear()
+    try:
+        await until(lambda: addresses.look_up() or addresses.fallback(str(port)))
+        async with channels.controller_channel(f"{name_servers.host}:{port}", TCP) as channel:
+            assert await channel.unary_unary("/Test/Echo")(b"hello") == b"hello"
+    finally:
+        name_servers.may_answer.set()
+        await server.stop(None)

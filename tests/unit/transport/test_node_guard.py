@@ -147,87 +147,78 @@ async def every_call(channel: grpc.aio.Channel, node_id: int, *, writes: bool = 
     return ended
 
 
-def test_a_certificate_is_good_for_its_own_node_only(tmp_path: Path) -> None:
-    async def main() -> None:
-        server, address, servicer = await serve(Node(tmp_path, 1).network())
-        try:
-            async with channels.controller_channel(address, Node(tmp_path, 2).network()) as channel:
-                assert await every_call(channel, 2) == ["OK"] * 4
-                assert servicer.received == [2] * 4
-                assert await every_call(channel, 3) == ["PERMISSION_DENIED"] * 4
-                raft: Any = RaftStub(channel)
-                with pytest.raises(grpc.aio.AioRpcError, match="only a controller of this cluster"):
-                    await raft.Exchange()  # without a message: see `every_call`
-            async with channels.raft_channel(address, Node(tmp_path, 2, NodeRole.CONTROLLER).network()) as channel:
-                raft = RaftStub(channel)
-                with pytest.raises(grpc.aio.AioRpcError, match="the message is from controller 3"):
-                    await raft.Exchange(one_of(RaftMessage(sender_id=3)))
-                assert servicer.received == [2] * 4
-                await raft.Exchange(one_of(RaftMessage(sender_id=2)))
-                assert servicer.received == [2] * 5
-        finally:
-            await server.stop(None)
-
-    asyncio.run(main())
+async def test_a_certificate_is_good_for_its_own_node_only(tmp_path: Path) -> None:
+    server, address, servicer = await serve(Node(tmp_path, 1).network())
+    try:
+        async with channels.controller_channel(address, Node(tmp_path, 2).network()) as channel:
+            assert await every_call(channel, 2) == ["OK"] * 4
+            assert servicer.received == [2] * 4
+            assert await every_call(channel, 3) == ["PERMISSION_DENIED"] * 4
+            raft: Any = RaftStub(channel)
+            with pytest.raises(grpc.aio.AioRpcError, match="only a controller of this cluster"):
+                await raft.Exchange()  # without a message: see `every_call`
+        async with channels.raft_channel(address, Node(tmp_path, 2, NodeRole.CONTROLLER).network()) as channel:
+            raft = RaftStub(channel)
+            with pytest.raises(grpc.aio.AioRpcError, match="the message is from controller 3"):
+                await raft.Exchange(one_of(RaftMessage(sender_id=3)))
+            assert servicer.received == [2] * 4
+            await raft.Exchange(one_of(RaftMessage(sender_id=2)))
+            assert servicer.received == [2] * 5
+    finally:
+        await server.stop(None)
 
 
-def test_callers_that_are_not_nodes_are_refused(tmp_path: Path) -> None:
+async def test_callers_that_are_not_nodes_are_refused(tmp_path: Path) -> None:
     """The first has no certificate, the second one of another authority, and the third one that has expired."""
 
-    async def main() -> None:
-        server, address, servicer = await serve(Node(tmp_path, 1).network())
-        expired = CertificateAuthority(OLD_CA.key_store, NOW_S - 1_000)
-        key_stores = [
-            None,
-            NEW_CA.issue("stranger", uris=["klamm://test/broker/2"]),
-            expired.issue("late", uris=["klamm://test/broker/2"], days=0),
-        ]
-        try:
-            for key_store in key_stores:
-                key, chain = (None, None) if key_store is None else (key_store, key_store)
-                credentials = grpc.ssl_channel_credentials(OLD_CA.certificate, key, chain)
-                async with grpc.aio.secure_channel(address, credentials) as channel:
-                    assert await every_call(channel, 2, writes=False) == ["UNAVAILABLE"] * 4
-            async with channels.controller_channel(address) as channel:
-                assert await every_call(channel, 2, writes=False) == ["UNAVAILABLE"] * 4
-            client = OLD_CA.issue("alice")  # of the same authority, but no node
-            credentials = grpc.ssl_channel_credentials(OLD_CA.certificate, client, client)
+    server, address, servicer = await serve(Node(tmp_path, 1).network())
+    expired = CertificateAuthority(OLD_CA.key_store, NOW_S - 1_000)
+    key_stores = [
+        None,
+        NEW_CA.issue("stranger", uris=["klamm://test/broker/2"]),
+        expired.issue("late", uris=["klamm://test/broker/2"], days=0),
+    ]
+    try:
+        for key_store in key_stores:
+            key, chain = (None, None) if key_store is None else (key_store, key_store)
+            credentials = grpc.ssl_channel_credentials(OLD_CA.certificate, key, chain)
             async with grpc.aio.secure_channel(address, credentials) as channel:
-                assert await every_call(channel, 2, writes=False) == ["PERMISSION_DENIED"] * 4
-                unread: Any = channel.stream_unary("/klamm.v1.Controller/Submit")()
-                async with asyncio.timeout(20):  # it must not wait for a request, which could be large
-                    assert await unread.code() is grpc.StatusCode.PERMISSION_DENIED
-            assert not servicer.received
-        finally:
-            await server.stop(None)
-
-    asyncio.run(main())
+                assert await every_call(channel, 2, writes=False) == ["UNAVAILABLE"] * 4
+        async with channels.controller_channel(address) as channel:
+            assert await every_call(channel, 2, writes=False) == ["UNAVAILABLE"] * 4
+        client = OLD_CA.issue("alice")  # of the same authority, but no node
+        credentials = grpc.ssl_channel_credentials(OLD_CA.certificate, client, client)
+        async with grpc.aio.secure_channel(address, credentials) as channel:
+            assert await every_call(channel, 2, writes=False) == ["PERMISSION_DENIED"] * 4
+            unread: Any = channel.stream_unary("/klamm.v1.Controller/Submit")()
+            async with asyncio.timeout(20):  # it must not wait for a request, which could be large
+                assert await unread.code() is grpc.StatusCode.PERMISSION_DENIED
+        assert not servicer.received
+    finally:
+        await server.stop(None)
 
 
 @pytest.mark.job("slow")
-def test_clients_leave_capacity_for_the_calls_of_nodes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_clients_leave_capacity_for_the_calls_of_nodes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Anybody with a certificate may ask for the health of a node. Such calls must not stay open."""
     # gRPC counts a call a little longer than its client sees it, so a limit of a few would refuse calls by chance.
     monkeypatch.setattr(channels, "NODE_CALLS_MAX", 30)
 
-    async def main() -> None:
-        server, address, _ = await serve(Node(tmp_path, 1).network())
-        client = OLD_CA.issue("alice")
-        credentials = grpc.ssl_channel_credentials(OLD_CA.certificate, client, client)
-        try:
-            async with grpc.aio.secure_channel(address, credentials) as channel:
-                for _ in range(channels.NODE_CALLS_MAX):
-                    check: Any = channel.stream_unary("/grpc.health.v1.Health/Check")()  # its request never comes
-                    watch: Any = channel.unary_stream("/grpc.health.v1.Health/Watch")(b"")
-                    async with asyncio.timeout(20):
-                        assert await check == b"\x08\x01", "serving"
-                        assert await watch.code() is grpc.StatusCode.PERMISSION_DENIED
-                async with channels.controller_channel(address, Node(tmp_path, 2).network()) as nodes:
-                    assert await every_call(nodes, 2) == ["OK"] * 4
-        finally:
-            await server.stop(None)
-
-    asyncio.run(main())
+    server, address, _ = await serve(Node(tmp_path, 1).network())
+    client = OLD_CA.issue("alice")
+    credentials = grpc.ssl_channel_credentials(OLD_CA.certificate, client, client)
+    try:
+        async with grpc.aio.secure_channel(address, credentials) as channel:
+            for _ in range(channels.NODE_CALLS_MAX):
+                check: Any = channel.stream_unary("/grpc.health.v1.Health/Check")()  # its request never comes
+                watch: Any = channel.unary_stream("/grpc.health.v1.Health/Watch")(b"")
+                async with asyncio.timeout(20):
+                    assert await check == b"\x08\x01", "serving"
+                    assert await watch.code() is grpc.StatusCode.PERMISSION_DENIED
+            async with channels.controller_channel(address, Node(tmp_path, 2).network()) as nodes:
+                assert await every_call(nodes, 2) == ["OK"] * 4
+    finally:
+        await server.stop(None)
 
 
 @pytest.mark.job("slow")
@@ -269,80 +260,70 @@ def test_a_server_that_stops_or_is_gone_casts_no_doubt_on_certificates(reason: s
 
 
 @pytest.mark.job("slow")
-def test_a_broker_with_the_certificate_of_another_cluster_gets_the_reason(
+async def test_a_broker_with_the_certificate_of_another_cluster_gets_the_reason(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr("klamm.broker.membership.controller_client.WAIT_WARNING_MS", 0)
 
-    async def main() -> None:
-        server, address, _ = await serve(Node(tmp_path, 1).network())
-        host, _, port = address.partition(":")
-        client = ControllerClient([(host, int(port))], SystemClock(), Node(tmp_path, 2, cluster="other").network())
-        waiting = asyncio.create_task(client.cluster_id())
-        try:
-            await until(
-                lambda: re.search("waiting_for_controllers.*names klamm://other/broker/2", caplog.text) is not None
-            )
-        finally:
-            waiting.cancel()
-            await client.close()
-            await server.stop(None)
-
-    asyncio.run(main())
+    server, address, _ = await serve(Node(tmp_path, 1).network())
+    host, _, port = address.partition(":")
+    client = ControllerClient([(host, int(port))], SystemClock(), Node(tmp_path, 2, cluster="other").network())
+    waiting = asyncio.create_task(client.cluster_id())
+    try:
+        await until(lambda: re.search("waiting_for_controllers.*names klamm://other/broker/2", caplog.text) is not None)
+    finally:
+        waiting.cancel()
+        await client.close()
+        await server.stop(None)
 
 
 @pytest.mark.job("slow")
-def test_calls_go_on_while_certificates_and_their_authority_are_exchanged(tmp_path: Path) -> None:
+async def test_calls_go_on_while_certificates_and_their_authority_are_exchanged(tmp_path: Path) -> None:
     """No call fails, an open stream stays open, and at the end nobody accepts the old authority."""
 
-    async def main() -> None:
-        nodes = [Node(tmp_path, 1), Node(tmp_path, 2)]
-        networks = [node.network() for node in nodes]
-        server, address, _ = await serve(networks[0])
-        channel = channels.controller_channel(address, networks[1])
-        controller: Any = ControllerStub(channel)
-        session: Any = controller.BrokerSession()
-        done = False
+    nodes = [Node(tmp_path, 1), Node(tmp_path, 2)]
+    networks = [node.network() for node in nodes]
+    server, address, _ = await serve(networks[0])
+    channel = channels.controller_channel(address, networks[1])
+    controller: Any = ControllerStub(channel)
+    session: Any = controller.BrokerSession()
+    done = False
 
-        async def load() -> None:
-            while not done:
-                await controller.DescribeQuorum(DescribeQuorumRequest())
+    async def load() -> None:
+        while not done:
+            await controller.DescribeQuorum(DescribeQuorumRequest())
 
-        async def some_calls() -> None:
-            """Also through the stream that was opened at the beginning."""
-            for _ in range(20):
-                await controller.DescribeQuorum(DescribeQuorumRequest())
-            await session.write(BrokerHeartbeat(broker_id=2))
-            assert await session.read() is not grpc.aio.EOF
+    async def some_calls() -> None:
+        """Also through the stream that was opened at the beginning."""
+        for _ in range(20):
+            await controller.DescribeQuorum(DescribeQuorumRequest())
+        await session.write(BrokerHeartbeat(broker_id=2))
+        assert await session.read() is not grpc.aio.EOF
 
-        def look() -> None:
-            for network in networks:
-                assert network.certificates is not None
-                network.certificates.look()
+    def look() -> None:
+        for network in networks:
+            assert network.certificates is not None
+            network.certificates.look()
 
-        workers = [asyncio.create_task(load()) for _ in range(4)]
-        try:
-            await some_calls()
-            for step in (
-                lambda node: node.trust(OLD_CA, NEW_CA),
-                lambda node: node.issue(NEW_CA),
-                lambda node: node.trust(NEW_CA),
-            ):
-                for node in nodes:  # one after the other, as on several machines
-                    step(node)
-                    look()
-                    await some_calls()
-            done = True
-            await asyncio.gather(*workers)
-            old = OLD_CA.issue("node", uris=["klamm://test/broker/2"])
-            async with grpc.aio.secure_channel(
-                address, grpc.ssl_channel_credentials(NEW_CA.certificate, old, old)
-            ) as late:
-                assert await every_call(late, 2, writes=False) == ["UNAVAILABLE"] * 4
-        finally:
-            done = True
-            await asyncio.gather(*workers, return_exceptions=True)
-            await channel.close()
-            await server.stop(None)
-
-    asyncio.run(main())
+    workers = [asyncio.create_task(load()) for _ in range(4)]
+    try:
+        await some_calls()
+        for step in (
+            lambda node: node.trust(OLD_CA, NEW_CA),
+            lambda node: node.issue(NEW_CA),
+            lambda node: node.trust(NEW_CA),
+        ):
+            for node in nodes:  # one after the other, as on several machines
+                step(node)
+                look()
+                await some_calls()
+        done = True
+        await asyncio.gather(*workers)
+        old = OLD_CA.issue("node", uris=["klamm://test/broker/2"])
+        async with grpc.aio.secure_channel(address, grpc.ssl_channel_credentials(NEW_CA.certificate, old, old)) as late:
+            assert await every_call(late, 2, writes=False) == ["UNAVAILABLE"] * 4
+    finally:
+        done = True
+        await asyncio.gather(*workers, return_exceptions=True)
+        await channel.close()
+        await server.stop(None)

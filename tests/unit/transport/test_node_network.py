@@ -29,41 +29,38 @@ def test_an_address_is_the_same_with_and_without_sockets(folder: Path) -> None:
     assert not TCP.is_closed
 
 
-def test_nodes_find_each_other_and_a_second_one_does_not_take_the_place_of_the_first(folder: Path) -> None:
-    async def main() -> None:
-        network = NodeNetwork(folder)
-        server = channels.node_server()
-        servicer = health.HealthServicer()
-        health_pb2_grpc.add_HealthServicer_to_server(servicer, server)
-        assert channels.open_node_port(server, ADDRESS, network) == 9292
-        await servicer.set("", health_pb2.HealthCheckResponse.SERVING)
-        await server.start()
-        request = health_pb2.HealthCheckRequest()
-        try:
-            for open_channel in (
-                channels.controller_channel,
-                channels.replica_channel,
-                channels.peer_channel,
-                channels.raft_channel,
-            ):
-                async with open_channel(ADDRESS, network) as channel:
-                    response = await health_pb2_grpc.HealthStub(channel).Check(request, timeout=20)
-                    assert response.status == health_pb2.HealthCheckResponse.SERVING
-            with channels.observer_channel(ADDRESS, network) as blocking:
-                await asyncio.to_thread(health_pb2_grpc.HealthStub(blocking).Check, request, timeout=20)
-            with pytest.raises(SocketDirectoryError, match="another process listens there"):
-                await asyncio.to_thread(channels.open_node_port, channels.node_server(), ADDRESS, network)
-        finally:
-            await server.stop(None)
-        left_behind = socket.socket(socket.AF_UNIX)
-        left_behind.bind(str(folder / "9292"))
-        left_behind.close()  # as after a kill: the name is there, and nobody listens
-        successor = channels.node_server()
-        assert channels.open_node_port(successor, ADDRESS, network) == 9292
-        await successor.start()
-        await successor.stop(None)
-
-    asyncio.run(main())
+async def test_nodes_find_each_other_and_a_second_one_does_not_take_the_place_of_the_first(folder: Path) -> None:
+    network = NodeNetwork(folder)
+    server = channels.node_server()
+    servicer = health.HealthServicer()
+    health_pb2_grpc.add_HealthServicer_to_server(servicer, server)
+    assert channels.open_node_port(server, ADDRESS, network) == 9292
+    await servicer.set("", health_pb2.HealthCheckResponse.SERVING)
+    await server.start()
+    request = health_pb2.HealthCheckRequest()
+    try:
+        for open_channel in (
+            channels.controller_channel,
+            channels.replica_channel,
+            channels.peer_channel,
+            channels.raft_channel,
+        ):
+            async with open_channel(ADDRESS, network) as channel:
+                response = await health_pb2_grpc.HealthStub(channel).Check(request, timeout=20)
+                assert response.status == health_pb2.HealthCheckResponse.SERVING
+        with channels.observer_channel(ADDRESS, network) as blocking:
+            await asyncio.to_thread(health_pb2_grpc.HealthStub(blocking).Check, request, timeout=20)
+        with pytest.raises(SocketDirectoryError, match="another process listens there"):
+            await asyncio.to_thread(channels.open_node_port, channels.node_server(), ADDRESS, network)
+    finally:
+        await server.stop(None)
+    left_behind = socket.socket(socket.AF_UNIX)
+    left_behind.bind(str(folder / "9292"))
+    left_behind.close()  # as after a kill: the name is there, and nobody listens
+    successor = channels.node_server()
+    assert channels.open_node_port(successor, ADDRESS, network) == 9292
+    await successor.start()
+    await successor.stop(None)
 
 
 def test_a_directory_that_others_may_enter_is_refused(folder: Path) -> None:

@@ -18,16 +18,13 @@ from klamm.proto.errors import NotCoordinatorError
         (NotCoordinatorError("moved"), 9, []),
     ],
 )
-def test_only_repeated_unexpected_errors_are_reported(error, count, names):
-    async def main():
-        groups = ClientGroups.__new__(ClientGroups)
-        groups._client = Mock(**{"group_error.return_value": 0})
-        groups._groups = Mock(list_groups=AsyncMock(side_effect=error))
-        failed = FailedTasks(lambda _: None)
-        with watch_failures(asyncio.get_running_loop(), failed.note):
-            for _ in range(count):
-                with pytest.raises(type(error)):
-                    await groups.list_groups((), ())
-        assert failed.names == names
-
-    asyncio.run(main())
+async def test_only_repeated_unexpected_errors_are_reported(error, count, names):
+    groups = ClientGroups.__new__(ClientGroups)
+    groups._client = Mock(**{"group_error.return_value": 0})
+    groups._groups = Mock(list_groups=AsyncMock(side_effect=error))
+    failed = FailedTasks(lambda _: None)
+    with watch_failures(asyncio.get_running_loop(), failed.note):
+        for _ in range(count):
+            with pytest.raises(type(error)):
+                await groups.list_groups((), ())
+    assert failed.names == names

@@ -61,34 +61,28 @@ class World:
     join = sync = commit_offsets = _ask
 
 
-def test_a_member_that_loses_the_permission_while_the_group_rebalances_learns_nothing_about_it() -> None:
-    async def main() -> None:
-        joined = JoinResult(ErrorCode.NONE, "m", 1, "consumer", "range")
-        for call, request, result in (
-            ("join", classic_groups.join("m"), joined),
-            ("sync", classic_groups.sync(joined), SyncResult(ErrorCode.NONE, assignment=b"partitions")),
-        ):
-            world = World(GROUP)
-            waiting = asyncio.ensure_future(getattr(world.groups, call)(request))
-            await asyncio.sleep(0)
-            assert len(world.asked) == 1
-            world.change(GROUP, removed=True)
-            world.response.set_result(result)
-            response = await waiting
-            assert (response.error, getattr(response, "assignment", b"")) == (REFUSED, b"")
-
-    asyncio.run(main())
+async def test_a_member_that_loses_the_permission_while_the_group_rebalances_learns_nothing_about_it() -> None:
+    joined = JoinResult(ErrorCode.NONE, "m", 1, "consumer", "range")
+    for call, request, result in (
+        ("join", classic_groups.join("m"), joined),
+        ("sync", classic_groups.sync(joined), SyncResult(ErrorCode.NONE, assignment=b"partitions")),
+    ):
+        world = World(GROUP)
+        waiting = asyncio.ensure_future(getattr(world.groups, call)(request))
+        await asyncio.sleep(0)
+        assert len(world.asked) == 1
+        world.change(GROUP, removed=True)
+        world.response.set_result(result)
+        response = await waiting
+        assert (response.error, getattr(response, "assignment", b"")) == (REFUSED, b"")
 
 
-def test_offsets_are_committed_only_for_topics_that_the_client_may_read() -> None:
-    async def main() -> None:
-        world = World(GROUP, may_read(ResourceType.TOPIC, "mine"))
-        topics = ("theirs", "mine", "theirs")
-        offsets = tuple(OffsetToCommit(topic, number, Offset(5), None, "") for number, topic in enumerate(topics))
-        world.response.set_result(OffsetCommitResult((ErrorCode.NONE,)))
-        response = await world.groups.commit_offsets(OffsetCommitRequest("g", -1, "", None, offsets))
-        refused = ErrorCode.TOPIC_AUTHORIZATION_FAILED
-        assert response.errors == (refused, ErrorCode.NONE, refused)
-        assert [offset.topic for offset in world.asked[0].offsets] == ["mine"]
-
-    asyncio.run(main())
+async def test_offsets_are_committed_only_for_topics_that_the_client_may_read() -> None:
+    world = World(GROUP, may_read(ResourceType.TOPIC, "mine"))
+    topics = ("theirs", "mine", "theirs")
+    offsets = tuple(OffsetToCommit(topic, number, Offset(5), None, "") for number, topic in enumerate(topics))
+    world.response.set_result(OffsetCommitResult((ErrorCode.NONE,)))
+    response = await world.groups.commit_offsets(OffsetCommitRequest("g", -1, "", None, offsets))
+    refused = ErrorCode.TOPIC_AUTHORIZATION_FAILED
+    assert response.errors == (refused, ErrorCode.NONE, refused)
+    assert [offset.topic for offset in world.asked[0].offsets] == ["mine"]

@@ -197,42 +197,36 @@ def marker(producer: Producer, *, commits: bool) -> bytearray:
     return batch
 
 
-def test_a_state_topic_is_created_on_first_use_and_spreads_the_keys(tmp_path: Path) -> None:
-    async def main() -> None:
-        broker = OneBroker(tmp_path)
-        async with counters_of(broker) as counters:
-            assert counters.value("a").error is ErrorCode.NOT_COORDINATOR
-            assert await counters.find("a") == 1
-        names = ["a", "b", "c", "d"]
-        assert {partition_of(name, COUNTERS_TOPIC.partition_count) for name in names} == {0, 1, 2, 3}
-        async with counters_of(broker) as counters:
-            for number, name in enumerate(names):
-                assert await counters.add(name, number) == Counted(NONE, number)
-        async with counters_of(broker) as counters:
-            assert [counters.value(name).value for name in names] == [0, 1, 2, 3]
-        await broker.stop()
-
-    asyncio.run(main())
+async def test_a_state_topic_is_created_on_first_use_and_spreads_the_keys(tmp_path: Path) -> None:
+    broker = OneBroker(tmp_path)
+    async with counters_of(broker) as counters:
+        assert counters.value("a").error is ErrorCode.NOT_COORDINATOR
+        assert await counters.find("a") == 1
+    names = ["a", "b", "c", "d"]
+    assert {partition_of(name, COUNTERS_TOPIC.partition_count) for name in names} == {0, 1, 2, 3}
+    async with counters_of(broker) as counters:
+        for number, name in enumerate(names):
+            assert await counters.add(name, number) == Counted(NONE, number)
+    async with counters_of(broker) as counters:
+        assert [counters.value(name).value for name in names] == [0, 1, 2, 3]
+    await broker.stop()
 
 
-def test_a_batch_of_a_producer_is_its_own_and_is_appended_once(tmp_path: Path) -> None:
-    async def main() -> None:
-        broker = OneBroker(tmp_path)
-        await broker.create_topic(COUNTERS_TOPIC.name)
-        async with counters_of(broker) as counters:
-            producer = Producer(ProducerId(7), ProducerEpoch(2), 0)
-            writes = [counters.write("a", 5, producer), counters.add("b", 1), counters.write("a", 5, producer)]
-            assert await asyncio.gather(*writes) == [NONE, Counted(NONE, 1), NONE]
-        partition = broker.replica_manager.partitions.get(COUNTERS_TOPIC.name, 0)
-        assert partition is not None
-        assert partition.log.log_end_offset == 2
-        header = parse_header(partition.log.read(Offset(0), max_bytes=1_000, end_offset=Offset(1)))
-        assert (header.producer_id, header.producer_epoch, header.base_sequence) == (7, 2, 0)
-        async with counters_of(broker) as counters:
-            assert (counters.value("a").value, counters.value("b").value) == (5, 1)
-        await broker.stop()
-
-    asyncio.run(main())
+async def test_a_batch_of_a_producer_is_its_own_and_is_appended_once(tmp_path: Path) -> None:
+    broker = OneBroker(tmp_path)
+    await broker.create_topic(COUNTERS_TOPIC.name)
+    async with counters_of(broker) as counters:
+        producer = Producer(ProducerId(7), ProducerEpoch(2), 0)
+        writes = [counters.write("a", 5, producer), counters.add("b", 1), counters.write("a", 5, producer)]
+        assert await asyncio.gather(*writes) == [NONE, Counted(NONE, 1), NONE]
+    partition = broker.replica_manager.partitions.get(COUNTERS_TOPIC.name, 0)
+    assert partition is not None
+    assert partition.log.log_end_offset == 2
+    header = parse_header(partition.log.read(Offset(0), max_bytes=1_000, end_offset=Offset(1)))
+    assert (header.producer_id, header.producer_epoch, header.base_sequence) == (7, 2, 0)
+    async with counters_of(broker) as counters:
+        assert (counters.value("a").value, counters.value("b").value) == (5, 1)
+    await broker.stop()
 
 
 def test_short_logs_do_not_wait_for_long_ones(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
@@ -258,23 +252,20 @@ def test_short_logs_do_not_wait_for_long_ones(tmp_path: Path, caplog: pytest.Log
 
 
 @pytest.mark.parametrize(("commits", "value"), [(True, 5), (False, 1)])
-def test_a_replay_learns_how_transactions_ended(tmp_path: Path, commits: bool, value: int) -> None:
-    async def main() -> None:
-        broker = OneBroker(tmp_path)
-        await broker.create_topic(COUNTERS_TOPIC.name)
-        partition = broker.replica_manager.partitions.get(COUNTERS_TOPIC.name, 0)
-        assert partition is not None and partition.leader is not None
-        ended, undecided = (Producer(ProducerId(each), ProducerEpoch(0), 0, True) for each in (7, 8))
-        for batch in (
-            encode_batch([record("a", 1)], 0),
-            encode_batch([record("a", 5)], 0, ended),
-            encode_batch([record("b", 9)], 0, undecided),
-            marker(ended, commits=commits),
-        ):
-            partition.log.append_as_leader(bytearray(batch), leader_epoch=LeaderEpoch(0), now_ms=0)
-        partition.leader.state.high_watermark = partition.log.log_end_offset
-        async with counters_of(broker) as counters:
-            assert (counters.value("a").value, counters.value("b").value) == (value, 0)
-        await broker.stop()
-
-    asyncio.run(main())
+async def test_a_replay_learns_how_transactions_ended(tmp_path: Path, commits: bool, value: int) -> None:
+    broker = OneBroker(tmp_path)
+    await broker.create_topic(COUNTERS_TOPIC.name)
+    partition = broker.replica_manager.partitions.get(COUNTERS_TOPIC.name, 0)
+    assert partition is not None and partition.leader is not None
+    ended, undecided = (Producer(ProducerId(each), ProducerEpoch(0), 0, True) for each in (7, 8))
+    for batch in (
+        encode_batch([record("a", 1)], 0),
+        encode_batch([record("a", 5)], 0, ended),
+        encode_batch([record("b", 9)], 0, undecided),
+        marker(ended, commits=commits),
+    ):
+        partition.log.append_as_leader(bytearray(batch), leader_epoch=LeaderEpoch(0), now_ms=0)
+    partition.leader.state.high_watermark = partition.log.log_end_offset
+    async with counters_of(broker) as counters:
+        assert (counters.value("a").value, counters.value("b").value) == (value, 0)
+    await broker.stop()

@@ -77,26 +77,23 @@ def test_others_have_their_turn_while_many_small_batches_are_read(
 
 
 @pytest.mark.rules("27")
-def test_a_log_that_cannot_be_loaded_takes_the_leadership_away(tmp_path: Path) -> None:
-    async def main() -> None:
-        broker = OneBroker(tmp_path)
-        log = await opened(broker, SystemClock())
-        partition = broker.replica_manager.partitions.get(OFFSETS_TOPIC, 0)
-        assert partition is not None
-        log.append([StateRecord(b"\x00\x63k", b"v")], 1_000)
-        assert [record.value for records in [each async for each in log.read(1_024)] for record in records] == [b"v"]
+async def test_a_log_that_cannot_be_loaded_takes_the_leadership_away(tmp_path: Path) -> None:
+    broker = OneBroker(tmp_path)
+    log = await opened(broker, SystemClock())
+    partition = broker.replica_manager.partitions.get(OFFSETS_TOPIC, 0)
+    assert partition is not None
+    log.append([StateRecord(b"\x00\x63k", b"v")], 1_000)
+    assert [record.value for records in [each async for each in log.read(1_024)] for record in records] == [b"v"]
 
-        def fails(*_: Any, **__: Any) -> bytes:
-            raise KafkaStorageError("the disk is gone")
+    def fails(*_: Any, **__: Any) -> bytes:
+        raise KafkaStorageError("the disk is gone")
 
-        partition.log.read = fails  # type: ignore[method-assign]
-        with pytest.raises(KafkaStorageError):
-            _ = [each async for each in log.read(1_024)]
-        assert partition.failing
-        assert not log.leads()
-        await broker.stop()
-
-    asyncio.run(main())
+    partition.log.read = fails  # type: ignore[method-assign]
+    with pytest.raises(KafkaStorageError):
+        _ = [each async for each in log.read(1_024)]
+    assert partition.failing
+    assert not log.leads()
+    await broker.stop()
 
 
 @pytest.mark.mutant("commit_acked_before_replicated")

@@ -92,7 +92,7 @@ class _NothingEmpty(Random):
 
 
 @pytest.mark.job("slow")
-def test_every_error_reaches_the_client_of_every_api() -> None:
+async def test_every_error_reaches_the_client_of_every_api() -> None:
     async def check(api: Api, version: int) -> None:
         request = message_of(request_class(api.name, version), _NothingEmpty(), texts=["t"])
         served, names = Served(api.name, version, request), API_ERRORS[class_name(api.name, "")]
@@ -103,13 +103,10 @@ def test_every_error_reaches_the_client_of_every_api() -> None:
                 seen = await served.refused(rule), await served.done(rule)
                 assert [each.error for each in seen] == [name, name], (api.name, version, rule)
 
-    async def main() -> None:
-        for api in (each for each in APIS.values() if not each.by_hand):
-            versions = range(api.min_version, api.max_version + 1)
-            for version in versions if ALL_VERSIONS else {versions[0], versions[-1]}:
-                await check(api, version)
-
-    asyncio.run(main())
+    for api in (each for each in APIS.values() if not each.by_hand):
+        versions = range(api.min_version, api.max_version + 1)
+        for version in versions if ALL_VERSIONS else {versions[0], versions[-1]}:
+            await check(api, version)
 
 
 COMMIT = {

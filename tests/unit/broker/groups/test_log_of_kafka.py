@@ -40,7 +40,7 @@ def marker(producer_id: int, *, commits: bool, is_cleaned: bool = False) -> byte
     return batch(written, 1, attributes=flags, producer=(producer_id, 0, -1))
 
 
-def test_committed_offsets_count_aborted_ones_do_not_and_others_wait(tmp_path: Path) -> None:
+async def test_committed_offsets_count_aborted_ones_do_not_and_others_wait(tmp_path: Path) -> None:
     log = (
         commit(0, 10),
         commit(1, 11),
@@ -57,35 +57,32 @@ def test_committed_offsets_count_aborted_ones_do_not_and_others_wait(tmp_path: P
         marker(5, commits=True),
     )
 
-    async def main() -> None:
-        broker = OneBroker(tmp_path)
-        await broker.create_topic("t", *[[1]] * 5)
-        await broker.create_topic(OFFSETS_TOPIC)
-        partition = broker.replica_manager.partitions.get(OFFSETS_TOPIC, 0)
-        assert partition is not None and partition.leader is not None
-        for offset, each in enumerate(log):
-            copied = bytearray(each)
-            set_offset_and_epoch(copied, offset, 0)
-            partition.log.append_as_follower(bytes(copied))
-        partition.leader.state.high_watermark = partition.log.log_end_offset
-        coordinator = GroupCoordinator(
-            broker_id=BrokerId(1),
-            config=GroupConfig(),
-            logs=ReplicaStateLogs(broker.replica_manager, SystemClock()),
-            submit=broker.context.admin.submit,
-            clock=SystemClock(),
-            on_fatal=broker.failures.append,
-            is_connected=lambda _: True,
-        )
-        await coordinator.on_metadata(MetadataImage.empty(), broker.cluster.image)
-        await asyncio.gather(*coordinator._loads.values())
-        partitions = [("t", number) for number in range(5)]
-        result = await coordinator.fetch_offsets(fetch_request("g", *partitions, require_stable=True))
-        assert [each.offset for each in result.offsets] == [20, 11, None, 23, None]
-        unstable = [each.partition for each in result.offsets if each.error is ErrorCode.UNSTABLE_OFFSET_COMMIT]
-        assert unstable == [2]
-        await coordinator.shutdown()
-        await broker.stop()
-        assert broker.failures == []
-
-    asyncio.run(main())
+    broker = OneBroker(tmp_path)
+    await broker.create_topic("t", *[[1]] * 5)
+    await broker.create_topic(OFFSETS_TOPIC)
+    partition = broker.replica_manager.partitions.get(OFFSETS_TOPIC, 0)
+    assert partition is not None and partition.leader is not None
+    for offset, each in enumerate(log):
+        copied = bytearray(each)
+        set_offset_and_epoch(copied, offset, 0)
+        partition.log.append_as_follower(bytes(copied))
+    partition.leader.state.high_watermark = partition.log.log_end_offset
+    coordinator = GroupCoordinator(
+        broker_id=BrokerId(1),
+        config=GroupConfig(),
+        logs=ReplicaStateLogs(broker.replica_manager, SystemClock()),
+        submit=broker.context.admin.submit,
+        clock=SystemClock(),
+        on_fatal=broker.failures.append,
+        is_connected=lambda _: True,
+    )
+    await coordinator.on_metadata(MetadataImage.empty(), broker.cluster.image)
+    await asyncio.gather(*coordinator._loads.values())
+    partitions = [("t", number) for number in range(5)]
+    result = await coordinator.fetch_offsets(fetch_request("g", *partitions, require_stable=True))
+    assert [each.offset for each in result.offsets] == [20, 11, None, 23, None]
+    unstable = [each.partition for each in result.offsets if each.error is ErrorCode.UNSTABLE_OFFSET_COMMIT]
+    assert unstable == [2]
+    await coordinator.shutdown()
+    await broker.stop()
+    assert broker.failures == []

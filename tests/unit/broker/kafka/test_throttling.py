@@ -99,17 +99,14 @@ def test_any_request_counts_by_the_time_that_it_takes(tmp_path: Path) -> None:
     run(tmp_path, test)
 
 
-def test_a_handler_is_closed_if_its_client_leaves_before_it_has_begun() -> None:
+async def test_a_handler_is_closed_if_its_client_leaves_before_it_has_begun() -> None:
     async def handler() -> None: ...
 
-    async def main() -> None:
-        handling = handler()
-        response = metered(cast(Any, None), find_route(16, 1), cast(Any, None), 0, 0.0, handling)
-        response.cancel()
-        await asyncio.wait([response])
-        assert inspect.getcoroutinestate(handling) == inspect.CORO_CLOSED
-
-    asyncio.run(main())
+    handling = handler()
+    response = metered(cast(Any, None), find_route(16, 1), cast(Any, None), 0, 0.0, handling)
+    response.cancel()
+    await asyncio.wait([response])
+    assert inspect.getcoroutinestate(handling) == inspect.CORO_CLOSED
 
 
 def test_an_address_that_opens_too_many_connections_is_kept_waiting_and_refused(

@@ -176,63 +176,53 @@ def test_a_failed_truncation_fails_the_log(disk: FakeFileSystem, log: PartitionL
     assert content(reopened(disk, clean=True, recovery_point=4)) == content(log)
 
 
-def test_the_recovery_point_moves_only_after_the_sync(disk: FakeFileSystem, log: PartitionLog) -> None:
-    async def main() -> None:
-        disk.sync_gate.clear()
-        flush = asyncio.ensure_future(log.flush())
-        assert await asyncio.to_thread(disk.sync_began.wait, 10)
-        assert log.recovery_point == 0
-        append(log, b"meanwhile", producer_id=1, base_sequence=10)  # neither the event loop nor the log is blocked
-        disk.sync_gate.set()
-        await flush
-        assert log.recovery_point == 10
-        await log.flush()
-        assert log.recovery_point == 11
-
-    asyncio.run(main())
+async def test_the_recovery_point_moves_only_after_the_sync(disk: FakeFileSystem, log: PartitionLog) -> None:
+    disk.sync_gate.clear()
+    flush = asyncio.ensure_future(log.flush())
+    assert await asyncio.to_thread(disk.sync_began.wait, 10)
+    assert log.recovery_point == 0
+    append(log, b"meanwhile", producer_id=1, base_sequence=10)  # neither the event loop nor the log is blocked
+    disk.sync_gate.set()
+    await flush
+    assert log.recovery_point == 10
+    await log.flush()
+    assert log.recovery_point == 11
 
 
-def test_a_truncation_during_the_sync_holds_the_recovery_point_back(disk: FakeFileSystem, log: PartitionLog) -> None:
-    async def main() -> None:
-        disk.sync_gate.clear()
-        flush = asyncio.ensure_future(log.flush())
-        assert await asyncio.to_thread(disk.sync_began.wait, 10)
-        log.truncate_to(Offset(4))
-        append(log, b"other", epoch=1)
-        points = []
-        disk.sync_gate.set()
-        while not flush.done():
-            await asyncio.sleep(0)
-            points.append(log.recovery_point)
-        await flush
-        # The running sync did not include the new batch at offset 4; only the next one may pass it.
-        assert set(points) <= {0, 4, 5}
-        assert content(log)
-
-    asyncio.run(main())
-
-
-def test_flushes_of_one_log_run_one_after_the_other(disk: FakeFileSystem, log: PartitionLog) -> None:
-    async def main() -> None:
-        await asyncio.gather(*[log.flush() for _ in range(5)])
-        syncs = disk.syncs
-        await log.flush()
-        assert disk.syncs == syncs  # nothing new to flush
-        assert log.recovery_point == 10
-
-    asyncio.run(main())
+async def test_a_truncation_during_the_sync_holds_the_recovery_point_back(
+    disk: FakeFileSystem, log: PartitionLog
+) -> None:
+    disk.sync_gate.clear()
+    flush = asyncio.ensure_future(log.flush())
+    assert await asyncio.to_thread(disk.sync_began.wait, 10)
+    log.truncate_to(Offset(4))
+    append(log, b"other", epoch=1)
+    points = []
+    disk.sync_gate.set()
+    while not flush.done():
+        await asyncio.sleep(0)
+        points.append(log.recovery_point)
+    await flush
+    # The running sync did not include the new batch at offset 4; only the next one may pass it.
+    assert set(points) <= {0, 4, 5}
+    assert content(log)
 
 
-def test_a_failed_sync_fails_the_log(disk: FakeFileSystem, log: PartitionLog) -> None:
-    async def main() -> None:
-        disk.fail_next("sync", path_end=".log")
-        results = await asyncio.gather(log.flush(), log.flush(), return_exceptions=True)
-        assert all(isinstance(result, KafkaStorageError) for result in results)
-        assert log.recovery_point == 0
-        with pytest.raises(KafkaStorageError):
-            append(log, b"new")
+async def test_flushes_of_one_log_run_one_after_the_other(disk: FakeFileSystem, log: PartitionLog) -> None:
+    await asyncio.gather(*[log.flush() for _ in range(5)])
+    syncs = disk.syncs
+    await log.flush()
+    assert disk.syncs == syncs  # nothing new to flush
+    assert log.recovery_point == 10
 
-    asyncio.run(main())
+
+async def test_a_failed_sync_fails_the_log(disk: FakeFileSystem, log: PartitionLog) -> None:
+    disk.fail_next("sync", path_end=".log")
+    results = await asyncio.gather(log.flush(), log.flush(), return_exceptions=True)
+    assert all(isinstance(result, KafkaStorageError) for result in results)
+    assert log.recovery_point == 0
+    with pytest.raises(KafkaStorageError):
+        append(log, b"new")
 
 
 def test_flush_messages_makes_a_sync_due(disk: FakeFileSystem) -> None:

@@ -1,6 +1,5 @@
 """`PartitionLog` on a healthy disk: append, read, truncate."""
 
-import asyncio
 import gc
 from dataclasses import replace
 from random import Random
@@ -358,24 +357,21 @@ def test_the_files_are_kafkas(disk: FakeFileSystem) -> None:
     ]
 
 
-def test_an_epoch_is_synced_soon_after_and_at_once_over_a_truncated_tail() -> None:
+async def test_an_epoch_is_synced_soon_after_and_at_once_over_a_truncated_tail() -> None:
     path = f"{DIRECTORY}/leader-epoch-checkpoint"
 
-    async def main() -> None:
-        disk = FakeFileSystem()
-        log = new_log(disk)
-        append(log, b"a", b"b", epoch=1)
-        append(log, b"c", epoch=2)
-        assert disk.files[path].durable != disk.files[path].data
-        assert are_epochs_due(log)
-        log.unsynced.sync_epochs()
-        assert disk.files[path].durable == disk.files[path].data
-        assert not are_epochs_due(log)
-        log.truncate_to(Offset(2))
-        append(log, b"d", epoch=3)
-        assert disk.files[path].durable == disk.files[path].data
-
-    asyncio.run(main())
+    disk = FakeFileSystem()
+    log = new_log(disk)
+    append(log, b"a", b"b", epoch=1)
+    append(log, b"c", epoch=2)
+    assert disk.files[path].durable != disk.files[path].data
+    assert are_epochs_due(log)
+    log.unsynced.sync_epochs()
+    assert disk.files[path].durable == disk.files[path].data
+    assert not are_epochs_due(log)
+    log.truncate_to(Offset(2))
+    append(log, b"d", epoch=3)
+    assert disk.files[path].durable == disk.files[path].data
 
 
 def test_a_new_log_start_waits_for_no_disk(disk: FakeFileSystem) -> None:

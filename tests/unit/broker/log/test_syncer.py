@@ -125,19 +125,16 @@ def test_one_call_is_stuck_although_later_ones_finish() -> None:
 
 
 @pytest.mark.parametrize(("config", "stuck_ms"), [(SYNCED, 9_000), (LogConfig(), 0)])
-def test_only_a_sync_that_clients_wait_for_is_watched(config: LogConfig, stuck_ms: int) -> None:
-    async def main() -> None:
-        disk = FakeFileSystem()
-        calls = DiskCalls()
-        log = new_log(disk, config)
-        log.join_directory(DirectoryParts(log.disk, Syncer(DiskThreads(disk, calls)), log.storage.events))
-        append(log)
-        disk.sync_gate.clear()
-        flush = asyncio.ensure_future(log.flush())
-        assert await asyncio.to_thread(disk.sync_began.wait, 30)
-        seen = (calls.stuck_ms(0), calls.stuck_ms(9_000))
-        disk.sync_gate.set()
-        await flush
-        assert (*seen, calls.stuck_ms(10_000)) == (0, stuck_ms, 0)
-
-    asyncio.run(main())
+async def test_only_a_sync_that_clients_wait_for_is_watched(config: LogConfig, stuck_ms: int) -> None:
+    disk = FakeFileSystem()
+    calls = DiskCalls()
+    log = new_log(disk, config)
+    log.join_directory(DirectoryParts(log.disk, Syncer(DiskThreads(disk, calls)), log.storage.events))
+    append(log)
+    disk.sync_gate.clear()
+    flush = asyncio.ensure_future(log.flush())
+    assert await asyncio.to_thread(disk.sync_began.wait, 30)
+    seen = (calls.stuck_ms(0), calls.stuck_ms(9_000))
+    disk.sync_gate.set()
+    await flush
+    assert (*seen, calls.stuck_ms(10_000)) == (0, stuck_ms, 0)

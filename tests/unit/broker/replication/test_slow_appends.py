@@ -64,7 +64,7 @@ class Codec:
 
 
 @pytest.mark.rules("17")
-def test_what_comes_while_the_broker_stops_is_refused_and_not_appended_later(
+async def test_what_comes_while_the_broker_stops_is_refused_and_not_appended_later(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The batch waits for the codec, which works for another partition. Batches that arrive during the stop must not be
@@ -73,57 +73,51 @@ def test_what_comes_while_the_broker_stops_is_refused_and_not_appended_later(
     monkeypatch.setattr(batch_preparation, "produced_records_of", codec.records_of)
     desk = Desk()
 
-    async def main() -> None:
-        lost: list[dict[str, Any]] = []
-        asyncio.get_running_loop().set_exception_handler(noted_in(lost))
-        slow = SlowAppends(desk)
+    lost: list[dict[str, Any]] = []
+    asyncio.get_running_loop().set_exception_handler(noted_in(lost))
+    slow = SlowAppends(desk)
 
-        def add(*partitions: int) -> asyncio.Future[Outcomes]:
-            requests = [PartitionProduce("t", UUID(int=1), partition, None, BATCH) for partition in partitions]
-            return slow.add(list(enumerate(requests)), [UNDECIDED] * len(requests), [], acks=1, timeout_ms=1_000)
+    def add(*partitions: int) -> asyncio.Future[Outcomes]:
+        requests = [PartitionProduce("t", UUID(int=1), partition, None, BATCH) for partition in partitions]
+        return slow.add(list(enumerate(requests)), [UNDECIDED] * len(requests), [], acks=1, timeout_ms=1_000)
 
-        first = add(0)
-        await asyncio.to_thread(codec.begun.wait, 30)
-        stopping = asyncio.create_task(slow.shutdown())
-        await asyncio.sleep(0)
-        late = add(0, 1, 2)
-        codec.let_go.set()
-        await stopping
-        later = add(3)
-        for response in (first, late, later):
-            async with asyncio.timeout(30):
-                outcomes = await response
-            assert {outcome.error for outcome in outcomes} == {ErrorCode.NOT_LEADER_OR_FOLLOWER}
-        await asyncio.gather(*asyncio.all_tasks() - {asyncio.current_task()}, return_exceptions=True)
-        assert (desk.appended, lost) == ([], [])
-
-    asyncio.run(main())
+    first = add(0)
+    await asyncio.to_thread(codec.begun.wait, 30)
+    stopping = asyncio.create_task(slow.shutdown())
+    await asyncio.sleep(0)
+    late = add(0, 1, 2)
+    codec.let_go.set()
+    await stopping
+    later = add(3)
+    for response in (first, late, later):
+        async with asyncio.timeout(30):
+            outcomes = await response
+        assert {outcome.error for outcome in outcomes} == {ErrorCode.NOT_LEADER_OR_FOLLOWER}
+    await asyncio.gather(*asyncio.all_tasks() - {asyncio.current_task()}, return_exceptions=True)
+    assert (desk.appended, lost) == ([], [])
 
 
 @pytest.mark.rules("17")
-def test_once_a_stop_has_begun_nothing_is_appended_at_once_behind_what_was_refused(
+async def test_once_a_stop_has_begun_nothing_is_appended_at_once_behind_what_was_refused(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """A client may take the ack of a producer's second batch for one of the first, which was never written."""
     codec = Codec()
     monkeypatch.setattr(batch_preparation, "produced_records_of", codec.records_of)
 
-    async def main() -> None:
-        slow = SlowAppends(Desk())
-        names = [("t", 0), ("t", 1)]
-        request = PartitionProduce("t", UUID(int=1), 0, None, BATCH)
-        response = slow.add([(0, request)], [UNDECIDED], [], acks=1, timeout_ms=1_000)
-        await asyncio.to_thread(codec.begun.wait, 30)
-        assert [name in slow for name in names] == [True, False]
-        stopping = asyncio.create_task(slow.shutdown())
-        await asyncio.sleep(0)
-        assert slow.any and all(name in slow for name in names)
-        codec.let_go.set()
-        await stopping
-        assert [outcome.error for outcome in await response] == [ErrorCode.NOT_LEADER_OR_FOLLOWER]
-        assert slow.any and all(name in slow for name in names)
-
-    asyncio.run(main())
+    slow = SlowAppends(Desk())
+    names = [("t", 0), ("t", 1)]
+    request = PartitionProduce("t", UUID(int=1), 0, None, BATCH)
+    response = slow.add([(0, request)], [UNDECIDED], [], acks=1, timeout_ms=1_000)
+    await asyncio.to_thread(codec.begun.wait, 30)
+    assert [name in slow for name in names] == [True, False]
+    stopping = asyncio.create_task(slow.shutdown())
+    await asyncio.sleep(0)
+    assert slow.any and all(name in slow for name in names)
+    codec.let_go.set()
+    await stopping
+    assert [outcome.error for outcome in await response] == [ErrorCode.NOT_LEADER_OR_FOLLOWER]
+    assert slow.any and all(name in slow for name in names)
 
 
 class ReadyDesk(Desk):
@@ -133,19 +127,16 @@ class ReadyDesk(Desk):
 
 
 @pytest.mark.parametrize("stops", [False, True])
-def test_the_many_batches_of_one_request_do_not_fill_one_iteration_of_the_event_loop(stops):
-    async def main():
-        desk = ReadyDesk()
-        appends = SlowAppends(desk)
-        slow = [(number, PartitionProduce("t", UUID(int=1), number, None, BATCH)) for number in range(100)]
-        future = appends.add(slow, [UNDECIDED] * 100, [], 1, 1_000)
-        await asyncio.sleep(0)
-        assert 0 < len(desk.appended) < 50
-        if stops:
-            await appends.shutdown()
-        errors = [outcome.error for outcome in await future]
-        refused = 100 - len(desk.appended)
-        assert errors == [ErrorCode.NONE] * len(desk.appended) + [ErrorCode.NOT_LEADER_OR_FOLLOWER] * refused
-        assert bool(refused) == stops
-
-    asyncio.run(main())
+async def test_the_many_batches_of_one_request_do_not_fill_one_iteration_of_the_event_loop(stops):
+    desk = ReadyDesk()
+    appends = SlowAppends(desk)
+    slow = [(number, PartitionProduce("t", UUID(int=1), number, None, BATCH)) for number in range(100)]
+    future = appends.add(slow, [UNDECIDED] * 100, [], 1, 1_000)
+    await asyncio.sleep(0)
+    assert 0 < len(desk.appended) < 50
+    if stops:
+        await appends.shutdown()
+    errors = [outcome.error for outcome in await future]
+    refused = 100 - len(desk.appended)
+    assert errors == [ErrorCode.NONE] * len(desk.appended) + [ErrorCode.NOT_LEADER_OR_FOLLOWER] * refused
+    assert bool(refused) == stops

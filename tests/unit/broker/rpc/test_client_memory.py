@@ -252,33 +252,30 @@ def test_unread_responses_of_any_method_count_over_all_connections_of_a_user() -
     run(test)
 
 
-def test_the_responses_that_wait_in_a_produce_stream_count() -> None:
-    async def main() -> None:
-        changes: list[int] = []
+async def test_the_responses_that_wait_in_a_produce_stream_count() -> None:
+    changes: list[int] = []
 
-        async def requests() -> AsyncIterator[ProduceRequest]:
-            for _ in range(3):
-                request = ProduceRequest()
-                request.partitions.add(topic="x" * 100_000)
-                yield request
+    async def requests() -> AsyncIterator[ProduceRequest]:
+        for _ in range(3):
+            request = ProduceRequest()
+            request.partitions.add(topic="x" * 100_000)
+            yield request
 
-        unused: Any = None
-        stream = ProduceStream(
-            check=lambda _: None,
-            admit=lambda _: None,
-            join=unused,
-            start=lambda _: asyncio.sleep(0, []),
-            response=lambda *_: ProduceResponse(),
-            in_flight_max=9,
-            count_unsent=changes.append,
-        )
-        await stream.read(requests())
-        assert sum(changes) > 300_000
-        assert len([each async for each in stream.responses()]) == 3 and sum(changes) < 200_000
-        stream.close()
-        assert not sum(changes)
-
-    asyncio.run(main())
+    unused: Any = None
+    stream = ProduceStream(
+        check=lambda _: None,
+        admit=lambda _: None,
+        join=unused,
+        start=lambda _: asyncio.sleep(0, []),
+        response=lambda *_: ProduceResponse(),
+        in_flight_max=9,
+        count_unsent=changes.append,
+    )
+    await stream.read(requests())
+    assert sum(changes) > 300_000
+    assert len([each async for each in stream.responses()]) == 3 and sum(changes) < 200_000
+    stream.close()
+    assert not sum(changes)
 
 
 def test_a_connection_waits_while_its_responses_are_unread_and_others_do_not() -> None:

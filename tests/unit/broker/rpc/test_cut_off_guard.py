@@ -21,27 +21,24 @@ class Service(BrokerServicer):  # type: ignore[misc,unused-ignore]
         return FetchResponse()
 
 
-def test_only_the_status_is_served_while_the_broker_is_cut_off() -> None:
-    async def main() -> None:
-        is_cut_off = True
-        server = broker_server(CutOffGuard(lambda: is_cut_off))
-        add_BrokerServicer_to_server(Service(), server)  # type: ignore[abstract,unused-ignore]
-        address = BrokerAddress("127.0.0.1", server.add_insecure_port("127.0.0.1:0"))
-        await server.start()
-        client, status = Channels("client"), Channels("klamm-status")
-        try:
-            with pytest.raises(NetworkError, match="cut off"):
-                await call(client.stub(address).GetMetadata, MetadataRequest(), 20_000)
-            with pytest.raises(NetworkError, match="cut off"):
-                await call(status.stub(address).ListOffsets, ListOffsetsRequest(), 20_000)
-            # This one is a stream, so grpcio 1.86.1 may replace its reason with "Internal error from Core".
-            with pytest.raises(NetworkError):
-                await call(status.stub(address).Fetch, FetchRequest(), 20_000)
-            await call(status.stub(address).GetMetadata, MetadataRequest(), 20_000)
-            is_cut_off = False
+async def test_only_the_status_is_served_while_the_broker_is_cut_off() -> None:
+    is_cut_off = True
+    server = broker_server(CutOffGuard(lambda: is_cut_off))
+    add_BrokerServicer_to_server(Service(), server)  # type: ignore[abstract,unused-ignore]
+    address = BrokerAddress("127.0.0.1", server.add_insecure_port("127.0.0.1:0"))
+    await server.start()
+    client, status = Channels("client"), Channels("klamm-status")
+    try:
+        with pytest.raises(NetworkError, match="cut off"):
             await call(client.stub(address).GetMetadata, MetadataRequest(), 20_000)
-            await call(client.stub(address).Fetch, FetchRequest(), 20_000)
-        finally:
-            await asyncio.gather(client.close(), status.close(), server.stop(None))
-
-    asyncio.run(main())
+        with pytest.raises(NetworkError, match="cut off"):
+            await call(status.stub(address).ListOffsets, ListOffsetsRequest(), 20_000)
+        # This one is a stream, so grpcio 1.86.1 may replace its reason with "Internal error from Core".
+        with pytest.raises(NetworkError):
+            await call(status.stub(address).Fetch, FetchRequest(), 20_000)
+        await call(status.stub(address).GetMetadata, MetadataRequest(), 20_000)
+        is_cut_off = False
+        await call(client.stub(address).GetMetadata, MetadataRequest(), 20_000)
+        await call(client.stub(address).Fetch, FetchRequest(), 20_000)
+    finally:
+        await asyncio.gather(client.close(), status.close(), server.stop(None))

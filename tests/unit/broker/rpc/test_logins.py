@@ -133,7 +133,7 @@ def test_users_of_an_identity_provider_have_no_password(tmp_path: Path, monkeypa
 
 @pytest.mark.job("slow")
 @pytest.mark.parametrize("down", ["controllers", "provider"])
-def test_a_first_login_that_cannot_be_finished_is_not_taken_for_a_wrong_one(
+async def test_a_first_login_that_cannot_be_finished_is_not_taken_for_a_wrong_one(
     down: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The controllers create the secret that tokens are signed with. Clients give up if their token is wrong."""
@@ -145,13 +145,10 @@ def test_a_first_login_that_cannot_be_finished_is_not_taken_for_a_wrong_one(
     async def submit(_: Command, __: int) -> CommandResponse:
         return CommandResponse(error_code=ErrorCode.REQUEST_TIMED_OUT, error_message="no response")
 
-    async def main() -> None:
-        login = GrpcLogins(security, MetadataImage.empty, FakeClock(), submit)
-        message = LoginMessage("OAUTHBEARER", f"n,,\1auth=Bearer {provider.token('bob')}\1\1".encode())
-        with pytest.raises(PermissionError, match="UNAVAILABLE"):
-            await login.log_in(cast(Any, UnauthenticatedCall("10.0.0.1", message)))
-
-    asyncio.run(main())
+    login = GrpcLogins(security, MetadataImage.empty, FakeClock(), submit)
+    message = LoginMessage("OAUTHBEARER", f"n,,\1auth=Bearer {provider.token('bob')}\1\1".encode())
+    with pytest.raises(PermissionError, match="UNAVAILABLE"):
+        await login.log_in(cast(Any, UnauthenticatedCall("10.0.0.1", message)))
 
 
 @pytest.mark.job("slow")
@@ -399,21 +396,18 @@ def test_a_call_counts_until_its_client_has_taken_the_response(
     run(tmp_path, SASL, test)
 
 
-def test_unauthenticated_clients_may_ask_for_health_but_not_watch_it() -> None:
-    async def main() -> None:
-        server = broker_server(LoginGuard(GrpcLogins(SASL, MetadataImage.empty, FakeClock(), cast(Any, None))))
-        add_standard_services(server, ()).set_serving(True)
-        port = open_port(server, "127.0.0.1:0")
-        await server.start()
-        try:
-            async with client_channel(f"127.0.0.1:{port}") as channel, asyncio.timeout(20):
-                check: Any = channel.unary_unary("/grpc.health.v1.Health/Check")
-                assert await check(b"") == b"\x08\x01"  # SERVING
-                unread: Any = channel.stream_unary("/grpc.health.v1.Health/Check")
-                assert await unread() == b"\x08\x01", "it must not wait for a request, which could be large"
-                watch: Any = channel.unary_stream("/grpc.health.v1.Health/Watch")
-                assert await watch(b"").code() is grpc.StatusCode.UNAVAILABLE
-        finally:
-            await server.stop(0)
-
-    asyncio.run(main())
+async def test_unauthenticated_clients_may_ask_for_health_but_not_watch_it() -> None:
+    server = broker_server(LoginGuard(GrpcLogins(SASL, MetadataImage.empty, FakeClock(), cast(Any, None))))
+    add_standard_services(server, ()).set_serving(True)
+    port = open_port(server, "127.0.0.1:0")
+    await server.start()
+    try:
+        async with client_channel(f"127.0.0.1:{port}") as channel, asyncio.timeout(20):
+            check: Any = channel.unary_unary("/grpc.health.v1.Health/Check")
+            assert await check(b"") == b"\x08\x01"  # SERVING
+            unread: Any = channel.stream_unary("/grpc.health.v1.Health/Check")
+            assert await unread() == b"\x08\x01", "it must not wait for a request, which could be large"
+            watch: Any = channel.unary_stream("/grpc.health.v1.Health/Watch")
+            assert await watch(b"").code() is grpc.StatusCode.UNAVAILABLE
+    finally:
+        await server.stop(0)

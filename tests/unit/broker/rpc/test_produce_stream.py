@@ -61,102 +61,84 @@ async def turns(count: int = 20) -> None:
         await asyncio.sleep(0)
 
 
-def test_requests_start_in_order_and_answers_go_out_when_ready() -> None:
-    async def main() -> None:
-        desk = Desk()
-        stream = desk.stream()
-        await stream.read(requests(1, 2, 3))
-        assert desk.started == [1, 2, 3]
-        for number in (2, 3, 1):
-            desk.futures[number].set_result([])
-            await turns(2)
-        assert [response.request_id async for response in stream.responses()] == [2, 3, 1]
-        assert stream.error is None
-
-    asyncio.run(main())
+async def test_requests_start_in_order_and_answers_go_out_when_ready() -> None:
+    desk = Desk()
+    stream = desk.stream()
+    await stream.read(requests(1, 2, 3))
+    assert desk.started == [1, 2, 3]
+    for number in (2, 3, 1):
+        desk.futures[number].set_result([])
+        await turns(2)
+    assert [response.request_id async for response in stream.responses()] == [2, 3, 1]
+    assert stream.error is None
 
 
-def test_a_stream_that_is_ending_answers_what_was_read_first() -> None:
-    async def main() -> None:
-        desk = Desk()
-        stream = desk.stream()
-        reader = asyncio.create_task(stream.read(never_ending(1, 2)))
-        await turns()
-        assert desk.started == [1, 2]
-        stream.end()
-        for number in (1, 2):
-            desk.futures[number].set_result([])
-        assert [response.request_id async for response in stream.responses()] == [1, 2]
-        assert stream.error is None
-        reader.cancel()
-
-    asyncio.run(main())
+async def test_a_stream_that_is_ending_answers_what_was_read_first() -> None:
+    desk = Desk()
+    stream = desk.stream()
+    reader = asyncio.create_task(stream.read(never_ending(1, 2)))
+    await turns()
+    assert desk.started == [1, 2]
+    stream.end()
+    for number in (1, 2):
+        desk.futures[number].set_result([])
+    assert [response.request_id async for response in stream.responses()] == [1, 2]
+    assert stream.error is None
+    reader.cancel()
 
 
-def test_an_idle_stream_ends_when_it_is_to() -> None:
-    async def main() -> None:
-        stream = Desk().stream()
-        reader = asyncio.create_task(stream.read(never_ending()))
-        await turns()
-        stream.end()
-        assert [response async for response in stream.responses()] == []
-        reader.cancel()
-
-    asyncio.run(main())
+async def test_an_idle_stream_ends_when_it_is_to() -> None:
+    stream = Desk().stream()
+    reader = asyncio.create_task(stream.read(never_ending()))
+    await turns()
+    stream.end()
+    assert [response async for response in stream.responses()] == []
+    reader.cancel()
 
 
-def test_a_client_that_does_not_read_its_answers_is_not_read_on() -> None:
-    async def main() -> None:
-        desk = Desk()
-        stream = desk.stream(in_flight_max=2)
-        reader = asyncio.create_task(stream.read(requests(1, 2, 3, 4)))
-        await turns()
-        assert desk.started == [1, 2]
-        desk.futures[1].set_result([])
-        await turns()
-        assert desk.started == [1, 2], "an answer that was not taken still holds its place"
-        responses = stream.responses()
-        assert (await anext(responses)).request_id == 1
-        desk.futures[2].set_result([])
-        assert (await anext(responses)).request_id == 2
-        await turns()
-        assert desk.started == [1, 2, 3]
-        reader.cancel()
-        stream.close()
-
-    asyncio.run(main())
+async def test_a_client_that_does_not_read_its_answers_is_not_read_on() -> None:
+    desk = Desk()
+    stream = desk.stream(in_flight_max=2)
+    reader = asyncio.create_task(stream.read(requests(1, 2, 3, 4)))
+    await turns()
+    assert desk.started == [1, 2]
+    desk.futures[1].set_result([])
+    await turns()
+    assert desk.started == [1, 2], "an answer that was not taken still holds its place"
+    responses = stream.responses()
+    assert (await anext(responses)).request_id == 1
+    desk.futures[2].set_result([])
+    assert (await anext(responses)).request_id == 2
+    await turns()
+    assert desk.started == [1, 2, 3]
+    reader.cancel()
+    stream.close()
 
 
-def test_a_request_that_makes_no_sense_ends_the_stream_after_the_answers_before_it() -> None:
-    async def main() -> None:
-        desk = Desk()
-        stream = desk.stream()
+async def test_a_request_that_makes_no_sense_ends_the_stream_after_the_answers_before_it() -> None:
+    desk = Desk()
+    stream = desk.stream()
 
-        async def mixed() -> AsyncIterator[broker_pb2.ProduceRequest]:
-            yield broker_pb2.ProduceRequest(request_id=1, acks=-1)
-            yield broker_pb2.ProduceRequest(request_id=2, acks=7)
-            yield broker_pb2.ProduceRequest(request_id=3, acks=-1)
+    async def mixed() -> AsyncIterator[broker_pb2.ProduceRequest]:
+        yield broker_pb2.ProduceRequest(request_id=1, acks=-1)
+        yield broker_pb2.ProduceRequest(request_id=2, acks=7)
+        yield broker_pb2.ProduceRequest(request_id=3, acks=-1)
 
-        await stream.read(mixed())
-        desk.futures[1].set_result([])
-        assert [response.request_id async for response in stream.responses()] == [1]
-        assert stream.error == (ErrorCode.INVALID_REQUIRED_ACKS, "no")
-        assert desk.started == [1]
-
-    asyncio.run(main())
+    await stream.read(mixed())
+    desk.futures[1].set_result([])
+    assert [response.request_id async for response in stream.responses()] == [1]
+    assert stream.error == (ErrorCode.INVALID_REQUIRED_ACKS, "no")
+    assert desk.started == [1]
 
 
-def test_a_failure_inside_ends_the_stream_with_an_error() -> None:
-    async def main() -> None:
-        desk = Desk()
-        stream = desk.stream()
-        await stream.read(requests(1))
-        desk.futures[1].set_exception(RuntimeError("bug"))
-        assert [response async for response in stream.responses()] == []
-        assert stream.error is not None
-        assert stream.error[0] is ErrorCode.UNKNOWN_SERVER_ERROR
-
-    asyncio.run(main())
+async def test_a_failure_inside_ends_the_stream_with_an_error() -> None:
+    desk = Desk()
+    stream = desk.stream()
+    await stream.read(requests(1))
+    desk.futures[1].set_exception(RuntimeError("bug"))
+    assert [response async for response in stream.responses()] == []
+    assert stream.error is not None
+    assert stream.error[0] is ErrorCode.UNKNOWN_SERVER_ERROR
 
 
 class Request:
@@ -168,26 +150,23 @@ class Request:
     partitions = (broker_pb2.PartitionProduceRequest(topic="t", partition=3, records=b"x" * 1000),)
 
 
-def test_the_records_are_let_go_once_they_are_appended() -> None:
+async def test_the_records_are_let_go_once_they_are_appended() -> None:
     """Records keep the whole message in memory, because a message owns the memory of its fields."""
 
-    async def main() -> None:
-        desk = Desk()
-        stream = desk.stream()
-        request = Request()
-        appended = ref(request)
-        waiting = [request]
-        del request
+    desk = Desk()
+    stream = desk.stream()
+    request = Request()
+    appended = ref(request)
+    waiting = [request]
+    del request
 
-        async def one() -> AsyncIterator[Any]:
-            yield waiting.pop()
+    async def one() -> AsyncIterator[Any]:
+        yield waiting.pop()
 
-        await stream.read(one())
-        assert appended() is None
-        desk.futures[1].set_result([])
-        assert [response.request_id async for response in stream.responses()] == [1]
-
-    asyncio.run(main())
+    await stream.read(one())
+    assert appended() is None
+    desk.futures[1].set_result([])
+    assert [response.request_id async for response in stream.responses()] == [1]
 
 
 # --- batches that wait to be prepared -----------------------------------------------------------------------

@@ -54,73 +54,58 @@ def started() -> tuple[Appends, asyncio.Future[Sequence[ProduceOutcome]]]:
     return appends, produced
 
 
-def test_the_refusal_of_an_internal_topic_takes_its_place_among_the_answers() -> None:
-    async def main() -> None:
-        appends, produced = started()
-        appends.future.set_result([ProduceOutcome(ErrorCode.NONE, base_offset=Offset(number)) for number in (3, 5)])
-        outcomes = await produced
-        assert [outcome.error for outcome in outcomes] == [0, ErrorCode.INVALID_TOPIC_EXCEPTION, 0]
-        assert [outcome.base_offset for outcome in outcomes] == [3, None, 5]
-
-    asyncio.run(main())
+async def test_the_refusal_of_an_internal_topic_takes_its_place_among_the_answers() -> None:
+    appends, produced = started()
+    appends.future.set_result([ProduceOutcome(ErrorCode.NONE, base_offset=Offset(number)) for number in (3, 5)])
+    outcomes = await produced
+    assert [outcome.error for outcome in outcomes] == [0, ErrorCode.INVALID_TOPIC_EXCEPTION, 0]
+    assert [outcome.base_offset for outcome in outcomes] == [3, None, 5]
 
 
-def test_a_failure_of_the_appends_reaches_a_client_that_asked_for_an_internal_topic_as_well() -> None:
-    async def main() -> None:
-        appends, produced = started()
-        appends.future.set_exception(RuntimeError("a bug"))
-        async with asyncio.timeout(10):
-            with pytest.raises(RuntimeError, match="a bug"):
-                await produced
-        appends, produced = started()
-        appends.future.cancel()
-        async with asyncio.timeout(10):
-            await asyncio.wait([produced])
-        assert produced.cancelled()
-
-    asyncio.run(main())
-
-
-def test_a_cancelled_call_cancels_its_appends() -> None:
-    async def main() -> None:
-        appends, produced = started()
-        await asyncio.sleep(0)
-        produced.cancel()
+async def test_a_failure_of_the_appends_reaches_a_client_that_asked_for_an_internal_topic_as_well() -> None:
+    appends, produced = started()
+    appends.future.set_exception(RuntimeError("a bug"))
+    async with asyncio.timeout(10):
+        with pytest.raises(RuntimeError, match="a bug"):
+            await produced
+    appends, produced = started()
+    appends.future.cancel()
+    async with asyncio.timeout(10):
         await asyncio.wait([produced])
-        assert appends.future.cancelled()
-
-    asyncio.run(main())
+    assert produced.cancelled()
 
 
-def test_appends_are_cancelled_even_if_the_client_leaves_at_once() -> None:
-    async def main() -> None:
-        appends, produced = started()
-        produced.cancel()
-        await asyncio.wait([produced])
-        assert appends.future.cancelled()
-
-    asyncio.run(main())
+async def test_a_cancelled_call_cancels_its_appends() -> None:
+    appends, produced = started()
+    await asyncio.sleep(0)
+    produced.cancel()
+    await asyncio.wait([produced])
+    assert appends.future.cancelled()
 
 
-def test_a_stop_ends_the_produce_streams_that_clients_keep_open() -> None:
+async def test_appends_are_cancelled_even_if_the_client_leaves_at_once() -> None:
+    appends, produced = started()
+    produced.cancel()
+    await asyncio.wait([produced])
+    assert appends.future.cancelled()
+
+
+async def test_a_stop_ends_the_produce_streams_that_clients_keep_open() -> None:
     async def silent() -> AsyncIterator[broker_pb2.ProduceRequest]:
         await asyncio.Event().wait()
         yield MIXED
 
-    async def main() -> None:
-        service = grpc_service()
-        call: Any = Call()
+    service = grpc_service()
+    call: Any = Call()
 
-        async def responses() -> list[broker_pb2.ProduceResponse]:
-            return [response async for response in service.ProduceStream(silent(), call)]
+    async def responses() -> list[broker_pb2.ProduceResponse]:
+        return [response async for response in service.ProduceStream(silent(), call)]
 
-        streams = [asyncio.create_task(responses()) for _ in range(2)]
-        await asyncio.sleep(0)
-        await service.shutdown()
-        async with asyncio.timeout(10):
-            assert await asyncio.gather(*streams) == [[], []]
-
-    asyncio.run(main())
+    streams = [asyncio.create_task(responses()) for _ in range(2)]
+    await asyncio.sleep(0)
+    await service.shutdown()
+    async with asyncio.timeout(10):
+        assert await asyncio.gather(*streams) == [[], []]
 
 
 def described(resources: int) -> tuple[broker_pb2.DescribeConfigsResponse, int]:
@@ -164,28 +149,25 @@ def test_settings_that_no_message_could_hold_are_not_gathered() -> None:
         described(40)
 
 
-def test_a_request_names_no_more_than_others_can_wait_for(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_request_names_no_more_than_others_can_wait_for(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(broker_service, "NAMES_PER_REQUEST_MAX", 2)
     monkeypatch.setattr(grpc_admin, "NAMES_PER_REQUEST_MAX", 2)
 
-    async def main() -> None:
-        context: Any = Call()
-        service = grpc_service()
-        offset = broker_pb2.PartitionListOffsetsRequest()
-        with pytest.raises(Refused, match="3 partitions"):
-            await service.ListOffsets(broker_pb2.ListOffsetsRequest(partitions=[offset] * 3), context)
-        with pytest.raises(Refused, match="3 topics"):
-            await service.GetMetadata(broker_pb2.MetadataRequest(topics=["a", "b", "c"]), context)
-        moving = broker_pb2.ListPartitionReassignmentsRequest()
-        for number in range(3):
-            moving.partitions.add(topic="a", partition=number)
-        with pytest.raises(Refused, match="3 partitions"):
-            await service.ListPartitionReassignments(moving, context)
-
-    asyncio.run(main())
+    context: Any = Call()
+    service = grpc_service()
+    offset = broker_pb2.PartitionListOffsetsRequest()
+    with pytest.raises(Refused, match="3 partitions"):
+        await service.ListOffsets(broker_pb2.ListOffsetsRequest(partitions=[offset] * 3), context)
+    with pytest.raises(Refused, match="3 topics"):
+        await service.GetMetadata(broker_pb2.MetadataRequest(topics=["a", "b", "c"]), context)
+    moving = broker_pb2.ListPartitionReassignmentsRequest()
+    for number in range(3):
+        moving.partitions.add(topic="a", partition=number)
+    with pytest.raises(Refused, match="3 partitions"):
+        await service.ListPartitionReassignments(moving, context)
 
 
-def test_offsets_in_a_transaction_reach_the_groups_and_their_answers_the_client() -> None:
+async def test_offsets_in_a_transaction_reach_the_groups_and_their_answers_the_client() -> None:
     asked: list[TransactionOffsetCommitRequest] = []
 
     class Groups:
@@ -193,30 +175,27 @@ def test_offsets_in_a_transaction_reach_the_groups_and_their_answers_the_client(
             asked.append(request)
             return OffsetCommitResult((ErrorCode.NONE, ErrorCode.TRANSACTION_ABORTABLE))
 
-    async def main() -> None:
-        call: Any = Call()
-        offsets = [broker_pb2.OffsetToCommit(topic="t", partition=number, offset=5) for number in range(2)]
-        request = broker_pb2.CommitTransactionOffsetsRequest(
-            transactional_id="x",
-            producer_id=7,
-            producer_epoch=3,
-            offsets=broker_pb2.OffsetCommitRequest(group_id="g", generation_id=4, member_id="m", offsets=offsets),
-        )
-        response = await grpc_service(commands=SimpleNamespace(image=None), groups=Groups()).CommitTransactionOffsets(
-            request, call
-        )
-        (commit,) = asked
-        assert (commit.transaction, commit.producer_id, commit.producer_epoch) == (ProducerTransaction("x"), 7, 3)
-        assert (commit.offsets.group_id, commit.offsets.generation_or_member_epoch, commit.offsets.member_id) == (
-            "g",
-            4,
-            "m",
-        )
-        assert [(each.topic, each.partition, each.offset) for each in commit.offsets.offsets] == [
-            ("t", 0, 5),
-            ("t", 1, 5),
-        ]
-        errors = [(each.topic, each.partition, each.error_code) for each in response.partitions]
-        assert errors == [("t", 0, ErrorCode.NONE), ("t", 1, ErrorCode.TRANSACTION_ABORTABLE)]
-
-    asyncio.run(main())
+    call: Any = Call()
+    offsets = [broker_pb2.OffsetToCommit(topic="t", partition=number, offset=5) for number in range(2)]
+    request = broker_pb2.CommitTransactionOffsetsRequest(
+        transactional_id="x",
+        producer_id=7,
+        producer_epoch=3,
+        offsets=broker_pb2.OffsetCommitRequest(group_id="g", generation_id=4, member_id="m", offsets=offsets),
+    )
+    response = await grpc_service(commands=SimpleNamespace(image=None), groups=Groups()).CommitTransactionOffsets(
+        request, call
+    )
+    (commit,) = asked
+    assert (commit.transaction, commit.producer_id, commit.producer_epoch) == (ProducerTransaction("x"), 7, 3)
+    assert (commit.offsets.group_id, commit.offsets.generation_or_member_epoch, commit.offsets.member_id) == (
+        "g",
+        4,
+        "m",
+    )
+    assert [(each.topic, each.partition, each.offset) for each in commit.offsets.offsets] == [
+        ("t", 0, 5),
+        ("t", 1, 5),
+    ]
+    errors = [(each.topic, each.partition, each.error_code) for each in response.partitions]
+    assert errors == [("t", 0, ErrorCode.NONE), ("t", 1, ErrorCode.TRANSACTION_ABORTABLE)]

@@ -1,6 +1,5 @@
 """Transactions over gRPC: Produce, ProduceStream, Fetch and ListOffsets."""
 
-import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
@@ -53,40 +52,37 @@ async def latest(service: BrokerService, isolation_level: Any) -> int:
     return (await service.ListOffsets(wanted, CALL)).partitions[0].offset
 
 
-def test_the_service_writes_and_reads_in_transactions(tmp_path: Path) -> None:
-    async def main() -> None:
-        coordinator = ObedientCoordinator()
-        broker = OneBroker(tmp_path, verifier=coordinator)
-        await broker.create_topic("t")
-        service = grpc_service(replica_manager=broker.replica_manager)
+async def test_the_service_writes_and_reads_in_transactions(tmp_path: Path) -> None:
+    coordinator = ObedientCoordinator()
+    broker = OneBroker(tmp_path, verifier=coordinator)
+    await broker.create_topic("t")
+    service = grpc_service(replica_manager=broker.replica_manager)
 
-        async def requests() -> AsyncIterator[broker_pb2.ProduceRequest]:
-            for sequence in (1, 2):
-                yield request(7, sequence)
+    async def requests() -> AsyncIterator[broker_pb2.ProduceRequest]:
+        for sequence in (1, 2):
+            yield request(7, sequence)
 
-        single = await service.Produce(request(7), CALL)
-        streamed = [response async for response in service.ProduceStream(requests(), CALL)]
-        offsets = [response.partitions[0].base_offset for response in (single, *streamed)]
-        assert offsets == [0, 1, 2]
-        [question] = coordinator.questions
-        assert (question.transactional_id, question.adds) == ("id", True)
-        refused = await service.Produce(request(8, transactional_id=""), CALL)
-        assert refused.partitions[0].error_code == ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
+    single = await service.Produce(request(7), CALL)
+    streamed = [response async for response in service.ProduceStream(requests(), CALL)]
+    offsets = [response.partitions[0].base_offset for response in (single, *streamed)]
+    assert offsets == [0, 1, 2]
+    [question] = coordinator.questions
+    assert (question.transactional_id, question.adds) == ("id", True)
+    refused = await service.Produce(request(8, transactional_id=""), CALL)
+    assert refused.partitions[0].error_code == ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
 
-        committed, everything = broker_pb2.READ_COMMITTED, broker_pb2.READ_UNCOMMITTED
-        hidden = await fetch(service, committed)
-        assert (hidden.records, hidden.last_stable_offset, hidden.high_watermark) == (b"", 0, 3)
-        assert len(list(batches((await fetch(service, everything)).records))) == 3
-        assert [await latest(service, committed), await latest(service, everything)] == [0, 3]
-        marker = TransactionMarker(ProducerId(7), ProducerEpoch(1), LeaderEpoch(0), commits=False)
-        ended = broker.replica_manager.appender.append_marker(TopicPartition("t", 0), None, marker, 2, 20_000)
-        assert await ended is ErrorCode.NONE
-        shown = await fetch(service, committed)
-        assert [(each.producer_id, each.first_offset) for each in shown.aborted_transactions] == [(7, 0)]
-        assert not (await fetch(service, everything)).aborted_transactions
-        await broker.stop()
-
-    asyncio.run(main())
+    committed, everything = broker_pb2.READ_COMMITTED, broker_pb2.READ_UNCOMMITTED
+    hidden = await fetch(service, committed)
+    assert (hidden.records, hidden.last_stable_offset, hidden.high_watermark) == (b"", 0, 3)
+    assert len(list(batches((await fetch(service, everything)).records))) == 3
+    assert [await latest(service, committed), await latest(service, everything)] == [0, 3]
+    marker = TransactionMarker(ProducerId(7), ProducerEpoch(1), LeaderEpoch(0), commits=False)
+    ended = broker.replica_manager.appender.append_marker(TopicPartition("t", 0), None, marker, 2, 20_000)
+    assert await ended is ErrorCode.NONE
+    shown = await fetch(service, committed)
+    assert [(each.producer_id, each.first_offset) for each in shown.aborted_transactions] == [(7, 0)]
+    assert not (await fetch(service, everything)).aborted_transactions
+    await broker.stop()
 
 
 async def one_open_transaction(tmp_path: Path) -> OneBroker:
@@ -98,35 +94,29 @@ async def one_open_transaction(tmp_path: Path) -> OneBroker:
     return broker
 
 
-def test_nobody_writes_in_a_transaction_without_naming_its_id(tmp_path: Path) -> None:
+async def test_nobody_writes_in_a_transaction_without_naming_its_id(tmp_path: Path) -> None:
     """Permissions are asked for the id that a request names (CVE-2018-17196). Producer ids can be guessed."""
 
-    async def main() -> None:
-        broker = await one_open_transaction(tmp_path)
-        service = grpc_service(replica_manager=broker.replica_manager)
-        refused = await service.Produce(request(7, 1, transactional_id=""), CALL)
-        assert refused.partitions[0].error_code == ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
-        assert await latest(service, broker_pb2.READ_UNCOMMITTED) == 1
-        await broker.stop()
-
-    asyncio.run(main())
+    broker = await one_open_transaction(tmp_path)
+    service = grpc_service(replica_manager=broker.replica_manager)
+    refused = await service.Produce(request(7, 1, transactional_id=""), CALL)
+    assert refused.partitions[0].error_code == ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
+    assert await latest(service, broker_pb2.READ_UNCOMMITTED) == 1
+    await broker.stop()
 
 
-def test_the_list_of_open_transactions_names_no_topic_that_the_client_may_not_read(tmp_path: Path) -> None:
-    async def main() -> None:
-        broker = await one_open_transaction(tmp_path)
+async def test_the_list_of_open_transactions_names_no_topic_that_the_client_may_not_read(tmp_path: Path) -> None:
+    broker = await one_open_transaction(tmp_path)
 
-        async def listed(*super_users: str) -> list[str]:
-            service = grpc_service(
-                replica_manager=broker.replica_manager,
-                authorization=Authorization(enabled=True, super_users=frozenset(super_users)),
-                image=broker.context.image,
-            )
-            response = await service.DescribeProducers(broker_pb2.DescribeProducersRequest(), CALL)
-            return [each.topic for each in response.partitions]
+    async def listed(*super_users: str) -> list[str]:
+        service = grpc_service(
+            replica_manager=broker.replica_manager,
+            authorization=Authorization(enabled=True, super_users=frozenset(super_users)),
+            image=broker.context.image,
+        )
+        response = await service.DescribeProducers(broker_pb2.DescribeProducersRequest(), CALL)
+        return [each.topic for each in response.partitions]
 
-        assert await listed(ANONYMOUS) == ["t"]
-        assert await listed() == []
-        await broker.stop()
-
-    asyncio.run(main())
+    assert await listed(ANONYMOUS) == ["t"]
+    assert await listed() == []
+    await broker.stop()

@@ -86,17 +86,14 @@ async def running(folder: Path, properties: Mapping[str, str] = {}) -> AsyncIter
         {"max.connections.per.ip.overrides": "[::1]:9, 127.0.0.1:1"},
     ],
 )
-def test_a_limit_counts_for_new_connections_until_it_is_deleted(tmp_path: Path, limit: dict[str, str]) -> None:
-    async def main() -> None:
-        async with running(tmp_path) as node, node.serving.client() as first:
-            await first.call("api_versions", 0)
-            await node.store(limit)
-            assert not await node.ask()
-            await first.call("api_versions", 0)
-            await node.store(dict.fromkeys(limit))
-            assert await node.ask()
-
-    asyncio.run(main())
+async def test_a_limit_counts_for_new_connections_until_it_is_deleted(tmp_path: Path, limit: dict[str, str]) -> None:
+    async with running(tmp_path) as node, node.serving.client() as first:
+        await first.call("api_versions", 0)
+        await node.store(limit)
+        assert not await node.ask()
+        await first.call("api_versions", 0)
+        await node.store(dict.fromkeys(limit))
+        assert await node.ask()
 
 
 def test_each_part_gets_its_value_and_one_bad_value_stops_no_other(
@@ -129,57 +126,48 @@ def test_each_part_gets_its_value_and_one_bad_value_stops_no_other(
 
 
 @pytest.mark.job("slow")
-def test_a_key_store_is_checked_exchanged_and_read_again(tmp_path: Path) -> None:
+async def test_a_key_store_is_checked_exchanged_and_read_again(tmp_path: Path) -> None:
     first, second, third = (CertificateAuthority.create(name, time.time()) for name in "123")
     old, new = tmp_path / "old.pem", tmp_path / "new.pem"
     old.write_bytes(first.issue("broker", hosts=[HOST]))
     properties = {"listener.security.protocol.map": "KAFKA:SSL", "ssl.keystore.location": str(old)}
 
-    async def main() -> None:
-        async with running(tmp_path, properties) as node:
-            await node.store({LOCATION: str(new)})  # the file is missing
-            assert node.has_fault and await node.ask(trusted=first)
-            new.write_bytes(second.issue("other", hosts=[HOST]))
-            with pytest.raises(KafkaConfigurationError, match=r"ssl\.allow\.dn\.changes"):
-                await node.dynamic.check({LOCATION: str(new)})
-            for authority in (second, third):
-                new.write_bytes(authority.issue("broker", hosts=[HOST]))
-                await node.dynamic.check({LOCATION: str(new)})
-                assert not await node.ask(trusted=authority)
-                await node.store({LOCATION: str(new)})
-                assert not node.has_fault and await node.ask(trusted=authority)
-            await node.store({"ssl.client.auth": "required", "listener.name.kafka.ssl.truststore.location": str(old)})
-            assert not await node.ask(trusted=third)
-
-    asyncio.run(main())
+    async with running(tmp_path, properties) as node:
+        await node.store({LOCATION: str(new)})  # the file is missing
+        assert node.has_fault and await node.ask(trusted=first)
+        new.write_bytes(second.issue("other", hosts=[HOST]))
+        with pytest.raises(KafkaConfigurationError, match=r"ssl\.allow\.dn\.changes"):
+            await node.dynamic.check({LOCATION: str(new)})
+        for authority in (second, third):
+            new.write_bytes(authority.issue("broker", hosts=[HOST]))
+            await node.dynamic.check({LOCATION: str(new)})
+            assert not await node.ask(trusted=authority)
+            await node.store({LOCATION: str(new)})
+            assert not node.has_fault and await node.ask(trusted=authority)
+        await node.store({"ssl.client.auth": "required", "listener.name.kafka.ssl.truststore.location": str(old)})
+        assert not await node.ask(trusted=third)
 
 
-def test_new_logins_meet_the_new_mechanisms(tmp_path: Path) -> None:
+async def test_new_logins_meet_the_new_mechanisms(tmp_path: Path) -> None:
     handshake = bytes.fromhex("00000019 0011 0001 00000001 ffff 000d") + b"SCRAM-SHA-256"
 
-    async def main() -> None:
-        async with running(tmp_path, {"listener.security.protocol.map": "KAFKA:SASL_PLAINTEXT"}) as node:
-            await node.store({"listener.name.kafka.sasl.enabled.mechanisms": "SCRAM-SHA-256"})
-            assert (await node.ask(handshake))[4:6] == b"\0\0"
-
-    asyncio.run(main())
+    async with running(tmp_path, {"listener.security.protocol.map": "KAFKA:SASL_PLAINTEXT"}) as node:
+        await node.store({"listener.name.kafka.sasl.enabled.mechanisms": "SCRAM-SHA-256"})
+        assert (await node.ask(handshake))[4:6] == b"\0\0"
 
 
-def test_a_dynamic_login_setting_is_published_until_it_is_deleted(tmp_path: Path) -> None:
+async def test_a_dynamic_login_setting_is_published_until_it_is_deleted(tmp_path: Path) -> None:
     name = "listener.name.kafka.sasl.enabled.mechanisms"
 
-    async def main() -> None:
-        async with running(tmp_path, {"listener.security.protocol.map": "KAFKA:SASL_PLAINTEXT"}) as node:
-            of_file = node.dynamic.published
-            await node.store({name: "SCRAM-SHA-256"})
-            assert node.dynamic.published != of_file
-            await node.store({name: None})
-            assert node.dynamic.published == of_file
-
-    asyncio.run(main())
+    async with running(tmp_path, {"listener.security.protocol.map": "KAFKA:SASL_PLAINTEXT"}) as node:
+        of_file = node.dynamic.published
+        await node.store({name: "SCRAM-SHA-256"})
+        assert node.dynamic.published != of_file
+        await node.store({name: None})
+        assert node.dynamic.published == of_file
 
 
-def test_a_key_store_that_is_gone_at_a_start_takes_no_other_protection_with_it(tmp_path: Path) -> None:
+async def test_a_key_store_that_is_gone_at_a_start_takes_no_other_protection_with_it(tmp_path: Path) -> None:
     handshake = bytes.fromhex("00000011 0011 0001 00000001 ffff 0005") + b"PLAIN"
     authority = CertificateAuthority.create("CA", time.time())
     (tmp_path / "old.pem").write_bytes(authority.issue("broker", hosts=[HOST]))
@@ -194,14 +182,11 @@ def test_a_key_store_that_is_gone_at_a_start_takes_no_other_protection_with_it(t
         "listener.name.kafka.ssl.enabled.protocols": "TLSv1.3",
     }
 
-    async def main() -> None:
-        async with running(tmp_path, properties) as node:
-            await node.store(stored)
-            assert (node.dynamic.rejected, node.has_fault) == ({LOCATION}, True)
-            error = int.from_bytes((await node.ask(handshake, trusted=authority))[4:6])
-            assert error == ErrorCode.UNSUPPORTED_SASL_MECHANISM
-
-    asyncio.run(main())
+    async with running(tmp_path, properties) as node:
+        await node.store(stored)
+        assert (node.dynamic.rejected, node.has_fault) == ({LOCATION}, True)
+        error = int.from_bytes((await node.ask(handshake, trusted=authority))[4:6])
+        assert error == ErrorCode.UNSUPPORTED_SASL_MECHANISM
 
 
 def test_users_change_at_a_kafka_listener_and_not_at_grpc(tmp_path: Path) -> None:

@@ -52,21 +52,18 @@ def test_the_first_request_for_metadata_follows_a_short_request_timeout(
     asyncio.run(test())
 
 
-def test_a_client_keeps_its_address_until_the_cluster_grows(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_client_keeps_its_address_until_the_cluster_grows(monkeypatch: pytest.MonkeyPatch) -> None:
     first = BrokerDescription(broker_id=1, host="first", port=9192)
     second = BrokerDescription(broker_id=2, host="second", port=9192)
     alone = MetadataResponse(brokers=[first], only_node=[first])
     grown = MetadataResponse(brokers=[first, second])
 
-    async def test() -> None:
-        client = ClusterClient(admin_config({"bootstrap_servers": "balancer:9192"}))
-        for response, host in [(alone, "balancer"), (alone, "balancer"), (grown, "first")]:
-            monkeypatch.setattr(client, "attempt", AsyncMock(return_value=response))
-            await client.refresh()
-            assert client.channels.destination(BrokerAddress("first", 9192)).host == host
-        await client.close()
-
-    asyncio.run(test())
+    client = ClusterClient(admin_config({"bootstrap_servers": "balancer:9192"}))
+    for response, host in [(alone, "balancer"), (alone, "balancer"), (grown, "first")]:
+        monkeypatch.setattr(client, "attempt", AsyncMock(return_value=response))
+        await client.refresh()
+        assert client.channels.destination(BrokerAddress("first", 9192)).host == host
+    await client.close()
 
 
 @pytest.mark.parametrize(("kafka", "grpc"), [("klamm:29092", "klamm:9192"), ("localhost:9092", "localhost:19192")])
@@ -83,7 +80,7 @@ def test_a_kafka_port_in_another_container_does_not_lead_to_localhost(
     ("advertised", "bootstrap", "used"),
     [("localhost", "klamm:9192", "klamm"), ("localhost", "proxy:443", "localhost"), ("pod", "service:9192", "pod")],
 )
-def test_workers_that_advertise_localhost_are_reached_at_the_host_that_answered(
+async def test_workers_that_advertise_localhost_are_reached_at_the_host_that_answered(
     advertised: str, bootstrap: str, used: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     workers = [
@@ -92,13 +89,10 @@ def test_workers_that_advertise_localhost_are_reached_at_the_host_that_answered(
     ]
     response = MetadataResponse(brokers=workers, only_node=workers)
 
-    async def test() -> None:
-        client = ClusterClient(admin_config({"bootstrap_servers": bootstrap}))
-        monkeypatch.setattr(client, "attempt", AsyncMock(return_value=response))
-        for _ in range(3):
-            await client.refresh()
-            for worker in workers:
-                assert client.channels.destination(BrokerAddress(advertised, worker.port)) == (used, worker.port)
-        await client.close()
-
-    asyncio.run(test())
+    client = ClusterClient(admin_config({"bootstrap_servers": bootstrap}))
+    monkeypatch.setattr(client, "attempt", AsyncMock(return_value=response))
+    for _ in range(3):
+        await client.refresh()
+        for worker in workers:
+            assert client.channels.destination(BrokerAddress(advertised, worker.port)) == (used, worker.port)
+    await client.close()

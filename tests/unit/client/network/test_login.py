@@ -32,28 +32,22 @@ class Stub:
         return options["metadata"]
 
 
-def test_a_broker_that_hangs_keeps_nobody_from_the_others() -> None:
-    async def main() -> None:
-        login = ClientLogin(SECURITY)
-        hanging, healthy = Stub(hangs=True), Stub(hangs=False)
-        waiting = asyncio.ensure_future(LoggedInStub(hanging, login).DescribeCluster(None, timeout=60))
-        await hanging.is_asked.wait()
-        async with asyncio.timeout(20):
-            metadata = await LoggedInStub(healthy, login).DescribeCluster(None, timeout=60)
-        assert metadata == (("authorization", "Bearer token"),)
-        waiting.cancel()
-
-    asyncio.run(main())
+async def test_a_broker_that_hangs_keeps_nobody_from_the_others() -> None:
+    login = ClientLogin(SECURITY)
+    hanging, healthy = Stub(hangs=True), Stub(hangs=False)
+    waiting = asyncio.ensure_future(LoggedInStub(hanging, login).DescribeCluster(None, timeout=60))
+    await hanging.is_asked.wait()
+    async with asyncio.timeout(20):
+        metadata = await LoggedInStub(healthy, login).DescribeCluster(None, timeout=60)
+    assert metadata == (("authorization", "Bearer token"),)
+    waiting.cancel()
 
 
-def test_a_login_takes_no_longer_than_the_call_may() -> None:
-    async def main() -> None:
-        stub = LoggedInStub(Stub(hangs=True), ClientLogin(SECURITY))
-        async with asyncio.timeout(20):
-            with pytest.raises(RequestTimedOutError, match="login"):
-                await stub.DescribeCluster(None, timeout=0.01)
-
-    asyncio.run(main())
+async def test_a_login_takes_no_longer_than_the_call_may() -> None:
+    stub = LoggedInStub(Stub(hangs=True), ClientLogin(SECURITY))
+    async with asyncio.timeout(20):
+        with pytest.raises(RequestTimedOutError, match="login"):
+            await stub.DescribeCluster(None, timeout=0.01)
 
 
 @pytest.mark.parametrize(
@@ -75,7 +69,7 @@ def test_a_client_that_does_not_agree_about_tls_hears_what_to_set(said: str, has
     assert not given if advice is None else advice in given
 
 
-def test_no_broker_waits_for_the_identity_provider() -> None:
+async def test_no_broker_waits_for_the_identity_provider() -> None:
     events: list[str] = []
 
     class RecordingStub(Stub):
@@ -88,11 +82,8 @@ def test_no_broker_waits_for_the_identity_provider() -> None:
             events.append("token")
             return "a.b.c"
 
-    async def main() -> None:
-        security = Security(
-            security_protocol="SASL_SSL", sasl_mechanism="OAUTHBEARER", sasl_oauth_token_provider=Provider()
-        )
-        await LoggedInStub(RecordingStub(hangs=False), ClientLogin(security)).DescribeCluster(None, timeout=60)
-        assert events == ["token", "call"]
-
-    asyncio.run(main())
+    security = Security(
+        security_protocol="SASL_SSL", sasl_mechanism="OAUTHBEARER", sasl_oauth_token_provider=Provider()
+    )
+    await LoggedInStub(RecordingStub(hangs=False), ClientLogin(security)).DescribeCluster(None, timeout=60)
+    assert events == ["token", "call"]

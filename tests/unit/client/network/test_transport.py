@@ -23,26 +23,23 @@ async def is_answered(stub: Any) -> bool:
 
 
 @pytest.mark.job("slow")
-def test_a_connection_that_died_silently_is_replaced(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_connection_that_died_silently_is_replaced(monkeypatch: pytest.MonkeyPatch) -> None:
     # The usual pings, but sooner. The relay's kernel acknowledges them, so TCP's own time-out (keepalive_timeout_ms)
     # does not apply, but the one for the ping's answer does.
     options = {name: 100 if name == "grpc.keepalive_time_ms" else value for name, value in channels.CLIENT_OPTIONS}
     monkeypatch.setattr(channels, "CLIENT_OPTIONS", tuple(options.items()))
 
-    async def main() -> None:
-        async with FakeCluster(1) as cluster, Relay(cluster.brokers[0].port) as relay:
-            channels = transport.Channels("test", setup_timeout_ms=1_000)
-            try:
-                stub = channels.stub(BrokerAddress("127.0.0.1", relay.port))
-                assert await is_answered(stub)
-                relay.silence()
-                async with asyncio.timeout(15):
-                    while not await is_answered(stub):
-                        pass
-            finally:
-                await channels.close()
-
-    asyncio.run(main())
+    async with FakeCluster(1) as cluster, Relay(cluster.brokers[0].port) as relay:
+        connections = transport.Channels("test", setup_timeout_ms=1_000)
+        try:
+            stub = connections.stub(BrokerAddress("127.0.0.1", relay.port))
+            assert await is_answered(stub)
+            relay.silence()
+            async with asyncio.timeout(15):
+                while not await is_answered(stub):
+                    pass
+        finally:
+            await connections.close()
 
 
 @pytest.mark.parametrize("details", ["Received RST_STREAM with error code 2", "Internal error from Core"])

@@ -39,41 +39,35 @@ def restore(cluster: FakeCluster) -> None:
     cluster.move_leader("orders", 0, to=0)
 
 
-def test_a_producer_with_schema_ids_follows_a_new_leader_but_not_a_new_cluster(with_schemas: Any) -> None:
-    async def scenario() -> None:
-        async with FakeCluster() as cluster:
-            [partition] = cluster.create_topic("orders")
-            async with AsyncProducer(bootstrap_servers=cluster.bootstrap_servers, **with_schemas) as producer:
-                await producer.send_and_wait("orders", "tea")
-                cluster.move_leader("orders", 0, to=1)
-                await producer.send_and_wait("orders", "milk")
-                restore(cluster)
-                for item in ("rice", "salt"):
-                    with pytest.raises(SchemaRegistryError):
-                        await producer.send_and_wait("orders", item)
-            assert partition.end_offset == 2
-
-    asyncio.run(scenario())
+async def test_a_producer_with_schema_ids_follows_a_new_leader_but_not_a_new_cluster(with_schemas: Any) -> None:
+    async with FakeCluster() as cluster:
+        [partition] = cluster.create_topic("orders")
+        async with AsyncProducer(bootstrap_servers=cluster.bootstrap_servers, **with_schemas) as producer:
+            await producer.send_and_wait("orders", "tea")
+            cluster.move_leader("orders", 0, to=1)
+            await producer.send_and_wait("orders", "milk")
+            restore(cluster)
+            for item in ("rice", "salt"):
+                with pytest.raises(SchemaRegistryError):
+                    await producer.send_and_wait("orders", item)
+        assert partition.end_offset == 2
 
 
-def test_any_other_producer_follows_a_new_cluster() -> None:
-    async def scenario() -> None:
-        async with FakeCluster() as cluster:
-            [partition] = cluster.create_topic("orders")
-            cluster.create_topic("refunds")
-            servers = cluster.bootstrap_servers
-            async with AsyncProducer(bootstrap_servers=servers, value_serializer=StringSerializer()) as producer:
-                await producer.send_and_wait("orders", "tea")
-                restore(cluster)
-                await producer.send_and_wait("refunds", "tea")  # which needs metadata, and so shows the new id
-                await producer.send_and_wait("orders", "milk")
-            assert partition.end_offset == 2
-
-    asyncio.run(scenario())
+async def test_any_other_producer_follows_a_new_cluster() -> None:
+    async with FakeCluster() as cluster:
+        [partition] = cluster.create_topic("orders")
+        cluster.create_topic("refunds")
+        servers = cluster.bootstrap_servers
+        async with AsyncProducer(bootstrap_servers=servers, value_serializer=StringSerializer()) as producer:
+            await producer.send_and_wait("orders", "tea")
+            restore(cluster)
+            await producer.send_and_wait("refunds", "tea")  # which needs metadata, and so shows the new id
+            await producer.send_and_wait("orders", "milk")
+        assert partition.end_offset == 2
 
 
 @pytest.mark.parametrize("is_blocking", [False, True], ids=["asyncio", "blocking"])
-def test_a_restore_just_after_the_first_schema_was_registered_is_noticed(is_blocking: bool) -> None:
+async def test_a_restore_just_after_the_first_schema_was_registered_is_noticed(is_blocking: bool) -> None:
     def send_blocking(**arguments: Any) -> None:
         with Producer(**arguments) as producer:
             producer.send("orders", "tea").get()
@@ -82,18 +76,15 @@ def test_a_restore_just_after_the_first_schema_was_registered_is_noticed(is_bloc
         async with AsyncProducer(**arguments) as producer:
             await producer.send_and_wait("orders", "tea")
 
-    async def scenario() -> None:
-        async with FakeCluster() as cluster:
-            [partition] = cluster.create_topic("orders")
+    async with FakeCluster() as cluster:
+        [partition] = cluster.create_topic("orders")
 
-            def to_avro(value: str, _: object) -> Any:
-                restore(cluster)
-                return value
+        def to_avro(value: str, _: object) -> Any:
+            restore(cluster)
+            return value
 
-            serializer = avro_serializer(to_avro)
-            arguments = {"bootstrap_servers": cluster.bootstrap_servers, "value_serializer": serializer}
-            with pytest.raises(SchemaRegistryError):
-                await (asyncio.to_thread(send_blocking, **arguments) if is_blocking else send(**arguments))
-            assert partition.end_offset == 0
-
-    asyncio.run(scenario())
+        serializer = avro_serializer(to_avro)
+        arguments = {"bootstrap_servers": cluster.bootstrap_servers, "value_serializer": serializer}
+        with pytest.raises(SchemaRegistryError):
+            await (asyncio.to_thread(send_blocking, **arguments) if is_blocking else send(**arguments))
+        assert partition.end_offset == 0

@@ -26,18 +26,15 @@ class SlowProducer:
         (asyncio.create_task, False, False),
     ],
 )
-def test_only_another_producer_may_send_in_the_background(
+async def test_only_another_producer_may_send_in_the_background(
     start: Callable[[Any], Any], belongs_to_service: bool, is_refused: bool
 ) -> None:
-    async def serve() -> None:
-        producer = SlowProducer()
-        sends = []
-        handler = WatchedHandler(lambda _: sends.append(start(producer.send())), belongs_to_service and producer)
-        with pytest.raises(IllegalStateError) if is_refused else nullcontext():
-            await handler.call(None)
-        await sends[0]
-
-    asyncio.run(serve())
+    producer = SlowProducer()
+    sends = []
+    handler = WatchedHandler(lambda _: sends.append(start(producer.send())), belongs_to_service and producer)
+    with pytest.raises(IllegalStateError) if is_refused else nullcontext():
+        await handler.call(None)
+    await sends[0]
 
 
 def test_a_mock_of_the_producer_can_be_awaited() -> None:

@@ -1,6 +1,5 @@
 """Which signals a service takes for itself."""
 
-import asyncio
 import signal
 import subprocess
 import sys
@@ -35,14 +34,11 @@ def test_the_programs_own_handler_stays() -> None:
     assert called == ["program"]
 
 
-def test_the_handler_of_asyncio_is_replaced_and_comes_back() -> None:
-    async def main() -> None:
-        handler = signal.getsignal(signal.SIGINT)
-        with stopped_by_signals(lambda: None):
-            assert signal.getsignal(signal.SIGINT) is not handler
-        assert signal.getsignal(signal.SIGINT) is handler
-
-    asyncio.run(main())
+async def test_the_handler_of_asyncio_is_replaced_and_comes_back() -> None:
+    handler = signal.getsignal(signal.SIGINT)
+    with stopped_by_signals(lambda: None):
+        assert signal.getsignal(signal.SIGINT) is not handler
+    assert signal.getsignal(signal.SIGINT) is handler
 
 
 def test_another_thread_sets_no_handler() -> None:

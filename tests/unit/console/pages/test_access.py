@@ -51,7 +51,7 @@ def test_a_password_is_taken_as_it_is(user: str, said: str, monkeypatch: pytest.
         (error_for(ErrorCode.CLUSTER_AUTHORIZATION_FAILED, "no"), "the permission DescribeConfigs"),
     ],
 )
-def test_quotas_are_shown_to_those_who_may_see_them(
+async def test_quotas_are_shown_to_those_who_may_see_them(
     response: object, shown: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     admin = AsyncMock()
@@ -59,12 +59,9 @@ def test_quotas_are_shown_to_those_who_may_see_them(
     admin.describe_client_quotas.side_effect = [response]
     monkeypatch.setattr(Visit, "admin", lambda _: admin)
 
-    async def main() -> None:
-        visitors = Visitors({"bootstrap_servers": "127.0.0.1:1"}, None, with_login=False)
-        async with browser(visitors, follow_redirects=False) as client:
-            await client.get(f"/?token={visitors.token}")
-            page = await client.get("/access")
-            assert page.status_code == 200 and shown in page.text
-        await visitors.close()
-
-    asyncio.run(main())
+    visitors = Visitors({"bootstrap_servers": "127.0.0.1:1"}, None, with_login=False)
+    async with browser(visitors, follow_redirects=False) as client:
+        await client.get(f"/?token={visitors.token}")
+        page = await client.get("/access")
+        assert page.status_code == 200 and shown in page.text
+    await visitors.close()

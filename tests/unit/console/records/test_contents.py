@@ -213,7 +213,7 @@ def test_a_visitor_has_no_certificate_and_sends_no_password_in_the_clear() -> No
     assert with_login(replace(own, url="https://registry:8081"), "ann", "1").password == "1"
 
 
-def test_protobuf_descriptors_in_a_file_decode_and_encode(tmp_path: Path) -> None:
+async def test_protobuf_descriptors_in_a_file_decode_and_encode(tmp_path: Path) -> None:
     files = descriptor_pb2.FileDescriptorSet()
     timestamp_pb2.DESCRIPTOR.CopyToProto(files.file.add())
     shop = files.file.add(name="shop.proto", package="shop", syntax="proto3", dependency=[files.file[0].name])
@@ -225,16 +225,13 @@ def test_protobuf_descriptors_in_a_file_decode_and_encode(tmp_path: Path) -> Non
     path = tmp_path / "console.toml"
     path.write_text('[[schemas]]\ntopics = "*"\nvalue = "shop.desc"\nvalue_message = "shop.Order.Line"')
 
-    async def main() -> None:
-        contents, text = Contents(ConsoleSettings.load(path)), '{"at": "1970-01-01T00:00:01Z"}'
-        try:
-            assert await contents.encode("customers", "value", text) == (b"\x0a\x02\x08\x01", "shop.desc")
-            [found] = await contents.show("customers", [record(b"\x0a\x02\x08\x01")])
-            assert found.value is not None and found.value.text == text
-        finally:
-            await contents.close()
-
-    asyncio.run(main())
+    contents, text = Contents(ConsoleSettings.load(path)), '{"at": "1970-01-01T00:00:01Z"}'
+    try:
+        assert await contents.encode("customers", "value", text) == (b"\x0a\x02\x08\x01", "shop.desc")
+        [found] = await contents.show("customers", [record(b"\x0a\x02\x08\x01")])
+        assert found.value is not None and found.value.text == text
+    finally:
+        await contents.close()
 
 
 def test_what_is_masked_is_nowhere(settings: RegistrySettings) -> None:

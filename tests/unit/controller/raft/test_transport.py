@@ -23,60 +23,54 @@ def test_a_peer_that_ends_each_stream_is_asked_ever_more_seldom() -> None:
     assert waits == [50, 100, 200, 400, 800, 1000, 1000]
 
 
-def test_a_peer_is_gone_once_more_when_all_that_it_sent_has_come() -> None:
+async def test_a_peer_is_gone_once_more_when_all_that_it_sent_has_come() -> None:
     # Otherwise its last messages, read after the stream to it broke, would count as a sign of life.
-    async def main() -> None:
-        server = aio.server()
-        port = server.add_insecure_port("127.0.0.1:0")
-        sender, receiver = GrpcRaftTransport(), GrpcRaftTransport()
-        add_RaftServicer_to_server(receiver, server)
-        told: asyncio.Queue[str] = asyncio.Queue()
-        connected = asyncio.Event()
-        await server.start()
-        try:
-            await receiver.start(
-                "quorum",
-                lambda node, _: told.put_nowait(f"message from {node}"),
-                lambda node, is_there: told.put_nowait(f"{node} is {'there' if is_there else 'gone'}"),
-            )
-            await sender.start("quorum", lambda *_: None, lambda _, is_there: connected.set() if is_there else None)
-            sender.reach({NodeId(1): ("127.0.0.1", port)})
-            async with asyncio.timeout(20):
-                await connected.wait()
-                sender.send(NodeId(1), RaftMessage(sender_id=0))
-                assert await told.get() == "message from 0"
-                await sender.stop()
-                assert await told.get() == "0 is gone"
-        finally:
+    server = aio.server()
+    port = server.add_insecure_port("127.0.0.1:0")
+    sender, receiver = GrpcRaftTransport(), GrpcRaftTransport()
+    add_RaftServicer_to_server(receiver, server)
+    told: asyncio.Queue[str] = asyncio.Queue()
+    connected = asyncio.Event()
+    await server.start()
+    try:
+        await receiver.start(
+            "quorum",
+            lambda node, _: told.put_nowait(f"message from {node}"),
+            lambda node, is_there: told.put_nowait(f"{node} is {'there' if is_there else 'gone'}"),
+        )
+        await sender.start("quorum", lambda *_: None, lambda _, is_there: connected.set() if is_there else None)
+        sender.reach({NodeId(1): ("127.0.0.1", port)})
+        async with asyncio.timeout(20):
+            await connected.wait()
+            sender.send(NodeId(1), RaftMessage(sender_id=0))
+            assert await told.get() == "message from 0"
             await sender.stop()
-            await receiver.stop()
-            await server.stop(0)
+            assert await told.get() == "0 is gone"
+    finally:
+        await sender.stop()
+        await receiver.stop()
+        await server.stop(0)
 
-    asyncio.run(main())
 
-
-def test_an_old_stream_that_ends_late_does_not_count_against_a_peer_that_has_come_back() -> None:
-    async def main() -> None:
-        server = aio.server()
-        port = server.add_insecure_port("127.0.0.1:0")
-        receiver = GrpcRaftTransport()
-        add_RaftServicer_to_server(receiver, server)
-        messages: asyncio.Queue[NodeId] = asyncio.Queue()
-        gone: list[NodeId] = []
-        await server.start()
-        try:
-            await receiver.start("quorum", lambda node, _: messages.put_nowait(node), lambda node, _: gone.append(node))
-            async with asyncio.timeout(20), aio.insecure_channel(f"127.0.0.1:{port}") as channel:
-                streams = [RaftStub(channel).Exchange() for _ in range(2)]
-                for stream in streams:
-                    await stream.write(RaftMessage(sender_id=0, cluster_token="quorum"))
-                    await messages.get()
-                for stream in streams:
-                    await stream.done_writing()
-                    await stream  # the answer comes when the receiver has processed the message
-            assert gone == [0], "once, when the newest ended"
-        finally:
-            await receiver.stop()
-            await server.stop(0)
-
-    asyncio.run(main())
+async def test_an_old_stream_that_ends_late_does_not_count_against_a_peer_that_has_come_back() -> None:
+    server = aio.server()
+    port = server.add_insecure_port("127.0.0.1:0")
+    receiver = GrpcRaftTransport()
+    add_RaftServicer_to_server(receiver, server)
+    messages: asyncio.Queue[NodeId] = asyncio.Queue()
+    gone: list[NodeId] = []
+    await server.start()
+    try:
+        await receiver.start("quorum", lambda node, _: messages.put_nowait(node), lambda node, _: gone.append(node))
+        async with asyncio.timeout(20), aio.insecure_channel(f"127.0.0.1:{port}") as channel:
+            streams = [RaftStub(channel).Exchange() for _ in range(2)]
+            for stream in streams:
+                await stream.write(RaftMessage(sender_id=0, cluster_token="quorum"))
+                await messages.get()
+            for stream in streams:
+                await stream.done_writing()
+                await stream  # the answer comes when the receiver has processed the message
+        assert gone == [0], "once, when the newest ended"
+    finally:
+        await receiver.stop()
+        await server.stop(0)

@@ -111,23 +111,17 @@ def test_a_value_in_place_of_a_function_is_refused(wait: Callable[..., Any]) -> 
         wait(1 == 1)
 
 
-def test_a_blocking_wait_in_a_task_points_to_its_twin() -> None:
-    async def main() -> None:
-        with pytest.raises(TypeError, match=r"await klamm\.aio\.wait_until"):
-            wait_until(asyncio.Event().wait)
-        with pytest.raises(TypeError, match=r"await klamm\.aio\.eventually"):
-            eventually(asyncio.Event().wait)
-        with pytest.raises(WaitTimeoutError, match="blocked the event loop"):
-            wait_until(lambda: False, timeout_s=0)
-
-    asyncio.run(main())
+async def test_a_blocking_wait_in_a_task_points_to_its_twin() -> None:
+    with pytest.raises(TypeError, match=r"await klamm\.aio\.wait_until"):
+        wait_until(asyncio.Event().wait)
+    with pytest.raises(TypeError, match=r"await klamm\.aio\.eventually"):
+        eventually(asyncio.Event().wait)
+    with pytest.raises(WaitTimeoutError, match="blocked the event loop"):
+        wait_until(lambda: False, timeout_s=0)
 
 
-def test_other_tasks_run_while_the_twin_waits() -> None:
-    async def main() -> None:
-        await async_wait_until(asyncio.create_task(asyncio.sleep(0)).done)
-
-    asyncio.run(main())
+async def test_other_tasks_run_while_the_twin_waits() -> None:
+    await async_wait_until(asyncio.create_task(asyncio.sleep(0)).done)
 
 
 def test_waits_end_while_time_is_stopped(stop_time: Callable[[], Any], monkeypatch: pytest.MonkeyPatch) -> None:

@@ -20,21 +20,16 @@ def test_a_port_is_closed_unless_somebody_listens() -> None:
         assert not asyncio.run(refuses_connections(TCP, endpoint))
 
 
-def test_a_connection_that_is_accepted_is_kept_until_the_other_side_ends_it() -> None:
-    async def main() -> None:
-        accepted: asyncio.Queue[asyncio.StreamWriter] = asyncio.Queue()
-        opened = asyncio.Event()
-        async with await asyncio.start_server(lambda _, writer: accepted.put_nowait(writer), "127.0.0.1") as server:
-            probe = asyncio.create_task(
-                refuses_connections(TCP, Endpoint(*server.sockets[0].getsockname()), opened.set)
-            )
-            writer = await accepted.get()
-            await opened.wait()
-            assert not probe.done()
-            writer.close()
-            assert not await probe
-
-    asyncio.run(main())
+async def test_a_connection_that_is_accepted_is_kept_until_the_other_side_ends_it() -> None:
+    accepted: asyncio.Queue[asyncio.StreamWriter] = asyncio.Queue()
+    opened = asyncio.Event()
+    async with await asyncio.start_server(lambda _, writer: accepted.put_nowait(writer), "127.0.0.1") as server:
+        probe = asyncio.create_task(refuses_connections(TCP, Endpoint(*server.sockets[0].getsockname()), opened.set))
+        writer = await accepted.get()
+        await opened.wait()
+        assert not probe.done()
+        writer.close()
+        assert not await probe
 
 
 def test_the_socket_that_a_killed_node_leaves_behind_is_closed() -> None:

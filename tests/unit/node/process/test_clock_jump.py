@@ -1,6 +1,5 @@
 """Rule 28: the wall clock jumps back an hour and forward two, under a broker's logs and a controller's state."""
 
-import asyncio
 from pathlib import Path
 from uuid import UUID
 
@@ -59,42 +58,39 @@ def _content(log: PartitionLog) -> list[tuple[int, int]]:
 
 @pytest.mark.rules("28")
 @pytest.mark.parametrize("clean", [True, False])
-def test_a_clock_set_back_an_hour_changes_no_order_and_loses_nothing(tmp_path: Path, clean: bool) -> None:
-    async def main() -> None:
-        clock = FakeClock()
-        manager, log = _open(tmp_path, clock)
-        key = TopicIdPartition(TOPIC_ID, 0)
-        manager.start(lambda _: log.log_end_offset)
-        placed = _append(log, clock, 12)
-        clock.jump(-HOUR_MS)
-        placed += _append(log, clock, 12)
-        assert [offset for offset, _ in placed] == list(range(24))
-        assert _content(log) == placed
-        assert log.segment_count > 2
-        assert await manager.apply_retention() == 0
-        # A search by time finds the first offset at or after it, whatever the later records say.
-        for offset, timestamp in (placed[3], placed[11]):
-            assert offset_for_timestamp(log, timestamp) == (timestamp, offset)
-        assert offset_for_timestamp(log, placed[0][1] - HOUR_MS) == (placed[0][1], 0)
-        assert max_timestamp(log) == (placed[11][1], 11)
-        await manager.shutdown(clean=clean)
+async def test_a_clock_set_back_an_hour_changes_no_order_and_loses_nothing(tmp_path: Path, clean: bool) -> None:
+    clock = FakeClock()
+    manager, log = _open(tmp_path, clock)
+    key = TopicIdPartition(TOPIC_ID, 0)
+    manager.start(lambda _: log.log_end_offset)
+    placed = _append(log, clock, 12)
+    clock.jump(-HOUR_MS)
+    placed += _append(log, clock, 12)
+    assert [offset for offset, _ in placed] == list(range(24))
+    assert _content(log) == placed
+    assert log.segment_count > 2
+    assert await manager.apply_retention() == 0
+    # A search by time finds the first offset at or after it, whatever the later records say.
+    for offset, timestamp in (placed[3], placed[11]):
+        assert offset_for_timestamp(log, timestamp) == (timestamp, offset)
+    assert offset_for_timestamp(log, placed[0][1] - HOUR_MS) == (placed[0][1], 0)
+    assert max_timestamp(log) == (placed[11][1], 11)
+    await manager.shutdown(clean=clean)
 
-        clock.jump(-HOUR_MS)
-        manager, log = _open(tmp_path, clock)
-        assert manager.logs.get(key) is log
-        assert _content(log) == placed
-        placed += _append(log, clock, 3)
-        # Forward again, past the retention time of all but the newest: time-outs and retention follow the clock.
-        clock.jump(4 * HOUR_MS)
-        placed += _append(log, clock, 3)
-        assert [offset for offset, _ in placed] == list(range(30))
-        manager.start(lambda _: log.log_end_offset)
-        assert await manager.apply_retention() > 0
-        assert _content(log) == placed[log.log_start_offset :]
-        assert log.log_end_offset == 30
-        await manager.shutdown()
-
-    asyncio.run(main())
+    clock.jump(-HOUR_MS)
+    manager, log = _open(tmp_path, clock)
+    assert manager.logs.get(key) is log
+    assert _content(log) == placed
+    placed += _append(log, clock, 3)
+    # Forward again, past the retention time of all but the newest: time-outs and retention follow the clock.
+    clock.jump(4 * HOUR_MS)
+    placed += _append(log, clock, 3)
+    assert [offset for offset, _ in placed] == list(range(30))
+    manager.start(lambda _: log.log_end_offset)
+    assert await manager.apply_retention() > 0
+    assert _content(log) == placed[log.log_start_offset :]
+    assert log.log_end_offset == 30
+    await manager.shutdown()
 
 
 def _apply(state: ControllerState, command: Command, time_ms: int) -> tuple[ControllerState, CommandResponse]:

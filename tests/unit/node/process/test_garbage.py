@@ -51,16 +51,13 @@ def collections(pauses: Pauses, kind: str) -> float:
     return next(each.value for each in family.samples if (each.suffix, each.labels) == ("_count", f'kind="{kind}"'))
 
 
-def test_collections_are_put_off_during_the_start() -> None:
-    async def main() -> None:
-        usual = gc.get_threshold()
-        collector = GarbageCollector(Pauses())
-        with collector.installed():
-            assert gc.get_threshold()[0] > usual[0]
-            collector.started()
-            assert gc.get_threshold() == usual
-
-    asyncio.run(main())
+async def test_collections_are_put_off_during_the_start() -> None:
+    usual = gc.get_threshold()
+    collector = GarbageCollector(Pauses())
+    with collector.installed():
+        assert gc.get_threshold()[0] > usual[0]
+        collector.started()
+        assert gc.get_threshold() == usual
 
 
 def test_no_collection_scans_most_of_a_growing_state() -> None:

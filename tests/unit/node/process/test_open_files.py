@@ -45,27 +45,24 @@ def test_grpc_gets_a_part_of_them(
 
 
 @pytest.mark.parametrize("make", [channels.broker_server, channels.node_server, channels.controller_server])
-def test_silent_connections_leave_file_descriptors_for_others(make: Callable[..., grpc.aio.Server]) -> None:
+async def test_silent_connections_leave_file_descriptors_for_others(make: Callable[..., grpc.aio.Server]) -> None:
     """Strangers need no login to open them. Older versions of gRPC ignore the limit, and only end them in time."""
 
-    async def main() -> None:
-        server = make(connections_max=2)
-        port = channels.open_port(server, "127.0.0.1:0")
-        await server.start()
-        opened = [await asyncio.open_connection("127.0.0.1", port) for _ in range(5)]
-        ended = [asyncio.ensure_future(reader.read()) for reader, _ in opened]
-        try:
-            async with asyncio.timeout(20):
-                for number in range(3):
-                    done, _ = await asyncio.wait(ended, return_when=asyncio.FIRST_COMPLETED)
-                    assert done, number
-                    ended = [each for each in ended if each not in done]
-                    if len(ended) == 2:
-                        break
-            assert len(ended) == 2
-        finally:
-            for _, writer in opened:
-                writer.close()
-            await server.stop(0)
-
-    asyncio.run(main())
+    server = make(connections_max=2)
+    port = channels.open_port(server, "127.0.0.1:0")
+    await server.start()
+    opened = [await asyncio.open_connection("127.0.0.1", port) for _ in range(5)]
+    ended = [asyncio.ensure_future(reader.read()) for reader, _ in opened]
+    try:
+        async with asyncio.timeout(20):
+            for number in range(3):
+                done, _ = await asyncio.wait(ended, return_when=asyncio.FIRST_COMPLETED)
+                assert done, number
+                ended = [each for each in ended if each not in done]
+                if len(ended) == 2:
+                    break
+        assert len(ended) == 2
+    finally:
+        for _, writer in opened:
+            writer.close()
+        await server.stop(0)

@@ -140,28 +140,25 @@ def test_a_file_that_cannot_be_read_is_named(tmp_path: Path) -> None:
         Certificates(TlsFiles(trust_store=(tmp_path / "empty",)))
 
 
-def test_a_process_that_opens_no_connections_still_notices_changes(
+async def test_a_process_that_opens_no_connections_still_notices_changes(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level(logging.INFO)
     monkeypatch.setattr(module, "LOOK_EVERY_S", 0)
 
-    async def main() -> None:
-        files = Files(tmp_path, days=10)
-        files.time.passed_s = 9 * DAY_S
-        watching = asyncio.create_task(watch_all(asyncio.Event()))
+    files = Files(tmp_path, days=10)
+    files.time.passed_s = 9 * DAY_S
+    watching = asyncio.create_task(watch_all(asyncio.Event()))
 
-        def is_logged(event: str) -> bool:
-            return any(message.startswith(event) for message in caplog.messages)
+    def is_logged(event: str) -> bool:
+        return any(message.startswith(event) for message in caplog.messages)
 
-        await asyncio.to_thread(wait_for, lambda: is_logged("certificates_expire days="))
-        files.key_store.write_bytes(CA.issue("second"))
-        await asyncio.to_thread(wait_for, lambda: is_logged("certificates_exchanged names=CN=second"))
-        watching.cancel()
-        with pytest.raises(asyncio.CancelledError):
-            await watching
-
-    asyncio.run(main())
+    await asyncio.to_thread(wait_for, lambda: is_logged("certificates_expire days="))
+    files.key_store.write_bytes(CA.issue("second"))
+    await asyncio.to_thread(wait_for, lambda: is_logged("certificates_exchanged names=CN=second"))
+    watching.cancel()
+    with pytest.raises(asyncio.CancelledError):
+        await watching
 
 
 def test_the_authority_that_has_issued_the_certificate_counts_and_not_a_newer_one_beside_it(tmp_path: Path) -> None:

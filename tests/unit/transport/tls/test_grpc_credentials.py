@@ -1,6 +1,5 @@
 """A gRPC server takes new certificates and authorities while it runs, and tells handlers who the client is."""
 
-import asyncio
 import time
 from pathlib import Path
 
@@ -35,31 +34,28 @@ async def ask(port: int, authority: CertificateAuthority | None, name: str) -> s
         return response.decode()
 
 
-def test_a_running_server_takes_new_certificates_and_authorities(tmp_path: Path) -> None:
+async def test_a_running_server_takes_new_certificates_and_authorities(tmp_path: Path) -> None:
     key_store, trust_store = tmp_path / "key.pem", tmp_path / "ca.pem"
 
-    async def main() -> None:
-        key_store.write_bytes(OLD_CA.issue("server", hosts=["localhost"]))
-        trust_store.write_bytes(OLD_CA.certificate)
-        certificates = Certificates(TlsFiles((key_store,), (trust_store,)))
-        server = grpc.aio.server()
-        handlers = {"WhoAmI": grpc.unary_unary_rpc_method_handler(who_am_i)}
-        server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler("test.Test", handlers),))
-        port = server.add_secure_port("127.0.0.1:0", server_credentials(certificates, require_client=True))
-        await server.start()
-        try:
-            assert await ask(port, OLD_CA, "old") == "klamm://test/old"
-            assert await ask(port, NEW_CA, "new") == "UNAVAILABLE"
-            assert await ask(port, None, "nobody") == "UNAVAILABLE"
-            trust_store.write_bytes(NEW_CA.certificate)
-            key_store.write_bytes(NEW_CA.issue("server", hosts=["localhost"]))
-            certificates.look()
-            assert await ask(port, NEW_CA, "new") == "klamm://test/new"
-            assert await ask(port, OLD_CA, "old") == "UNAVAILABLE"
-        finally:
-            await server.stop(None)
-
-    asyncio.run(main())
+    key_store.write_bytes(OLD_CA.issue("server", hosts=["localhost"]))
+    trust_store.write_bytes(OLD_CA.certificate)
+    certificates = Certificates(TlsFiles((key_store,), (trust_store,)))
+    server = grpc.aio.server()
+    handlers = {"WhoAmI": grpc.unary_unary_rpc_method_handler(who_am_i)}
+    server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler("test.Test", handlers),))
+    port = server.add_secure_port("127.0.0.1:0", server_credentials(certificates, require_client=True))
+    await server.start()
+    try:
+        assert await ask(port, OLD_CA, "old") == "klamm://test/old"
+        assert await ask(port, NEW_CA, "new") == "UNAVAILABLE"
+        assert await ask(port, None, "nobody") == "UNAVAILABLE"
+        trust_store.write_bytes(NEW_CA.certificate)
+        key_store.write_bytes(NEW_CA.issue("server", hosts=["localhost"]))
+        certificates.look()
+        assert await ask(port, NEW_CA, "new") == "klamm://test/new"
+        assert await ask(port, OLD_CA, "old") == "UNAVAILABLE"
+    finally:
+        await server.stop(None)
 
 
 def test_a_server_needs_a_key_and_trust_for_clients() -> None:

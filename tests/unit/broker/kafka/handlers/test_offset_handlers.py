@@ -370,21 +370,20 @@ def test_a_group_that_is_asked_for_twice_is_answered_once_and_refused_where_the_
 
 
 @pytest.mark.parametrize("version", [7, 8])
-def test_others_have_their_turn_while_many_offsets_are_written(version: int, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_others_have_their_turn_while_many_offsets_are_written(
+    version: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(scheduler.Scheduler, "slice_seconds", lambda _: 0)  # every step ends its time slice
     offsets = tuple(CommittedOffset(f"t{number}", 0, Offset(number)) for number in range(100))
     made, _ = handlers(fetch=OffsetFetchResult(NONE, offsets))
 
-    async def main() -> None:
-        asked = asyncio.create_task(made.ask_async("offset_fetch", version, **fetch_values(made, version, None)))
-        count = 0
-        while not asked.done():
-            count += 1
-            await asyncio.sleep(0)
-        assert count > 50
-        assert len(of_group(await asked, version).topics) == 100
-
-    asyncio.run(main())
+    asked = asyncio.create_task(made.ask_async("offset_fetch", version, **fetch_values(made, version, None)))
+    count = 0
+    while not asked.done():
+        count += 1
+        await asyncio.sleep(0)
+    assert count > 50
+    assert len(of_group(await asked, version).topics) == 100
 
 
 # --- OffsetDelete -----------------------------------------------------------------------------------------------

@@ -492,28 +492,25 @@ def test_a_checkpoint_that_came_too_late_is_made_again(place: Place) -> None:
     assert b"t 0 15" in bytes(disk.files["/data/log-start-offset-checkpoint"].data)
 
 
-def test_a_deleted_log_is_renamed_and_removed_later(place: Place) -> None:
+async def test_a_deleted_log_is_renamed_and_removed_later(place: Place) -> None:
     disk, clock = place
     manager = filled(place)
 
-    async def main() -> None:
-        manager.delete(KEY)
-        assert manager.logs.get(KEY) is None
-        (gone,) = [path for path in disk.folders if path.endswith("-delete")]
-        manager.create("t", TOPIC_ID, 0, CONFIG)
-        await manager._housekeeping.remove_due()
-        assert gone in disk.folders
-        clock.advance(CONFIG.file_delete_delay_ms)
-        await manager._housekeeping.remove_due()
-        assert gone not in disk.folders and "/data/t-0" in disk.folders
-        manager.delete(KEY)
-        await manager.shutdown(clean=True, broker_epoch=BrokerEpoch(1))
-        again = opened(place)
-        assert not again.logs
-        await again._housekeeping.remove_due()
-        assert not [path for path in disk.folders if path.endswith("-delete")]
-
-    asyncio.run(main())
+    manager.delete(KEY)
+    assert manager.logs.get(KEY) is None
+    (gone,) = [path for path in disk.folders if path.endswith("-delete")]
+    manager.create("t", TOPIC_ID, 0, CONFIG)
+    await manager._housekeeping.remove_due()
+    assert gone in disk.folders
+    clock.advance(CONFIG.file_delete_delay_ms)
+    await manager._housekeeping.remove_due()
+    assert gone not in disk.folders and "/data/t-0" in disk.folders
+    manager.delete(KEY)
+    await manager.shutdown(clean=True, broker_epoch=BrokerEpoch(1))
+    again = opened(place)
+    assert not again.logs
+    await again._housekeeping.remove_due()
+    assert not [path for path in disk.folders if path.endswith("-delete")]
 
 
 def test_a_folder_that_overlayfs_cannot_rename_is_deleted_in_place(place: Place) -> None:
@@ -653,197 +650,171 @@ async def _until(condition: Callable[[], object]) -> None:
         await asyncio.sleep(0.005)
 
 
-def test_the_background_flushes_what_is_rolled_or_asked_for(place: Place) -> None:
-    async def main() -> None:
-        disk, clock = place
-        manager = opened(place, config=LogManagerConfig(checkpoint_interval_ms=20))
-        manager.start()
-        await asyncio.sleep(0)
-        log = manager.create("t", TOPIC_ID, 0, CONFIG)
-        while log.segment_count < 3:
-            append(log, b"x" * 30)
-        base = log.segments.active.base_offset
-        await _until(lambda: log.recovery_point == base)
-        clock.advance(50)
-        checkpoint = "/data/recovery-point-offset-checkpoint"
-        await _until(
-            lambda: b"t 0 %d\n" % base in bytes(disk.files[checkpoint].data) if checkpoint in disk.files else 0
-        )
-        manager.update_config(KEY, LogConfig(flush_messages=1))
-        append(log, b"y")
-        await _until(lambda: log.recovery_point == log.log_end_offset)
-        manager.update_config(KEY, LogConfig(flush_ms=1000))
-        append(log, b"z")
-        clock.advance(5000)
-        await _until(lambda: log.recovery_point == log.log_end_offset)
-        await manager.shutdown(clean=False)
-
-    asyncio.run(main())
+async def test_the_background_flushes_what_is_rolled_or_asked_for(place: Place) -> None:
+    disk, clock = place
+    manager = opened(place, config=LogManagerConfig(checkpoint_interval_ms=20))
+    manager.start()
+    await asyncio.sleep(0)
+    log = manager.create("t", TOPIC_ID, 0, CONFIG)
+    while log.segment_count < 3:
+        append(log, b"x" * 30)
+    base = log.segments.active.base_offset
+    await _until(lambda: log.recovery_point == base)
+    clock.advance(50)
+    checkpoint = "/data/recovery-point-offset-checkpoint"
+    await _until(lambda: b"t 0 %d\n" % base in bytes(disk.files[checkpoint].data) if checkpoint in disk.files else 0)
+    manager.update_config(KEY, LogConfig(flush_messages=1))
+    append(log, b"y")
+    await _until(lambda: log.recovery_point == log.log_end_offset)
+    manager.update_config(KEY, LogConfig(flush_ms=1000))
+    append(log, b"z")
+    clock.advance(5000)
+    await _until(lambda: log.recovery_point == log.log_end_offset)
+    await manager.shutdown(clean=False)
 
 
-def test_producers_expire_at_their_own_interval_between_checkpoints(place: Place) -> None:
-    async def main() -> None:
-        _, clock = place
-        config = LogManagerConfig(
-            checkpoint_interval_ms=3_600_000,
-            producer_id_expiration_ms=1000,
-            producer_id_expiration_check_interval_ms=20,
-        )
-        manager = opened(place, config=config)
-        log = manager.create("t", TOPIC_ID, 0, CONFIG)
-        append(log, b"x", timestamp=clock.wall_ms(), producer_id=7, base_sequence=0)
-        manager.start()
-        manager.allow_producer_expiry()
-        await asyncio.sleep(0)
-        assert list(log.producers.states) == [7]
+async def test_producers_expire_at_their_own_interval_between_checkpoints(place: Place) -> None:
+    _, clock = place
+    config = LogManagerConfig(
+        checkpoint_interval_ms=3_600_000,
+        producer_id_expiration_ms=1000,
+        producer_id_expiration_check_interval_ms=20,
+    )
+    manager = opened(place, config=config)
+    log = manager.create("t", TOPIC_ID, 0, CONFIG)
+    append(log, b"x", timestamp=clock.wall_ms(), producer_id=7, base_sequence=0)
+    manager.start()
+    manager.allow_producer_expiry()
+    await asyncio.sleep(0)
+    assert list(log.producers.states) == [7]
 
-        def has_expired() -> bool:
-            clock.advance(1000)  # one check notices that the producer is idle, and a later one forgets it
-            return not list(log.producers.states)
+    def has_expired() -> bool:
+        clock.advance(1000)  # one check notices that the producer is idle, and a later one forgets it
+        return not list(log.producers.states)
 
-        await _until(has_expired)
-        await manager.shutdown(clean=False)
-
-    asyncio.run(main())
+    await _until(has_expired)
+    await manager.shutdown(clean=False)
 
 
-def test_retention_runs_in_the_background_and_spares_what_is_not_committed(place: Place) -> None:
-    async def main() -> None:
-        disk, clock = place
-        high_watermark = Offset(7)
-        manager = opened(place, config=LogManagerConfig(checkpoint_interval_ms=20, retention_check_interval_ms=1000))
-        manager.start(lambda _: high_watermark)
-        await asyncio.sleep(0)
-        log = manager.create("t", TOPIC_ID, 0, LogConfig(segment_bytes=400, retention_ms=60_000))
-        for number in range(20):
-            append(log, b"%d" % number, timestamp=clock.wall_ms())
-        clock.advance(70_000)
-        await _until(lambda: log.log_start_offset > 0)
-        assert log.log_start_offset <= 7
-        high_watermark = Offset(20)
-        clock.advance(2_000)
-        # Segments are given up once the new log start is on disk, and deleted a minute after that.
-        await _until(lambda: len([path for path in disk.files if path.endswith(".log")]) == 1)
-        assert log.log_start_offset == 20
-        assert [path for path in disk.files if path.endswith(".deleted")]
-        clock.advance(70_000)
-        await _until(lambda: not [path for path in disk.files if path.endswith(".deleted")])
-        append(log, b"more")
-        await manager.shutdown(clean=True, broker_epoch=BrokerEpoch(1))
-        again = opened(place)
-        assert (again.logs[KEY].log_start_offset, again.logs[KEY].log_end_offset) == (20, 21)
-
-    asyncio.run(main())
+async def test_retention_runs_in_the_background_and_spares_what_is_not_committed(place: Place) -> None:
+    disk, clock = place
+    high_watermark = Offset(7)
+    manager = opened(place, config=LogManagerConfig(checkpoint_interval_ms=20, retention_check_interval_ms=1000))
+    manager.start(lambda _: high_watermark)
+    await asyncio.sleep(0)
+    log = manager.create("t", TOPIC_ID, 0, LogConfig(segment_bytes=400, retention_ms=60_000))
+    for number in range(20):
+        append(log, b"%d" % number, timestamp=clock.wall_ms())
+    clock.advance(70_000)
+    await _until(lambda: log.log_start_offset > 0)
+    assert log.log_start_offset <= 7
+    high_watermark = Offset(20)
+    clock.advance(2_000)
+    # Segments are given up once the new log start is on disk, and deleted a minute after that.
+    await _until(lambda: len([path for path in disk.files if path.endswith(".log")]) == 1)
+    assert log.log_start_offset == 20
+    assert [path for path in disk.files if path.endswith(".deleted")]
+    clock.advance(70_000)
+    await _until(lambda: not [path for path in disk.files if path.endswith(".deleted")])
+    append(log, b"more")
+    await manager.shutdown(clean=True, broker_epoch=BrokerEpoch(1))
+    again = opened(place)
+    assert (again.logs[KEY].log_start_offset, again.logs[KEY].log_end_offset) == (20, 21)
 
 
-def test_retention_looks_soon_after_the_start_however_seldom_it_does_later(place: Place) -> None:
-    async def main() -> None:
-        _, clock = place
-        daily = LogManagerConfig(checkpoint_interval_ms=20, retention_check_interval_ms=86_400_000)
-        manager = opened(place, config=daily)
-        manager.start(lambda _: Offset(20))
-        await asyncio.sleep(0)
-        log = manager.create("t", TOPIC_ID, 0, LogConfig(segment_bytes=400, retention_ms=10_000))
-        for number in range(20):
-            append(log, b"%d" % number, timestamp=clock.wall_ms())
-        clock.advance(30_000)
-        await _until(lambda: log.log_start_offset == 20)
-        await manager.shutdown(clean=False)
-
-    asyncio.run(main())
+async def test_retention_looks_soon_after_the_start_however_seldom_it_does_later(place: Place) -> None:
+    _, clock = place
+    daily = LogManagerConfig(checkpoint_interval_ms=20, retention_check_interval_ms=86_400_000)
+    manager = opened(place, config=daily)
+    manager.start(lambda _: Offset(20))
+    await asyncio.sleep(0)
+    log = manager.create("t", TOPIC_ID, 0, LogConfig(segment_bytes=400, retention_ms=10_000))
+    for number in range(20):
+        append(log, b"%d" % number, timestamp=clock.wall_ms())
+    clock.advance(30_000)
+    await _until(lambda: log.log_start_offset == 20)
+    await manager.shutdown(clean=False)
 
 
-def test_a_log_that_cannot_be_looked_at_does_not_end_the_work_on_the_others(
+async def test_a_log_that_cannot_be_looked_at_does_not_end_the_work_on_the_others(
     place: Place, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    async def main() -> None:
-        disk, clock = place
-        manager = opened(place, config=LogManagerConfig(checkpoint_interval_ms=20, retention_check_interval_ms=1000))
-        bad = manager.create("bad", TOPIC_ID, 0, CONFIG)
-        good = manager.create("good", TOPIC_ID, 1, CONFIG)
-        status = disk.status
+    disk, clock = place
+    manager = opened(place, config=LogManagerConfig(checkpoint_interval_ms=20, retention_check_interval_ms=1000))
+    bad = manager.create("bad", TOPIC_ID, 0, CONFIG)
+    good = manager.create("good", TOPIC_ID, 1, CONFIG)
+    status = disk.status
 
-        def refuse(path: str) -> FileStatus | None:
-            if path.startswith(bad.directory):
-                raise OSError(errno.EIO, "bad sector", path)
-            return status(path)
+    def refuse(path: str) -> FileStatus | None:
+        if path.startswith(bad.directory):
+            raise OSError(errno.EIO, "bad sector", path)
+        return status(path)
 
-        monkeypatch.setattr(disk, "status", refuse)
-        manager.start(lambda key: manager.logs[key].log_end_offset)
-        await asyncio.sleep(0)
-        for _ in range(2):
-            append(good, b"old", timestamp=clock.wall_ms())
-            clock.advance(8 * 24 * 3_600_000)
-            await _until(lambda: good.log_start_offset == good.log_end_offset)
-        assert "retention_failed partition=bad-0" in caplog.text and "bad sector" in caplog.text
-        await manager.shutdown(clean=False)
-
-    asyncio.run(main())
+    monkeypatch.setattr(disk, "status", refuse)
+    manager.start(lambda key: manager.logs[key].log_end_offset)
+    await asyncio.sleep(0)
+    for _ in range(2):
+        append(good, b"old", timestamp=clock.wall_ms())
+        clock.advance(8 * 24 * 3_600_000)
+        await _until(lambda: good.log_start_offset == good.log_end_offset)
+    assert "retention_failed partition=bad-0" in caplog.text and "bad sector" in caplog.text
+    await manager.shutdown(clean=False)
 
 
-def test_a_bug_in_one_job_of_the_background_ends_neither_it_nor_the_others(
+async def test_a_bug_in_one_job_of_the_background_ends_neither_it_nor_the_others(
     place: Place, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    async def main() -> None:
-        disk, clock = place
-        manager = opened(place, config=LogManagerConfig(checkpoint_interval_ms=20, retention_check_interval_ms=1000))
-        manager.create("t", TOPIC_ID, 0, CONFIG)
-        monkeypatch.setattr(log_retention, "pass_expired_segments", lambda *_, **__: 1 // 0)
-        manager.start(lambda _: Offset(0))
-        await asyncio.sleep(0)
-        clock.advance(2_000)
-        checkpoint = "/data/recovery-point-offset-checkpoint"
-        await _until(lambda: checkpoint in disk.files)
-        assert "task_failed task=log-housekeeping-apply_retention" in caplog.text and "ZeroDivisionError" in caplog.text
-        await manager.shutdown(clean=False)
-
-    asyncio.run(main())
+    disk, clock = place
+    manager = opened(place, config=LogManagerConfig(checkpoint_interval_ms=20, retention_check_interval_ms=1000))
+    manager.create("t", TOPIC_ID, 0, CONFIG)
+    monkeypatch.setattr(log_retention, "pass_expired_segments", lambda *_, **__: 1 // 0)
+    manager.start(lambda _: Offset(0))
+    await asyncio.sleep(0)
+    clock.advance(2_000)
+    checkpoint = "/data/recovery-point-offset-checkpoint"
+    await _until(lambda: checkpoint in disk.files)
+    assert "task_failed task=log-housekeeping-apply_retention" in caplog.text and "ZeroDivisionError" in caplog.text
+    await manager.shutdown(clean=False)
 
 
 @pytest.mark.parametrize("step", ["pass_expired_segments", "delete_expired_segments"])
-def test_a_bug_in_the_retention_of_one_log_does_not_keep_the_others_from_freeing_space(
+async def test_a_bug_in_the_retention_of_one_log_does_not_keep_the_others_from_freeing_space(
     step: str, place: Place, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def main() -> None:
-        _, clock = place
-        manager = opened(place)
-        bad = manager.create("bad", TOPIC_ID, 0, CONFIG)
-        good = manager.create("good", TOPIC_ID, 1, CONFIG)
-        real_step = getattr(log_retention, step)
-        monkeypatch.setattr(
-            log_retention, step, lambda log, *rest, **named: 1 // 0 if log is bad else real_step(log, *rest, **named)
-        )
-        manager.start(lambda key: manager.logs[key].log_end_offset)
-        for log in (bad, good):
-            append(log, b"old", timestamp=clock.wall_ms())
-        clock.advance(8 * 24 * 3_600_000)
-        failed_tasks = set()
-        with watch_failures(asyncio.get_running_loop(), lambda name, _: failed_tasks.add(name)):
-            assert await manager.apply_retention() == 1
-        assert good.log_start_offset == good.log_end_offset
-        assert failed_tasks == {"log-housekeeping"}
-        await manager.shutdown(clean=False)
-
-    asyncio.run(main())
+    _, clock = place
+    manager = opened(place)
+    bad = manager.create("bad", TOPIC_ID, 0, CONFIG)
+    good = manager.create("good", TOPIC_ID, 1, CONFIG)
+    real_step = getattr(log_retention, step)
+    monkeypatch.setattr(
+        log_retention, step, lambda log, *rest, **named: 1 // 0 if log is bad else real_step(log, *rest, **named)
+    )
+    manager.start(lambda key: manager.logs[key].log_end_offset)
+    for log in (bad, good):
+        append(log, b"old", timestamp=clock.wall_ms())
+    clock.advance(8 * 24 * 3_600_000)
+    failed_tasks = set()
+    with watch_failures(asyncio.get_running_loop(), lambda name, _: failed_tasks.add(name)):
+        assert await manager.apply_retention() == 1
+    assert good.log_start_offset == good.log_end_offset
+    assert failed_tasks == {"log-housekeeping"}
+    await manager.shutdown(clean=False)
 
 
-def test_a_broken_invariant_in_the_background_is_fatal(place: Place, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def main() -> None:
-        _, clock = place
-        manager = opened(place, config=LogManagerConfig(checkpoint_interval_ms=20, retention_check_interval_ms=1000))
-        manager.create("t", TOPIC_ID, 0, CONFIG)
-        monkeypatch.setattr(
-            log_retention, "pass_expired_segments", lambda *_, **__: invariant(False, "there is a log that is none")
-        )
-        errors: list[Exception] = []
-        manager.start(lambda _: Offset(0), on_fatal=errors.append)
-        await asyncio.sleep(0)
-        clock.advance(2_000)
-        await _until(lambda: errors)
-        assert isinstance(errors[0], InvariantError)
-        await manager.shutdown(clean=False)
-
-    asyncio.run(main())
+async def test_a_broken_invariant_in_the_background_is_fatal(place: Place, monkeypatch: pytest.MonkeyPatch) -> None:
+    _, clock = place
+    manager = opened(place, config=LogManagerConfig(checkpoint_interval_ms=20, retention_check_interval_ms=1000))
+    manager.create("t", TOPIC_ID, 0, CONFIG)
+    monkeypatch.setattr(
+        log_retention, "pass_expired_segments", lambda *_, **__: invariant(False, "there is a log that is none")
+    )
+    errors: list[Exception] = []
+    manager.start(lambda _: Offset(0), on_fatal=errors.append)
+    await asyncio.sleep(0)
+    clock.advance(2_000)
+    await _until(lambda: errors)
+    assert isinstance(errors[0], InvariantError)
+    await manager.shutdown(clean=False)
 
 
 def test_nothing_of_a_log_is_deleted_before_its_topics_settings_are_known(place: Place) -> None:
@@ -866,22 +837,19 @@ def test_nothing_of_a_log_is_deleted_before_its_topics_settings_are_known(place:
     assert log.log_start_offset == 20
 
 
-def test_a_log_deleted_under_a_flush_does_no_harm(place: Place) -> None:
-    async def main() -> None:
-        disk, _ = place
-        manager = filled(place)
-        manager.start()
-        log = manager.logs[KEY]
-        disk.sync_gate.clear()
-        flush = asyncio.ensure_future(log.flush())
-        assert await asyncio.to_thread(disk.sync_began.wait, 10)
-        manager.delete(KEY)
-        disk.sync_gate.set()
-        await flush
-        assert await manager.shutdown(clean=True, broker_epoch=BrokerEpoch(1))
-        assert disk.open_count == 0
-
-    asyncio.run(main())
+async def test_a_log_deleted_under_a_flush_does_no_harm(place: Place) -> None:
+    disk, _ = place
+    manager = filled(place)
+    manager.start()
+    log = manager.logs[KEY]
+    disk.sync_gate.clear()
+    flush = asyncio.ensure_future(log.flush())
+    assert await asyncio.to_thread(disk.sync_began.wait, 10)
+    manager.delete(KEY)
+    disk.sync_gate.set()
+    await flush
+    assert await manager.shutdown(clean=True, broker_epoch=BrokerEpoch(1))
+    assert disk.open_count == 0
 
 
 def test_a_deleted_segment_that_a_power_cut_brings_back_costs_no_later_record(place: Place) -> None:

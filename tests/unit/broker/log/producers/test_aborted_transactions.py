@@ -172,24 +172,21 @@ def test_truncation_and_every_kind_of_restart_leave_what_the_batches_say(seed: i
 
 
 @pytest.mark.rules("18")
-def test_entries_are_on_the_disk_before_the_recovery_point_passes_them() -> None:
+async def test_entries_are_on_the_disk_before_the_recovery_point_passes_them() -> None:
     disk = FakeFileSystem()
 
-    async def main() -> None:
-        log = new_log(disk, LARGE)
-        for number in range(10):
-            write(log, 7, b"v", epoch=number)
-            end(log, 7, epoch=number + 1, version=2, commits=False)
-            path = f"{DIRECTORY}/{0:020d}.txnindex"
-            assert disk.files[path].durable != disk.files[path].data
-            await log.flush()
-            assert disk.files[path].durable == disk.files[path].data
-        syncs = disk.syncs
-        append(log, b"v")
+    log = new_log(disk, LARGE)
+    for number in range(10):
+        write(log, 7, b"v", epoch=number)
+        end(log, 7, epoch=number + 1, version=2, commits=False)
+        path = f"{DIRECTORY}/{0:020d}.txnindex"
+        assert disk.files[path].durable != disk.files[path].data
         await log.flush()
-        assert disk.syncs == syncs + 1
-
-    asyncio.run(main())
+        assert disk.files[path].durable == disk.files[path].data
+    syncs = disk.syncs
+    append(log, b"v")
+    await log.flush()
+    assert disk.syncs == syncs + 1
 
 
 def test_a_disk_that_cannot_take_an_entry_gets_it_with_the_next_flush() -> None:

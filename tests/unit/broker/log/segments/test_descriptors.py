@@ -2,7 +2,6 @@
 count as failed.
 """
 
-import asyncio
 import errno
 import threading
 
@@ -107,34 +106,28 @@ def test_a_new_epoch_or_segment_without_a_descriptor_is_no_failure_of_the_log(
     assert content(reopened(disk)) == content(log)
 
 
-def test_a_flush_without_a_descriptor_leaves_the_log_as_it_is(disk: CrowdedDisk, log: PartitionLog) -> None:
-    async def main() -> None:
-        log.truncate_to(Offset(8))
-        log.segments.active.close_file()
-        for free in range(3):
-            disk.descriptors = disk.open_count + free
-            if free == 2:
-                break
-            with pytest.raises(DescriptorsExhaustedError):
-                await log.flush()
-            log.segments.active.close_file()
-            assert (log.failure, log.recovery_point) == (None, 0)
-            assert log.unsynced.truncation_pending
-        disk.descriptors = 100
-        await log.flush()
-        assert log.recovery_point == 8
-
-    asyncio.run(main())
-
-
-def test_a_sync_that_fails_fails_the_log_all_the_same(disk: CrowdedDisk, log: PartitionLog) -> None:
-    async def main() -> None:
-        disk.fail_next("sync", path_end=".log")
-        with pytest.raises(Exception, match="flush failed"):
+async def test_a_flush_without_a_descriptor_leaves_the_log_as_it_is(disk: CrowdedDisk, log: PartitionLog) -> None:
+    log.truncate_to(Offset(8))
+    log.segments.active.close_file()
+    for free in range(3):
+        disk.descriptors = disk.open_count + free
+        if free == 2:
+            break
+        with pytest.raises(DescriptorsExhaustedError):
             await log.flush()
-        assert log.failure is not None
+        log.segments.active.close_file()
+        assert (log.failure, log.recovery_point) == (None, 0)
+        assert log.unsynced.truncation_pending
+    disk.descriptors = 100
+    await log.flush()
+    assert log.recovery_point == 8
 
-    asyncio.run(main())
+
+async def test_a_sync_that_fails_fails_the_log_all_the_same(disk: CrowdedDisk, log: PartitionLog) -> None:
+    disk.fail_next("sync", path_end=".log")
+    with pytest.raises(Exception, match="flush failed"):
+        await log.flush()
+    assert log.failure is not None
 
 
 def test_no_truncation_is_begun_that_could_not_be_ended(disk: CrowdedDisk, log: PartitionLog) -> None:

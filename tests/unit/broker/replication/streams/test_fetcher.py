@@ -89,39 +89,33 @@ def fetcher_of(
     )
 
 
-def test_thousands_of_partitions_are_asked_for_in_several_messages() -> None:
-    async def main() -> None:
-        stream = Stream()
-        fetcher = fetcher_of(stream)
-        count = 2 * REQUEST_PARTITIONS_MAX + 7
-        for number in range(count):
-            fetcher.follow(replica(number))
-        fetcher.start()
-        await stream.until_asked(count)
-        assert [len(each.positions) for each in stream.requests] == [REQUEST_PARTITIONS_MAX, REQUEST_PARTITIONS_MAX, 7]
-        assert [each.credit_bytes for each in stream.requests] == [CREDIT_BYTES, 0, 0]
-        for number in range(count, count + REQUEST_PARTITIONS_MAX + 1):
-            fetcher.follow(replica(number))
-        await stream.until_asked(count + REQUEST_PARTITIONS_MAX + 1)
-        assert [len(each.positions) for each in stream.requests[3:]] == [REQUEST_PARTITIONS_MAX, 1]
-        await fetcher.stop()
-
-    asyncio.run(main())
+async def test_thousands_of_partitions_are_asked_for_in_several_messages() -> None:
+    stream = Stream()
+    fetcher = fetcher_of(stream)
+    count = 2 * REQUEST_PARTITIONS_MAX + 7
+    for number in range(count):
+        fetcher.follow(replica(number))
+    fetcher.start()
+    await stream.until_asked(count)
+    assert [len(each.positions) for each in stream.requests] == [REQUEST_PARTITIONS_MAX, REQUEST_PARTITIONS_MAX, 7]
+    assert [each.credit_bytes for each in stream.requests] == [CREDIT_BYTES, 0, 0]
+    for number in range(count, count + REQUEST_PARTITIONS_MAX + 1):
+        fetcher.follow(replica(number))
+    await stream.until_asked(count + REQUEST_PARTITIONS_MAX + 1)
+    assert [len(each.positions) for each in stream.requests[3:]] == [REQUEST_PARTITIONS_MAX, 1]
+    await fetcher.stop()
 
 
 @pytest.mark.parametrize(("window_bytes", "credit_bytes"), [(WINDOW_BYTES, CREDIT_BYTES), (16 << 20, 32 << 20)])
-def test_a_stream_of_nothing_begins_with_its_credit(window_bytes: int, credit_bytes: int) -> None:
-    async def main() -> None:
-        stream = Stream()
-        fetcher = fetcher_of(stream, window_bytes=window_bytes)
-        fetcher.start()
-        async with asyncio.timeout(SECONDS_MAX):
-            await stream.changed.wait()
-        [request] = stream.requests
-        assert (len(request.positions), request.credit_bytes, request.window_bytes) == (0, credit_bytes, window_bytes)
-        await fetcher.stop()
-
-    asyncio.run(main())
+async def test_a_stream_of_nothing_begins_with_its_credit(window_bytes: int, credit_bytes: int) -> None:
+    stream = Stream()
+    fetcher = fetcher_of(stream, window_bytes=window_bytes)
+    fetcher.start()
+    async with asyncio.timeout(SECONDS_MAX):
+        await stream.changed.wait()
+    [request] = stream.requests
+    assert (len(request.positions), request.credit_bytes, request.window_bytes) == (0, credit_bytes, window_bytes)
+    await fetcher.stop()
 
 
 def test_a_broken_stream_is_reported_until_there_is_another_one() -> None:

@@ -174,45 +174,39 @@ def test_records_cross_break_and_change_direction(tmp_path: Path, caplog: pytest
 
 
 @pytest.mark.hole("1-made-up-epoch")
-def test_an_epoch_that_nobody_was_given_displaces_no_follower(tmp_path: Path) -> None:
-    async def main() -> None:
-        nodes = [Node(number, tmp_path) for number in (1, 2)]
-        for node in nodes:
-            await node.listen()
-            await node.manager.start()
-        image = image_of(nodes, leader=1, epoch=0)
-        for node in nodes:
-            await node.on(image)
-        assert await produce(nodes[0], 0) is ErrorCode.NONE
-        async with grpc.aio.insecure_channel(f"127.0.0.1:{nodes[0].port}") as channel:
-            impostor = ReplicationStub(channel).Replicate()
-            await impostor.write(ReplicaFetchRequest(broker_id=2, broker_epoch=2**40, credit_bytes=1))
-            for _ in range(10):  # with acks=all, by the real follower
-                assert await produce(nodes[0], 0) is ErrorCode.NONE
-            impostor.cancel()
-        for node in nodes:
-            await node.stop()
-
-    asyncio.run(main())
+async def test_an_epoch_that_nobody_was_given_displaces_no_follower(tmp_path: Path) -> None:
+    nodes = [Node(number, tmp_path) for number in (1, 2)]
+    for node in nodes:
+        await node.listen()
+        await node.manager.start()
+    image = image_of(nodes, leader=1, epoch=0)
+    for node in nodes:
+        await node.on(image)
+    assert await produce(nodes[0], 0) is ErrorCode.NONE
+    async with grpc.aio.insecure_channel(f"127.0.0.1:{nodes[0].port}") as channel:
+        impostor = ReplicationStub(channel).Replicate()
+        await impostor.write(ReplicaFetchRequest(broker_id=2, broker_epoch=2**40, credit_bytes=1))
+        for _ in range(10):  # with acks=all, by the real follower
+            assert await produce(nodes[0], 0) is ErrorCode.NONE
+        impostor.cancel()
+    for node in nodes:
+        await node.stop()
 
 
-def test_a_stream_about_far_more_partitions_than_there_are_is_refused(tmp_path: Path) -> None:
-    async def main() -> None:
-        nodes = [Node(number, tmp_path) for number in (1, 2)]
-        await nodes[0].listen()
-        await nodes[0].manager.start()
-        await nodes[0].on(image_of(nodes, leader=1, epoch=0))
-        unknown = [ReplicaPosition(topic_id=bytes(16), partition=number) for number in range(AHEAD_POSITIONS_MAX)]
-        async with grpc.aio.insecure_channel(f"127.0.0.1:{nodes[0].port}") as channel:
-            stream = ReplicationStub(channel).Replicate()
-            for _ in range(2):
-                await stream.write(ReplicaFetchRequest(broker_id=2, broker_epoch=2, positions=unknown))
-            assert (await stream.read()).error_code == ErrorCode.INVALID_REQUEST
-            assert await stream.read() is grpc.aio.EOF
-        await nodes[0].stop()
-        await nodes[1].log_manager.shutdown(clean=False)
-
-    asyncio.run(main())
+async def test_a_stream_about_far_more_partitions_than_there_are_is_refused(tmp_path: Path) -> None:
+    nodes = [Node(number, tmp_path) for number in (1, 2)]
+    await nodes[0].listen()
+    await nodes[0].manager.start()
+    await nodes[0].on(image_of(nodes, leader=1, epoch=0))
+    unknown = [ReplicaPosition(topic_id=bytes(16), partition=number) for number in range(AHEAD_POSITIONS_MAX)]
+    async with grpc.aio.insecure_channel(f"127.0.0.1:{nodes[0].port}") as channel:
+        stream = ReplicationStub(channel).Replicate()
+        for _ in range(2):
+            await stream.write(ReplicaFetchRequest(broker_id=2, broker_epoch=2, positions=unknown))
+        assert (await stream.read()).error_code == ErrorCode.INVALID_REQUEST
+        assert await stream.read() is grpc.aio.EOF
+    await nodes[0].stop()
+    await nodes[1].log_manager.shutdown(clean=False)
 
 
 def test_a_stream_outlives_two_delays_that_are_shorter_than_the_event_loops_clock() -> None:

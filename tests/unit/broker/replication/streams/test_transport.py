@@ -1,6 +1,5 @@
 """The follower's end of a stream over real gRPC: however the stream breaks, every call raises the documented error."""
 
-import asyncio
 from collections.abc import AsyncIterator
 from typing import Any
 
@@ -30,28 +29,25 @@ class Leader(ReplicationServicer):
 
 
 @pytest.mark.parametrize("code", [grpc.StatusCode.OK, grpc.StatusCode.ABORTED])
-def test_every_call_after_the_end_is_a_network_error(code: grpc.StatusCode) -> None:
-    async def main() -> None:
-        server = grpc.aio.server()
-        add_ReplicationServicer_to_server(Leader(code), server)
-        port = server.add_insecure_port("127.0.0.1:0")
-        await server.start()
-        stream = GrpcReplicaTransport().open(Endpoint("127.0.0.1", port))
-        try:
-            await stream.connected()
+async def test_every_call_after_the_end_is_a_network_error(code: grpc.StatusCode) -> None:
+    server = grpc.aio.server()
+    add_ReplicationServicer_to_server(Leader(code), server)
+    port = server.add_insecure_port("127.0.0.1:0")
+    await server.start()
+    stream = GrpcReplicaTransport().open(Endpoint("127.0.0.1", port))
+    try:
+        await stream.connected()
+        await stream.write(ReplicaFetchRequest())
+        assert await stream.read() == ReplicaFetchResponse()
+        with pytest.raises(NetworkError):
+            await stream.read()
+        with pytest.raises(NetworkError):
             await stream.write(ReplicaFetchRequest())
-            assert await stream.read() == ReplicaFetchResponse()
-            with pytest.raises(NetworkError):
-                await stream.read()
-            with pytest.raises(NetworkError):
-                await stream.write(ReplicaFetchRequest())
-            with pytest.raises(NetworkError):
-                await stream.read()
-        finally:
-            await stream.close()
-            await server.stop(None)
-
-    asyncio.run(main())
+        with pytest.raises(NetworkError):
+            await stream.read()
+    finally:
+        await stream.close()
+        await server.stop(None)
 
 
 @pytest.mark.parametrize(

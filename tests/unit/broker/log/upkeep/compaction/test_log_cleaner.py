@@ -759,22 +759,19 @@ def test_a_stop_during_a_cleaning_waits_for_the_thread_and_leaves_the_log_intact
 
 
 @pytest.mark.job("slow")
-def test_reads_go_on_while_a_log_is_cleaned() -> None:
+async def test_reads_go_on_while_a_log_is_cleaned() -> None:
     disk = filled()
     disk.flush()
     expected = table(disk.log)
 
-    async def main() -> None:
-        task = asyncio.create_task(disk.manager.cleaner.clean_filthiest())
-        reads = 0
-        while not task.done():
-            assert table(disk.log) == expected
-            reads += 1
-            await asyncio.sleep(0.001)  # reads without a pause would leave the cleaner's thread little time
-        assert await task
-        assert reads > 1
-
-    asyncio.run(main())
+    task = asyncio.create_task(disk.manager.cleaner.clean_filthiest())
+    reads = 0
+    while not task.done():
+        assert table(disk.log) == expected
+        reads += 1
+        await asyncio.sleep(0.001)  # reads without a pause would leave the cleaner's thread little time
+    assert await task
+    assert reads > 1
 
 
 @pytest.mark.job("slow")
